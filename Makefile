@@ -152,7 +152,7 @@ compiled: build/compiled/.stamp
 # As OURO_COMPILE=1 makes it of `pip install .`; PYTHONPATH=build/compiled runs it. Tests take the one that is built sooner.
 build/compiled/.stamp: HOW = 1
 build/unoptimized/.stamp: HOW = unoptimized
-build/compiled/.stamp build/unoptimized/.stamp: $(VENV)/.stamp-dev setup.py mypyc.ini $(shell find src -name '*.py')
+build/compiled/.stamp build/unoptimized/.stamp: $(VENV)/.stamp-dev setup.py mypyc.ini $(shell find src -name '*.py' -o -name '*.[ch]')
 	rm -rf $(@D) build/bdist.* build/lib* build/ourodb build/ops.txt build/temp* build/*.c build/*.h
 	OURO_COMPILE=$(HOW) nice $(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation --target $(@D) .
 	@touch $@

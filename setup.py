@@ -12,7 +12,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from setuptools import setup
+from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
 SETTINGS = tomllib.loads((Path(__file__).parent / "pyproject.toml").read_text())
@@ -45,7 +45,11 @@ def extensions() -> list[Any]:
 
     paths = [f"src/{name.replace('.', '/')}.py" for name in SETTINGS["tool"]["ourodb"]["compiled"]]
     options = ["--config-file", "mypyc.ini"]
-    return mypycify([*options, *paths], **LEVELS[COMPILED], multi_file=True, group_name="ourodb")
+    native = [
+        Extension(name, [f"src/{name.replace('.', '/')}.c"], include_dirs=["src/ourodb"])
+        for name in SETTINGS["tool"]["ourodb"]["native"]
+    ]
+    return native + mypycify([*options, *paths], **LEVELS[COMPILED], multi_file=True, group_name="ourodb")
 
 
 if COMPILED in LEVELS:

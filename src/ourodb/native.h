@@ -1,0 +1,36 @@
+/* What the modules in C share: big-endian numbers at any alignment.
+ *
+ * Each of these modules has a twin in Python of the same name, which documents it and is its oracle in the tests.
+ */
+
+#define PY_SSIZE_T_CLEAN
+#include <Python.h>
+#include <stdint.h>
+#include <string.h>
+
+static inline uint16_t get16(const uint8_t *at) { return (uint16_t)(at[0] << 8 | at[1]); }
+static inline uint32_t get32(const uint8_t *at) { return (uint32_t)get16(at) << 16 | get16(at + 2); }
+static inline uint64_t get64(const uint8_t *at) { return (uint64_t)get32(at) << 32 | get32(at + 4); }
+
+/* Each of these returns the address after what it has written. */
+
+static inline uint8_t *put16(uint8_t *at, uint16_t value) {
+    at[0] = (uint8_t)(value >> 8);
+    at[1] = (uint8_t)value;
+    return at + 2;
+}
+
+static inline uint8_t *put32(uint8_t *at, uint32_t value) {
+    return put16(put16(at, (uint16_t)(value >> 16)), (uint16_t)value);
+}
+
+static inline uint8_t *put64(uint8_t *at, uint64_t value) {
+    return put32(put32(at, (uint32_t)(value >> 32)), (uint32_t)value);
+}
+
+static inline uint8_t *put_bytes(uint8_t *at, const uint8_t *from, Py_ssize_t size) {
+    memcpy(at, from, (size_t)size);
+    return at + size;
+}
+
+static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
