@@ -1,6 +1,7 @@
 """The modules in C beside their twins in Python, without a compiled installation.
 
-``python -m tests.harness.native`` builds them beside their sources, where they shadow the twins; ``--clean`` removes them.
+``python -m tests.harness.native`` builds them beside their sources, where they shadow the twins; ``--clean`` removes
+them.
 """
 
 import functools
