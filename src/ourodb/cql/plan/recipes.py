@@ -1,0 +1,85 @@
+"""Makes the ``Recipe`` of a statement that reads or writes one row by markers and constants."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ourodb import limits
+from ourodb.cql.analysis.bound import BoundTerm, Constant, Marker
+from ourodb.cql.analysis.modifications import Modification, ModificationKind
+from ourodb.cql.plan.recipe import DELETE, INSERT, READ, UPDATE, Recipe
+from ourodb.schema.model import ColumnKind
+from ourodb.storage.keys import TableKeys, composite_position, single_position
+
+if TYPE_CHECKING:
+    from ourodb.cql.plan.recipe import Source
+
+_KINDS = {ModificationKind.INSERT: INSERT, ModificationKind.UPDATE: UPDATE, ModificationKind.DELETE: DELETE}
+
+
+def recipe_of_read(
+    keys: TableKeys, markers: int, partition: Sequence[BoundTerm], clustering: Sequence[BoundTerm]
+) -> Recipe | None:
+    """Return the recipe that finds the row with this key, or None."""
+    return _recipe(READ, keys, markers, partition, clustering, {}, (None, None))
+
+
+def recipe_of_write(modification: Modification, keys: TableKeys, markers: int) -> Recipe | None:
+    """Return the recipe of a statement that deletes a row, or sets simple columns of it; else None."""
+    key, kind = modification.key, _KINDS[modification.kind]
+    if key is None or key.clustering is None or keys.normalizes:
+        return None
+    if modification.is_conditional or keys.table.is_counter or (kind == DELETE and modification.operations):
+        return None
+    cells: dict[int, BoundTerm] = {}
+    for operation in modification.operations:
+        column = operation.column
+        if operation.term is None or column.kind is not ColumnKind.REGULAR or column.id in cells:
+            return None
+        cells[column.id] = operation.term
+    using = modification.ttl, modification.timestamp
+    return _recipe(kind, keys, markers, key.partition, key.clustering, cells, using)
+
+
+def _recipe(
+    kind: int,
+    keys: TableKeys,
+    markers: int,
+    partition: Sequence[BoundTerm],
+    clustering: Sequence[BoundTerm],
+    cells: dict[int, BoundTerm],
+    using: tuple[BoundTerm | None, BoundTerm | None],
+) -> Recipe | None:
+    if not all(term is None or _is_plain(term) for term in (*partition, *clustering, *cells.values(), *using)):
+        return None
+    ttl, timestamp = [None if term is None else _source(term) for term in using]
+    column_ids = sorted(cells)
+    return Recipe(
+        kind,
+        keys.table.incarnation,
+        markers,
+        tuple([_source(term) for term in partition]),
+        tuple([_source(term) for term in clustering]),
+        None if keys.position in (single_position, composite_position) else keys.position,
+        keys.clustering,
+        tuple([_source(cells[column_id]) for column_id in column_ids]),
+        tuple(column_ids),
+        (ttl, timestamp),
+        keys.table.options.default_time_to_live,
+    )
+
+
+def _is_plain(term: BoundTerm) -> bool:
+    """Whether the value is stored as it is given. Each request of a bundle copies a constant, so it has to be short."""
+    if isinstance(term, Constant):
+        return len(term.value or b"") <= limits.BUNDLE_BYTES_MAX // limits.BUNDLE_REQUESTS_MAX
+    return isinstance(term, Marker) and term.ordered is None
+
+
+def _source(term: BoundTerm) -> Source:
+    if isinstance(term, Constant):
+        return -1, term.value, -1, False, None
+    assert isinstance(term, Marker)
+    valid_length = term.type.fixed_length if term.type.valid_by_length else None
+    return term.index, None, valid_length or -1, term.type.cql_name in ("text", "ascii"), term.validator

@@ -1,0 +1,346 @@
+"""Runs the prepared reads and writes of single rows that a client has sent together.
+
+Recipes bind the requests (``cql.plan.recipe``). Those of one statement and one consistency level form a *bundle*, which
+is divided by replicas. All that doesn't depend on the values then happens once for a bundle: the check of the client's
+rights, the route, one message to each replica, one operation that counts the replies.
+
+A bundle has no meaning of its own. Whatever is wrong or rare, it *declines*: the request then takes the ordinary way
+through the processor, as if it had arrived alone. Only a write that was sent is never declined.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from ourodb import limits
+from ourodb.coordinator.coordinator import Coordinator
+from ourodb.coordinator.fetches import AnyFetch
+from ourodb.coordinator.read import encoded_row
+from ourodb.coordinator.signposts import Signposts
+from ourodb.cql.plan.modification import ModificationPlan
+from ourodb.cql.plan.recipe import Recipe, bind
+from ourodb.cql.plan.select import SelectPlan
+from ourodb.cql.wire import codes
+from ourodb.cql.wire.connection import Request
+from ourodb.errors import UNDONE, Outdated, Overloaded, ReadTimeout, RequestError, WriteTimeout
+from ourodb.observe.metrics import Tally
+from ourodb.ports import LATER, MICROS, Clock
+from ourodb.replication.replica.reads import rows_command
+from ourodb.replication.replica.writes import as_request_error
+from ourodb.replication.routes import KeyspaceRoutes, Route
+from ourodb.session.answer import Answer
+from ourodb.session.compiler import Compiler
+from ourodb.session.plans import outdated
+from ourodb.session.session import Session
+from ourodb.session.statements import PreparedStatement, PreparedStatements
+from ourodb.storage.chunk import rows_of
+from ourodb.storage.families import DATA
+from ourodb.storage.keys import next_position
+from ourodb.storage.row import Wait
+from ourodb.storage.rows import Rows, TableRows
+
+_SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
+
+
+class Bundle:
+    """Requests of one client that differ only in their values. Implements ``metrics.Answered`` for each of them.
+
+    Attributes:
+        positions: of each request.
+        items: the mutation of each write, or the key of each row that is read.
+        epoch: of the schema that they were bound to.
+    """
+
+    __slots__ = (
+        "_waits", "epoch", "items", "level", "noted_ns", "now_s", "positions", "requests", "session", "since_ns",
+        "skips_metadata", "statement", "tally",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        session: Session,
+        statement: PreparedStatement[Any],
+        level: int,
+        skips_metadata: bool,
+        now_s: int,
+        requests: list[Request],
+        positions: list[bytes],
+        items: list[Any],
+    ) -> None:
+        self.session = session
+        self.statement = statement
+        self.level = level
+        self.skips_metadata = skips_metadata
+        self.now_s = now_s
+        self.requests = requests
+        self.positions = positions
+        self.items = items
+        self.epoch = statement.epoch
+        self.tally: Tally = statement.plan.tally
+        self.since_ns = session.begun_ns
+        self.noted_ns = session.noted_ns
+        self._waits = 0
+
+    def divide(self, routes: KeyspaceRoutes) -> list[tuple[Route, Bundle]]:
+        """Return a bundle for each set of replicas."""
+        by_route = routes.divide(self.positions)
+        if len(by_route) == 1:
+            return [(route, self) for route in by_route]
+        parts: list[tuple[Route, Bundle]] = []
+        for route, places in by_route.items():
+            requests = [self.requests[at] for at in places]
+            positions, items = [self.positions[at] for at in places], [self.items[at] for at in places]
+            part = Bundle(
+                self.session, self.statement, self.level, self.skips_metadata, self.now_s, requests, positions, items
+            )
+            parts.append((route, part))
+        return parts
+
+    def will_come(self) -> None:
+        """Count the requests as in flight."""
+        self._waits = len(self.requests)
+        self.session.in_flight += self._waits
+        self.session.unanswered += self._waits
+
+    def has_come(self) -> None:
+        """End ``will_come``, before the requests are answered or declined."""
+        if self._waits:
+            self.session.in_flight -= self._waits
+            self.session.unanswered -= self._waits
+            self._waits = 0
+            self.session.wake()
+
+    def answer_to(self, request: Request) -> Answer:
+        """Return the ``Answer`` of a request that leaves the bundle."""
+        answer = Answer(self.session, request[0], request)
+        answer.since_ns, answer.tally, answer.about = self.since_ns, self.tally, self.statement
+        return answer
+
+    def decline(self, requests: list[Request]) -> None:
+        """Send requests the ordinary way."""
+        self.has_come()
+        for request in requests:
+            self.session.carry_out(self.answer_to(request))
+
+    def fail(self, error: RequestError) -> None:
+        for request in self.requests:
+            self.answer_to(request).error(error)
+
+    def note(self, took_ns: int) -> None:
+        self.session.note(self.session, self.statement, took_ns, None)
+
+
+class Bundles:
+    """Runs the bundles of all sessions of one node."""
+
+    def __init__(
+        self,
+        compiler: Compiler,
+        prepared: PreparedStatements[Any],
+        coordinator: Coordinator,
+        signposts: Signposts,
+        rows: Rows,
+        clock: Clock,
+    ) -> None:
+        self._compiler = compiler
+        self._prepared = prepared
+        self._coordinator = coordinator
+        self._signposts = signposts
+        self._rows = rows
+        self._clock = clock
+        self._next_us: Callable[[], int] = coordinator.peers.timestamps.next_us
+        self._recipe_of: Callable[[bytes], Recipe | None] = self._find_recipe
+
+    def start(self, session: Session, requests: list[Request], at: int) -> int:
+        """Start the requests from ``at`` on, as far as recipes take them. Returns where the others begin.
+
+        Reads that would give the client too much at once are moved there, too.
+        """
+        version, now_s = session.connection.version, self._clock.wall_us() // MICROS
+        end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
+        for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
+            statement = self._prepared.get(id)
+            assert statement is not None
+            plan = statement.plan
+            skips_metadata = skips_metadata and isinstance(plan, SelectPlan) and (version >= 5 or not plan.may_change)
+            bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
+            for route, part in self._parts(bundle, metadata_id):
+                if isinstance(plan, ModificationPlan):
+                    self._write(part, route)
+                elif left := self._read(part, plan, route):
+                    requests[end - len(left) : end] = left
+                    end -= len(left)
+        return end
+
+    def _find_recipe(self, id: bytes) -> Recipe | None:
+        statement = self._prepared.get(id)
+        if statement is None or statement.epoch != self._compiler.epoch or statement.turn:
+            return None
+        plan = statement.plan
+        if not isinstance(plan, (SelectPlan, ModificationPlan)) or plan.warnings:
+            return None
+        self._prepared.touch(id)
+        return plan.recipe
+
+    def _parts(self, bundle: Bundle, metadata_id: bytes) -> list[tuple[Route, Bundle]]:
+        """Divide a bundle by replicas, or decline it."""
+        session, plan = bundle.session, bundle.statement.plan
+        connection = session.connection
+        parts: list[tuple[Route, Bundle]] = []
+        if bundle.level not in _SERIAL_LEVELS and not outdated(plan, connection.version, metadata_id):
+            try:
+                if session.user is not None:
+                    session.user.check_plan(plan, self._compiler.view.schema)
+                parts = bundle.divide(self._coordinator.routes(plan.table.keyspace))
+            except RequestError:
+                pass
+        if not parts or (connection.follows_leaders and self._signposts.has_any([route for route, _ in parts])):
+            bundle.decline(bundle.requests)
+            return []
+        return parts
+
+    # Writes
+
+    def _write(self, bundle: Bundle, route: Route) -> None:
+        if route.range is not None or bundle.level == codes.Consistency.ANY:
+            # A leader gives each write its own timestamp, and at ANY each needs its own hint.
+            self._write_each(bundle, None)
+            return
+        bundle.will_come()
+        try:
+            done = partial(self._written, bundle)
+            self._coordinator.write_together(route, bundle.items, bundle.level, bundle.now_s, done)
+        except Exception as error:
+            bundle.has_come()
+            bundle.fail(as_request_error(error))
+
+    def _write_each(self, bundle: Bundle, doubt: RequestError | None) -> None:
+        """Args:
+        doubt: see ``Answer``.
+        """
+        keyspace = bundle.statement.plan.table.keyspace
+        for at, request in enumerate(bundle.requests):
+            answer = bundle.answer_to(request)
+            answer.doubt = doubt
+            answer.will_come()
+            try:
+                self._coordinator.write(keyspace, bundle.items[at], bundle.level, bundle.now_s, answer)
+            except Exception as error:
+                answer.error(as_request_error(error))
+
+    def _written(self, bundle: Bundle, error: RequestError | None) -> None:
+        bundle.has_come()
+        if error is None:
+            session = bundle.session
+            session.connection.send_voids(bundle.requests)
+            session.tallies.answered_all(bundle, len(bundle.requests))
+        elif (
+            len(bundle.requests) == 1
+            or isinstance(error, (WriteTimeout, Overloaded, Outdated))
+            or bundle.epoch != self._compiler.epoch
+        ):
+            bundle.fail(error)
+        else:
+            # One damaged row must not fail the others. The timestamps stay, so writing twice does no harm.
+            self._write_each(bundle, None if isinstance(error, UNDONE) else error)
+
+    # Reads
+
+    def _read(self, bundle: Bundle, plan: SelectPlan, route: Route) -> list[Request]:
+        """Start reads. Returns those that have to wait until the client has taken some of its responses."""
+        if bundle.session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+            return bundle.requests
+        coordinator, rows, level = self._coordinator, self._rows.of(plan.table), bundle.level
+        try:
+            if rows.is_multicell:
+                pass
+            elif coordinator.is_answered_here(route, level, len(bundle.requests)):
+                return self._answer(bundle, plan, rows, None)
+            elif coordinator.can_confirm(route, level):
+                bundle.will_come()
+                coordinator.confirm(route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows))
+                return []
+            elif route.range is None and len(bundle.requests) > 1 and coordinator.fetches.reads_named:
+                command = rows_command(rows, bundle.positions, bundle.items, bundle.now_s)
+                fetch = coordinator.fetch(command, route, level)
+                bundle.will_come()
+                if fetch.is_done:
+                    self._fetched(bundle, plan, rows, fetch)
+                else:
+                    fetch.wake = partial(self._fetched, bundle, plan, rows, fetch)
+                return []
+        except RequestError:
+            pass
+        bundle.decline(bundle.requests)
+        return []
+
+    def _confirmed(
+        self, bundle: Bundle, plan: SelectPlan, rows: TableRows, is_certain: bool, error: RequestError | None
+    ) -> None:
+        bundle.has_come()
+        if error is not None:
+            bundle.fail(error)
+        elif is_certain and bundle.epoch == self._compiler.epoch:
+            bundle.decline(self._answer(bundle, plan, rows, None))
+        else:
+            bundle.decline(bundle.requests)
+
+    def _fetched(self, bundle: Bundle, plan: SelectPlan, rows: TableRows, fetch: AnyFetch) -> None:
+        bundle.has_come()
+        chunk, error = fetch.chunk, fetch.error
+        if isinstance(error, ReadTimeout) and not fetch.has_moved:
+            bundle.fail(error)
+        elif chunk is None or bundle.epoch != self._compiler.epoch:
+            bundle.decline(bundle.requests)
+        else:
+            end = chunk.end
+            until = None if end is None else next_position(end[0]) if end[1] is None else end[0]
+            bundle.decline(self._answer(bundle, plan, rows_of(rows, chunk.partitions), until))
+
+    def _answer(self, bundle: Bundle, plan: SelectPlan, rows: TableRows, until: bytes | None) -> list[Request]:
+        """Answer reads from these rows. Returns the requests that are left because the rows are large.
+
+        Args:
+            until: the position from which on ``rows`` are incomplete; None: they are complete.
+        """
+        session, positions, now_s = bundle.session, bundle.positions, bundle.now_s
+        keys: list[bytes] = bundle.items
+        try:
+            records = rows.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
+            count = len(records)
+            copier = plan.copier
+            stored = [record if isinstance(record, bytes) else None for record in records]
+            found = [None] * count if copier is None else copier.copy(keys[:count], stored, now_s)
+            for at in rows.maybe_deleted(positions[:count]):
+                found[at] = None
+        except Exception:
+            bundle.decline(bundle.requests)
+            return []
+        connection, declined = session.connection, []
+        metadata = plan.metadata(connection.version)
+        one, none = metadata.rows(1, (), bundle.skips_metadata), metadata.rows(0, (), bundle.skips_metadata)
+        for at in range(count):
+            request, row, record = bundle.requests[at], found[at], records[at]
+            if record is LATER or (until is not None and positions[at] >= until):
+                declined.append(request)
+                continue
+            if row is None and record is not None:
+                resolved = _resolved(plan, rows, positions[at], keys[at], now_s)
+                if isinstance(resolved, Wait):
+                    declined.append(request)
+                    continue
+                row = resolved
+            connection.send_result(request[0], none if row is None else one + row)
+        session.tallies.answered_all(bundle, count - len(declined))
+        bundle.decline(declined)
+        return bundle.requests[count:]
+
+
+def _resolved(plan: SelectPlan, rows: TableRows, position: bytes, key: bytes, now_s: int) -> bytes | Wait | None:
+    """The result row that isn't a plain copy of its record. ``Wait`` also stands for an error."""
+    try:
+        return encoded_row(plan, rows.get_row(position, rows.keys.clustering_of(key, position), now_s))
+    except Exception:
+        return Wait(key)
