@@ -83,18 +83,19 @@ class TableKeys:
         position: (partition key values in order) -> position.
         position_end: the offset of the kind byte in a key of the table, which follows the position.
         clustering: (all clustering values in order) -> clustering key.
+        clustering_decoders: for each clustering column, (key, offset) -> (value, offset after it).
         has_short_rows: rows may lack the last clustering values; tuples of them are as much shorter.
         normalizes: some clustering column has values that compare equal but differ in bytes; rows then keep the
             bytes written beside the key.
     """
 
     __slots__ = (
-        "_clustering_decoders",
         "_clustering_encoders",
         "_columns",
         "_partition_types",
         "_paths",
         "clustering",
+        "clustering_decoders",
         "end",
         "has_short_rows",
         "incarnation",
@@ -139,7 +140,7 @@ class TableKeys:
         self._columns = columns
         codecs = [key_codec(key_type(column.type, table.key_fields), column.descending) for column in columns]
         self._clustering_encoders = tuple(encode for encode, _ in codecs)
-        self._clustering_decoders = tuple(decode for _, decode in codecs)
+        self.clustering_decoders = tuple(decode for _, decode in codecs)
         self.has_short_rows = table.compact_storage and len(columns) > 1
         self.clustering = _clustering_encoder(self._clustering_encoders, self.has_short_rows)
         self.normalizes = any(column.type.normalizes for column in columns)
@@ -196,7 +197,7 @@ class TableKeys:
     def clustering_values(self, buf: bytes, offset: int = 0) -> tuple[tuple[bytes, ...], int]:
         """The (canonical) clustering values whose clustering key starts at ``offset``, and the offset after it."""
         values: list[bytes] = []
-        for decode in self._clustering_decoders:
+        for decode in self.clustering_decoders:
             if self.has_short_rows and buf[offset] == NULL:
                 return tuple(values), offset + len(self._columns) - len(values)
             value, offset = decode(buf, offset)
@@ -207,7 +208,7 @@ class TableKeys:
         """The offset after the clustering key that starts at ``offset``."""
         if self.has_short_rows:
             return self.clustering_values(buf, offset)[1]
-        for decode in self._clustering_decoders:
+        for decode in self.clustering_decoders:
             _, offset = decode(buf, offset)
         return offset
 
@@ -231,7 +232,7 @@ class TableKeys:
         """
         values = []
         offset = 0
-        for decode in self._clustering_decoders:
+        for decode in self.clustering_decoders:
             if offset == len(bound) or bound[offset:] == LAST:
                 break
             value, offset = decode(bound, offset)

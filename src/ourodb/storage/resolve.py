@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb import limits
-from ourodb.schema.model import Table
+from ourodb.cql.types.composite import TupleType
+from ourodb.schema.model import ColumnKind, Table
 from ourodb.storage.counter import surviving, total
 from ourodb.storage.record import (
     COMPLEX_DELETION,
@@ -63,6 +64,16 @@ class KnownColumns:
 def known_columns(table: Table) -> KnownColumns | None:
     """Return a table's ``KnownColumns``, or None if it never dropped a column."""
     return KnownColumns(table) if table.dropped else None
+
+
+def may_have_elements(table: Table) -> bool:
+    """Whether rows may have elements, which are keys of their own after the row's."""
+    # A dropped column may have left elements behind; of a user type only the tuple is on record.
+    return table.has_multicell or any(
+        column.type.is_multicell or isinstance(column.type, TupleType)
+        for column in table.dropped.values()
+        if column.kind is ColumnKind.REGULAR
+    )
 
 
 def resolve_record(

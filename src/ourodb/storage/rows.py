@@ -17,10 +17,9 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final
 
 from ourodb import limits
-from ourodb.cql.types.composite import TupleType
 from ourodb.errors import OuroError, StoreError
 from ourodb.ports import LATER, FrozenStore, Later, Store, value_of
-from ourodb.schema.model import ColumnKind, Schema, Table
+from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
 from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_plain
 from ourodb.storage.clearing import Clearing
@@ -50,6 +49,7 @@ from ourodb.storage.resolve import (
     StoredElement,
     known_columns,
     live_shards,
+    may_have_elements,
     open_partition,
     resolve_group,
     resolve_record,
@@ -390,12 +390,7 @@ class TableRows:
         self._get = store.get
         self._incarnation = use.incarnation
         self._known = known_columns(table)
-        # A dropped column may have left elements behind; of a user type only the tuple is on record.
-        self._multicell = table.has_multicell or any(
-            column.type.is_multicell or isinstance(column.type, TupleType)
-            for column in table.dropped.values()
-            if column.kind is ColumnKind.REGULAR
-        )
+        self._multicell = may_have_elements(table)
         self._static_multicell = table.has_static_multicell
         self.at_us = 0
 

@@ -1,9 +1,7 @@
 """From live rows to the bytes of result rows: for each column ``[int length][bytes]``, length -1 for null.
 
-A SELECT of plain columns, which nearly all are, is compiled to copying. The values of a UNIFORM record stand in the
-store exactly as they do in a result row, in the order of their column ids; a *layout* tells, for the column ids that a
-record has, where the wanted ones are. When the wanted columns are all of a record's, in its order, a row is one slice
-of it. The layouts of the few combinations of columns that a table's rows have are kept.
+A SELECT of plain columns, which nearly all are, has a copier (``copying``) that goes from keys and records straight to
+result rows. The functions here serve the rows that have been resolved.
 
 Sources: ``ourodb.storage.record``; native_protocol_v5.spec, section 4.2.5.2.
 """
@@ -15,22 +13,57 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.row_values import row_value
+from ourodb.cql.plan.copying import RowCopier
+from ourodb.cql.types.fixed import FixedIntegerType
+from ourodb.cql.types.text import BytesOrderedType
+from ourodb.cql.types.uuids import TimeUuidType, UuidType
 from ourodb.cql.wire.primitives import NULL
 from ourodb.schema.model import Column, ColumnKind
-from ourodb.storage.record import DELETION, EXPIRING_ALL, RAW_CLUSTERING
+from ourodb.storage.key_types import Decoder
+from ourodb.storage.keys import TableKeys
+from ourodb.storage.record import NEVER
+from ourodb.storage.resolve import known_columns, may_have_elements
 from ourodb.storage.row import LiveRow
 
 EncodeRow: TypeAlias = Callable[[LiveRow], bytes]
 
 _INT: Final = struct.Struct(">i")
 _pack_int = _INT.pack
-_int_at = _INT.unpack_from
 
-_VALUES_OF_IDS: Final = 18
-"""Where a UNIFORM record without TTL has its column ids."""
-_VALUES_OF_IDS_EXPIRING: Final = 30
+_NO_KEY: Final = (b"",)
 
-_LAYOUTS_MAX: Final = 256
+
+def copier_of(columns: Sequence[Column], keys: TableKeys) -> RowCopier | None:
+    """Return the copier of these columns, or None if a row's key and record don't tell them."""
+    table = keys.table
+    if (
+        table.view_of
+        or keys.has_short_rows
+        or may_have_elements(table)
+        or any(column.type.is_counter for column in table.by_id.values())
+        or any(column.kind is ColumnKind.STATIC for column in columns)
+    ):
+        return None
+    ordered = [_form(column, column.type.decode_ordered) for column in table.partition_key]
+    known = known_columns(table)
+    return RowCopier(
+        [(column.kind, column.id or column.position) for column in columns],
+        keys.partition_columns,
+        ordered if table.is_ordered else [],
+        [_form(column, keys.clustering_decoders[column.position]) for column in table.clustering],
+        None if known is None else known.latest,
+    )
+
+
+def _form(column: Column, decode: Decoder) -> tuple[str, int, bool, Decoder]:
+    kind, shape = column.type, ""
+    if isinstance(kind, FixedIntegerType):
+        shape = "signed" if kind.least < 0 else "unsigned"
+    elif isinstance(kind, BytesOrderedType):
+        shape = "bytes"
+    elif isinstance(kind, UuidType):
+        shape = "timeuuid" if isinstance(kind, TimeUuidType) else "uuid"
+    return shape, kind.fixed_length or 0, column.descending, decode
 
 
 def encode_value(value: bytes | None) -> bytes:
@@ -130,53 +163,16 @@ def _key_block(partition: list[int], clustering: list[int]) -> EncodeRow:
 
 
 def _regular_block(columns: Sequence[Column]) -> EncodeRow:
-    """Simple regular columns, from a record's bytes where it is UNIFORM."""
+    """Simple regular columns, copied from the row's record if it has one."""
     wanted = [column.id for column in columns]
-    layouts: dict[bytes, tuple[int, ...] | None] = {}
+    copy = RowCopier([(ColumnKind.REGULAR, column_id) for column_id in wanted]).copy
 
     def encode(row: LiveRow) -> bytes:
-        record = row.record
-        if record is None:
-            return _from_cells(row, wanted)
-        flags = record[1]
-        if flags & (RAW_CLUSTERING | DELETION):
-            return _from_cells(row, wanted)
-        start = _VALUES_OF_IDS_EXPIRING if flags & EXPIRING_ALL else _VALUES_OF_IDS
-        end = start + 2 + 2 * (record[start] << 8 | record[start + 1])
-        ids = record[start:end]
-        try:
-            layout = layouts[ids]
-        except KeyError:
-            if len(layouts) >= _LAYOUTS_MAX:
-                layouts.clear()
-            layout = layouts[ids] = _layout(ids, wanted)
-        if layout is None:
-            return record[end:]
-        return _rearranged(record, end, len(ids) // 2 - 1, layout)
+        # The row is live, so nothing in its record has expired.
+        copied = None if row.record is None else copy(_NO_KEY, (row.record,), NEVER)[0]
+        return _from_cells(row, wanted) if copied is None else copied
 
     return encode
-
-
-def _layout(ids: bytes, wanted: Sequence[int]) -> tuple[int, ...] | None:
-    """For each wanted column its place in a record with these column ids, -1 where it has none; None when the wanted
-    ones are all of the record's, in its order.
-    """
-    count = len(ids) // 2 - 1
-    stored = struct.unpack(f">{count + 1}H", ids)[1:]
-    if list(stored) == list(wanted):
-        return None
-    places = {column_id: place for place, column_id in enumerate(stored)}
-    return tuple(places.get(column_id, -1) for column_id in wanted)
-
-
-def _rearranged(record: bytes, start: int, count: int, layout: tuple[int, ...]) -> bytes:
-    cells = []
-    for _ in range(count):
-        length = _int_at(record, start)[0]
-        end = start + 4 + length if length > 0 else start + 4
-        cells.append(record[start:end])
-        start = end
-    return b"".join([NULL if place < 0 else cells[place] for place in layout])
 
 
 def _from_cells(row: LiveRow, wanted: Sequence[int]) -> bytes:

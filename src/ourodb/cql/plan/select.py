@@ -20,9 +20,10 @@ from ourodb.cql.analysis.restrictions.filters import RowTest
 from ourodb.cql.analysis.restrictions.keys import PositionRange, checked
 from ourodb.cql.analysis.select import CheckedSelect, NearestTo
 from ourodb.cql.analysis.selection.selectable import NewGroup, RowFunction
+from ourodb.cql.plan.copying import RowCopier
 from ourodb.cql.plan.moment import Moment
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, encode_value
+from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of, encode_value
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
@@ -216,7 +217,9 @@ class SelectPlan:
 
     __slots__ = (
         "_as_of",
+        "_copier",
         "_encode",
+        "_is_copier_due",
         "_metadata",
         "called",
         "checked",
@@ -269,8 +272,19 @@ class SelectPlan:
         self.is_long = len(text) > LARGE_REQUEST_BYTES
         self._metadata: dict[int, RowsMetadata] = {}
         self._encode = None if clause.plain is None else compile_columns(clause.plain)
+        self._copier: RowCopier | None = None
+        self._is_copier_due = self._as_of is None
         self.warnings = [*context.warnings, *_aggregation_warnings(self.checked)]
         self.point = None if self._as_of is not None or table.view_of else self._point()
+
+    @property
+    def copier(self) -> RowCopier | None:
+        """What copies stored rows to result rows; None if this selection or table needs them resolved."""
+        if self._is_copier_due:
+            self._is_copier_due = False
+            columns = self.checked.clause.plain
+            self._copier = None if columns is None else copier_of(columns, self.keys)
+        return self._copier
 
     def metadata(self, version: int) -> RowsMetadata:
         """Return the result's metadata for a protocol version."""

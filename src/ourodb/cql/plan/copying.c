@@ -1,0 +1,356 @@
+/* Copies stored rows to result rows. copying.py documents it. */
+
+#include "native.h"
+
+/* storage/record.py, storage/keys.py, cql/types/ordered.py, and ColumnKind of schema/model.py */
+enum { ROW_FORMAT = 1, UNIFORM = 1, MARKER = 2, EXPIRING_ALL = 4, DELETION = 8, RAW_CLUSTERING = 16, META_BYTES = 21 };
+enum { LIVE, EXPIRING, TOMBSTONE };
+enum { ROW = 0x40, EMPTY = 0x10, VALUE = 0x20 };
+enum { PARTITION_KEY = 0, CLUSTERING = 1, REGULAR = 3 };
+
+enum { SIGNED, UNSIGNED, BYTES, UUID, TIMEUUID, OTHER };
+static const char *const SHAPES[] = {"signed", "unsigned", "bytes", "uuid", "timeuuid"};
+
+/* What the functions that read a row return. With FAILED an exception is set. */
+enum { FAILED = -1, LEFT = 0, TAKEN = 1 };
+
+typedef struct {
+    int shape;
+    uint8_t flip; /* 0xFF for a descending column, whose bytes are complemented */
+    Py_ssize_t width;
+    PyObject *decode;
+} Form;
+
+typedef struct {
+    const uint8_t *at; /* NULL: null */
+    Py_ssize_t size;
+    PyObject *owner; /* the value that a decoder in Python returned */
+} Cell;
+
+/* The cells of a row are those of the partition key, those of `clustering` columns, and one for each of `ids`. */
+typedef struct {
+    PyObject_HEAD
+    Py_ssize_t columns, partition_columns, ordered, clustering, regular;
+    Py_ssize_t *places; /* the cell of each column of the result */
+    uint16_t *ids;      /* ascending, each once */
+    Form *forms;        /* `ordered` ones, then `clustering` ones */
+    int reads_key, has_dropped;
+    int64_t dropped_us;
+} Copier;
+
+static int read_record(const Copier *self, PyObject *record, int64_t now_s, int64_t floor, Cell *cells, Py_ssize_t *dead) {
+    const uint8_t *at = bytes_of(record), *end = at + PyBytes_GET_SIZE(record);
+    if (end - at < 20 || at[0] != ROW_FORMAT || at[1] & RAW_CLUSTERING) return LEFT;
+    int flags = at[1], is_marked = flags & MARKER;
+    int64_t timestamp = (int64_t)get64(at + 10);
+    at += 18;
+    if (flags & UNIFORM) {
+        if (flags & EXPIRING_ALL) {
+            if (end - at < 12 || (int64_t)get64(at + 4) <= now_s) return LEFT;
+            at += 12;
+        }
+    } else if (is_marked) {
+        if (end - at < 20) return LEFT;
+        timestamp = (int64_t)get64(at);
+        is_marked = !get32(at + 8) || (int64_t)get64(at + 12) > now_s;
+        at += 20;
+    }
+    if (flags & DELETION) {
+        if (end - at < 16) return LEFT;
+        if ((int64_t)get64(at) > floor) floor = (int64_t)get64(at);
+        at += 16;
+    }
+    if (timestamp <= floor || (self->has_dropped && !is_marked) || end - at < 2) return LEFT;
+    Py_ssize_t count = get16(at), each = flags & UNIFORM ? 2 : 2 + META_BYTES, wanted = 0;
+    if (end - at - 2 < each * count) return LEFT;
+    const uint8_t *ids = at + 2, *meta = ids + 2 * count;
+    at = ids + each * count;
+    *dead = 0;
+    for (Py_ssize_t index = 0, before = -1; index < count; index++) {
+        int is_dead = 0;
+        if (!(flags & UNIFORM)) {
+            if ((int64_t)get64(meta + 1) <= floor || meta[0] > TOMBSTONE) return LEFT;
+            is_dead = meta[0] == TOMBSTONE || (meta[0] == EXPIRING && (int64_t)get64(meta + 13) <= now_s);
+            *dead += is_dead;
+            meta += META_BYTES;
+        }
+        Py_ssize_t id = get16(ids + 2 * index);
+        if (id <= before || end - at < 4) return LEFT;
+        before = id;
+        Py_ssize_t size = (int32_t)get32(at);
+        at += 4;
+        if (size < 0 && is_dead) size = 0;
+        if (size < 0 || size > end - at) return LEFT;
+        while (wanted < self->regular && self->ids[wanted] < id) cells[wanted++].at = NULL;
+        if (wanted < self->regular && self->ids[wanted] == id) cells[wanted++] = (Cell){is_dead ? NULL : at, size};
+        at += size;
+    }
+    while (wanted < self->regular) cells[wanted++].at = NULL;
+    if (at != end || (*dead && self->has_dropped)) return LEFT;
+    return flags & UNIFORM || is_marked || *dead < count ? TAKEN : LEFT;
+}
+
+static int call_decoder(const Form *form, PyObject *key, Py_ssize_t *offset, Cell *cell) {
+    PyObject *value, *pair = PyObject_CallFunction(form->decode, "On", key, *offset);
+    if (!pair) {
+        if (!PyErr_ExceptionMatches(PyExc_ValueError) && !PyErr_ExceptionMatches(PyExc_IndexError)) return FAILED;
+        PyErr_Clear();
+        return LEFT;
+    }
+    int is_parsed = PyArg_ParseTuple(pair, "Sn", &value, offset);
+    if (is_parsed) {
+        Py_XDECREF(cell->owner);
+        *cell = (Cell){bytes_of(value), PyBytes_GET_SIZE(value), Py_NewRef(value)};
+    }
+    Py_DECREF(pair);
+    if (!is_parsed) return FAILED;
+    return 0 <= *offset && *offset <= PyBytes_GET_SIZE(key) ? TAKEN : LEFT;
+}
+
+/* Decodes the ordered form at `offset` of the key into the same place of `room`, which is as long as the key. */
+static int read_form(const Form *form, PyObject *key, Py_ssize_t *offset, uint8_t *room, Cell *cell) {
+    if (form->shape == OTHER) return call_decoder(form, key, offset, cell);
+    const uint8_t *at = bytes_of(key) + *offset, *end = bytes_of(key) + PyBytes_GET_SIZE(key), flip = form->flip;
+    if (at == end) return LEFT;
+    uint8_t *to = room + *offset, marker = *at++ ^ flip;
+    Py_ssize_t size = 0;
+    if (marker != EMPTY) {
+        if ((form->shape == UUID ? marker & 0xF0 : marker) != VALUE) return LEFT;
+        if (form->shape == BYTES) {
+            for (;;) {
+                if (end - at < 2) return LEFT;
+                uint8_t byte = *at++ ^ flip, escape = byte ? 0xFF : *at++ ^ flip;
+                if (escape == 0x01) break;
+                if (escape != 0xFF) return LEFT;
+                to[size++] = byte;
+            }
+        } else {
+            size = form->shape >= UUID ? 16 : form->width;
+            if (end - at < size) return LEFT;
+            for (Py_ssize_t index = 0; index < size; index++) to[index] = *at++ ^ flip;
+            if (form->shape == SIGNED) to[0] ^= 0x80;
+            if (form->shape == TIMEUUID) put64(to + 8, get64(to + 8) ^ UINT64_C(0x8080808080808080));
+            if (form->shape == TIMEUUID || marker == (VALUE | 1)) {
+                uint16_t high = get16(to), middle = get16(to + 2);
+                put16(put16(put32(to, get32(to + 4)), middle), high);
+            }
+        }
+    }
+    cell->at = to;
+    cell->size = size;
+    *offset = at - bytes_of(key);
+    return TAKEN;
+}
+
+static int read_key(const Copier *self, PyObject *key, uint8_t *room, Cell *cells) {
+    const uint8_t *bytes = bytes_of(key);
+    Py_ssize_t size = PyBytes_GET_SIZE(key), at = 4;
+    int found;
+    if (size < at) return LEFT;
+    for (Py_ssize_t index = 0; index < self->ordered; index++) {
+        if ((found = read_form(&self->forms[index], key, &at, room, cells)) != TAKEN) return found;
+    }
+    at = self->ordered ? at + 3 : 14;
+    if (size < at) return LEFT;
+    Py_ssize_t end = at + get16(bytes + at - 2);
+    if (size <= end || bytes[end] != ROW) return LEFT;
+    for (Py_ssize_t index = 0; index < self->partition_columns; index++) {
+        Py_ssize_t length = end - at, around = 0;
+        if (self->partition_columns > 1) {
+            if (end - at < 3 || (length = get16(bytes + at)) > end - at - 3) return LEFT;
+            at += 2;
+            around = 1;
+        }
+        cells[index].at = bytes + at;
+        cells[index].size = length;
+        at += length + around;
+    }
+    if (at++ != end) return LEFT;
+    for (Py_ssize_t index = 0; index < self->clustering; index++) {
+        found = read_form(&self->forms[self->ordered + index], key, &at, room, &cells[self->partition_columns + index]);
+        if (found != TAKEN) return found;
+    }
+    return TAKEN;
+}
+
+static PyObject *joined(const Copier *self, const Cell *cells) {
+    Py_ssize_t size = 4 * self->columns;
+    for (Py_ssize_t index = 0; index < self->columns; index++) {
+        if (cells[self->places[index]].at) size += cells[self->places[index]].size;
+    }
+    PyObject *row = PyBytes_FromStringAndSize(NULL, size);
+    if (!row) return NULL;
+    uint8_t *to = bytes_of(row);
+    for (Py_ssize_t index = 0; index < self->columns; index++) {
+        const Cell *cell = &cells[self->places[index]];
+        to = cell->at ? put_bytes(put32(to, (uint32_t)cell->size), cell->at, cell->size) : put32(to, UINT32_MAX);
+    }
+    return row;
+}
+
+/* The keys and records are tuples, so that a decoder in Python can't take them away. */
+static PyObject *copy_all(const Copier *self, PyObject *keys, PyObject *records, int64_t now_s, PyObject *met, int64_t floor) {
+    Py_ssize_t count = PyTuple_GET_SIZE(keys), of_key = self->partition_columns + self->clustering, longest = 0;
+    if (PyTuple_GET_SIZE(records) != count) return PyErr_Format(PyExc_ValueError, "each key needs one record");
+    for (Py_ssize_t index = 0; index < count; index++) {
+        PyObject *key = PyTuple_GET_ITEM(keys, index), *record = PyTuple_GET_ITEM(records, index);
+        if (!PyBytes_Check(key) || (record != Py_None && !PyBytes_Check(record))) {
+            return PyErr_Format(PyExc_TypeError, "keys and records are bytes");
+        }
+        longest = Py_MAX(longest, PyBytes_GET_SIZE(key));
+    }
+    Cell *cells = PyMem_Calloc(1, (size_t)(of_key + self->regular) * sizeof(Cell) + (size_t)longest);
+    if (!cells) return PyErr_NoMemory();
+    uint8_t *room = (uint8_t *)(cells + of_key + self->regular);
+    PyObject *rows = PyList_New(0);
+    for (Py_ssize_t index = 0; rows && index < count; index++) {
+        PyObject *record = PyTuple_GET_ITEM(records, index);
+        Py_ssize_t dead = 0;
+        int found = record == Py_None ? LEFT : read_record(self, record, now_s, floor, cells + of_key, &dead);
+        if (dead && met == Py_None) found = LEFT;
+        if (found == TAKEN && self->reads_key) found = read_key(self, PyTuple_GET_ITEM(keys, index), room, cells);
+        if (found == TAKEN && dead) {
+            PyObject *pair = Py_BuildValue("nn", index, dead);
+            if (!pair || PyList_Append(met, pair) < 0) found = FAILED;
+            Py_XDECREF(pair);
+        }
+        PyObject *row = found == TAKEN ? joined(self, cells) : found == LEFT ? Py_NewRef(Py_None) : NULL;
+        if (!row || PyList_Append(rows, row) < 0) Py_CLEAR(rows);
+        Py_XDECREF(row);
+    }
+    for (Py_ssize_t index = 0; index < of_key; index++) Py_XDECREF(cells[index].owner);
+    PyMem_Free(cells);
+    return rows;
+}
+
+static PyObject *copy(PyObject *object, PyObject *const *args, Py_ssize_t count) {
+    const Copier *self = (Copier *)object;
+    PyObject *met = count > 3 ? args[3] : Py_None;
+    if (count < 3 || count > 5 || (met != Py_None && !PyList_Check(met))) {
+        return PyErr_Format(PyExc_TypeError, "copy takes keys, records, now_s, and perhaps a list and deleted_us");
+    }
+    int64_t now_s = PyLong_AsLongLong(args[2]);
+    if (now_s == -1 && PyErr_Occurred()) return NULL;
+    int64_t floor = count > 4 ? PyLong_AsLongLong(args[4]) : INT64_MIN;
+    if (floor == -1 && PyErr_Occurred()) return NULL;
+    if (self->has_dropped && self->dropped_us > floor) floor = self->dropped_us;
+    PyObject *keys = PySequence_Tuple(args[0]), *records = keys ? PySequence_Tuple(args[1]) : NULL;
+    PyObject *rows = records ? copy_all(self, keys, records, now_s, met, floor) : NULL;
+    Py_XDECREF(keys);
+    Py_XDECREF(records);
+    return rows;
+}
+
+/* Each of the following `take` functions returns 0 with an exception set if it fails. */
+
+static int take_forms(Form *forms, PyObject *given, Py_ssize_t count) {
+    for (Py_ssize_t index = 0; index < count; index++) {
+        PyObject *decode, *item = PySequence_GetItem(given, index);
+        Form *form = &forms[index];
+        const char *shape;
+        int descending, is_parsed = item && PyArg_ParseTuple(item, "snpO", &shape, &form->width, &descending, &decode);
+        if (is_parsed) {
+            while (form->shape < OTHER && strcmp(shape, SHAPES[form->shape])) form->shape++;
+            if (form->shape <= UNSIGNED && form->width < 1) form->shape = OTHER;
+            form->flip = descending ? 0xFF : 0;
+            form->decode = Py_NewRef(decode);
+        }
+        Py_XDECREF(item);
+        if (!is_parsed) return 0;
+    }
+    return 1;
+}
+
+static Py_ssize_t place_of_id(const Copier *self, Py_ssize_t id) {
+    Py_ssize_t low = 0, high = self->regular;
+    while (low < high) {
+        Py_ssize_t middle = (low + high) / 2;
+        if (self->ids[middle] < id) low = middle + 1;
+        else high = middle;
+    }
+    return low;
+}
+
+/* Until all columns are known, the place of a regular one is the complement of its id. */
+static int take_columns(Copier *self, PyObject *columns, Py_ssize_t *clustering) {
+    for (Py_ssize_t index = 0; index < self->columns; index++) {
+        PyObject *item = PySequence_GetItem(columns, index);
+        Py_ssize_t kind, number;
+        int is_parsed = item && PyArg_ParseTuple(item, "nn", &kind, &number);
+        Py_XDECREF(item);
+        if (!is_parsed) return 0;
+        Py_ssize_t end = kind == PARTITION_KEY ? self->partition_columns : kind == CLUSTERING || kind == REGULAR ? 1 << 16 : 0;
+        if (number < 0 || number >= end) return PyErr_Format(PyExc_ValueError, "column %zd can't be copied", index), 0;
+        self->places[index] = kind == REGULAR ? ~number : kind == CLUSTERING ? self->partition_columns + number : number;
+        self->reads_key |= kind != REGULAR;
+        if (kind == CLUSTERING) *clustering = Py_MAX(*clustering, number + 1);
+        Py_ssize_t place = place_of_id(self, number);
+        if (kind == REGULAR && (place == self->regular || self->ids[place] != number)) {
+            memmove(self->ids + place + 1, self->ids + place, (size_t)(self->regular++ - place) * sizeof(uint16_t));
+            self->ids[place] = (uint16_t)number;
+        }
+    }
+    for (Py_ssize_t index = 0; index < self->columns; index++) {
+        Py_ssize_t *place = &self->places[index];
+        if (*place < 0) *place = self->partition_columns + *clustering + place_of_id(self, ~*place);
+    }
+    return 1;
+}
+
+static int take_arguments(Copier *self, PyObject *args) {
+    PyObject *columns, *ordered = NULL, *clustering = NULL, *dropped_us = Py_None;
+    self->partition_columns = 1;
+    if (!PyArg_ParseTuple(args, "O|nOOO", &columns, &self->partition_columns, &ordered, &clustering, &dropped_us)) return 0;
+    if (self->partition_columns < 1 || self->partition_columns > UINT16_MAX) {
+        return PyErr_Format(PyExc_ValueError, "no partition key has so many columns"), 0;
+    }
+    self->has_dropped = dropped_us != Py_None;
+    if (self->has_dropped && (self->dropped_us = PyLong_AsLongLong(dropped_us)) == -1 && PyErr_Occurred()) return 0;
+    Py_ssize_t of_position = ordered ? PySequence_Size(ordered) : 0, of_clustering = 0;
+    if (of_position < 0 || (self->columns = PySequence_Size(columns)) < 0) return 0;
+    self->places = PyMem_Calloc((size_t)self->columns, sizeof(Py_ssize_t));
+    self->ids = PyMem_Calloc((size_t)self->columns, sizeof(uint16_t));
+    if (!self->places || !self->ids) return PyErr_NoMemory(), 0;
+    if (!take_columns(self, columns, &of_clustering)) return 0;
+    if (of_clustering && !clustering) return PyErr_Format(PyExc_ValueError, "clustering columns need their forms"), 0;
+    if (!(self->forms = PyMem_Calloc((size_t)(of_position + of_clustering), sizeof(Form)))) return PyErr_NoMemory(), 0;
+    self->ordered = of_position;
+    self->clustering = of_clustering;
+    return take_forms(self->forms, ordered, of_position) && take_forms(self->forms + of_position, clustering, of_clustering);
+}
+
+static PyObject *copier_new(PyTypeObject *type, PyObject *args, PyObject *keywords) {
+    if (keywords && PyDict_GET_SIZE(keywords)) return PyErr_Format(PyExc_TypeError, "RowCopier takes no keywords");
+    PyObject *self = type->tp_alloc(type, 0);
+    if (self && !take_arguments((Copier *)self, args)) Py_CLEAR(self);
+    return self;
+}
+
+static void copier_dealloc(PyObject *object) {
+    Copier *self = (Copier *)object;
+    for (Py_ssize_t index = 0; index < self->ordered + self->clustering; index++) Py_XDECREF(self->forms[index].decode);
+    PyMem_Free(self->forms);
+    PyMem_Free(self->ids);
+    PyMem_Free(self->places);
+    Py_TYPE(object)->tp_free(object);
+}
+
+static PyMethodDef copier_methods[] = {{"copy", (PyCFunction)(void (*)(void))copy, METH_FASTCALL}, {NULL}};
+
+static PyTypeObject CopierType = {
+    PyVarObject_HEAD_INIT(NULL, 0)
+    .tp_name = "ourodb.cql.plan.copying.RowCopier",
+    .tp_basicsize = sizeof(Copier),
+    .tp_flags = Py_TPFLAGS_DEFAULT,
+    .tp_new = copier_new,
+    .tp_dealloc = copier_dealloc,
+    .tp_methods = copier_methods,
+};
+
+static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "ourodb.cql.plan.copying", .m_size = -1};
+
+PyMODINIT_FUNC PyInit_copying(void) {
+    PyObject *module = PyModule_Create(&definition);
+    if (module && PyModule_AddType(module, &CopierType) < 0) Py_CLEAR(module);
+    return module;
+}
