@@ -126,6 +126,13 @@ class Store(Protocol):
         """The value, None when there is none, or LATER when answering would wait for the disk."""
         ...
 
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        """What ``get`` returns for each key, in their order.
+
+        The list may end early once its values have more than ``bytes_max``, but never before the first key.
+        """
+        ...
+
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         """Read a value for which ``get`` returned LATER off the loop, and call ``done`` on the loop with it or the
         error.
@@ -185,6 +192,19 @@ class Store(Protocol):
         Settles first. Many share one fsync.
         """
         ...
+
+
+def get_each(store: Store, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+    """``Store.get_all`` by one ``get`` for each key."""
+    values: list[bytes | None | Later] = []
+    for key in keys:
+        value = store.get(family, key)
+        values.append(value)
+        if isinstance(value, bytes):
+            bytes_max -= len(value)
+            if bytes_max < 0:
+                break
+    return values
 
 
 def value_of(store: Store | FrozenStore, family: int, key: bytes) -> bytes | None:

@@ -20,7 +20,7 @@ from tests.storage.tables import COUNTERS, GC_GRACE_S, PLAIN, WIDE
 
 from ourodb import limits
 from ourodb.cql.types.native import INT
-from ourodb.ports import LATER, Later, Store
+from ourodb.ports import LATER, Later, Store, get_each
 from ourodb.schema.model import Column, Table
 from ourodb.storage import counter
 from ourodb.storage.families import DATA
@@ -65,6 +65,9 @@ class LateStore:
         if self.asked % 3 == 0 and key not in self.fetched:
             return LATER
         return self.inner.get(family, key)
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        return get_each(self, family, keys, bytes_max)  # type: ignore[arg-type]
 
     def complete(self, wait: Wait) -> None:
         self.fetched.add(wait.key)

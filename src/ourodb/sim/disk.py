@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from ourodb.errors import OuroError, Overloaded, StoreError, StoreReadOnly
-from ourodb.ports import LATER, FrozenStore, Later, Write
+from ourodb.ports import LATER, FrozenStore, Later, Write, get_each
 from ourodb.sim.bounds import SIM_ABSENT_KEYS_MAX, SIM_WARM_KEYS_MAX
 from ourodb.sim.chance import Chance
 from ourodb.sim.loop import Loop
@@ -272,6 +272,9 @@ class SimStore:
             return LATER
         self._touch(family, key, value)
         return value
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        return get_each(self, family, keys, bytes_max)
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         self._loop.after(self._disk.fetch_ns(), self._fetched, (family, key, done))

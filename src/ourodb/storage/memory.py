@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from weakref import WeakSet
 
 from ourodb.errors import OuroError
-from ourodb.ports import Later, Store, Write
+from ourodb.ports import Later, Store, Write, get_each
 
 
 class _Family:
@@ -142,6 +142,9 @@ class MemoryStore:
 
     def get(self, family: int, key: bytes) -> bytes | None | Later:
         return self._families[family].values.get(key)
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        return get_each(self, family, keys, bytes_max)
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         done(self._families[family].values.get(key))

@@ -41,7 +41,7 @@ from rocksdict import Checkpoint, WriteBatch, WriteOptions
 from ourodb import limits
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.machine import memory_bytes
-from ourodb.ports import LATER, Later, Scheduler, Timer, Write
+from ourodb.ports import LATER, Later, Scheduler, Timer, Write, get_each
 from ourodb.storage.families import DATA, METADATA, NAMES, PAST
 from ourodb.storage.frozen import FrozenEngine
 from ourodb.storage.memory import overlaid
@@ -234,6 +234,9 @@ class RocksStore:
             return self._gets[family](key)  # type: ignore[no-any-return]
         except Exception as error:
             raise self._told(error) from error
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        return get_each(self, family, keys, bytes_max)
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         named = (family, key)
