@@ -219,6 +219,12 @@ class Config:
     cache_mb: int = _option(
         32, "Block cache size: memory for blocks read from data files, MiB.", least=1, most=1 << 20
     )
+    row_cache_mb: int = _option(
+        limits.ROW_CACHE_BYTES >> 20,
+        "Row cache size: memory for rows that were read by key, MiB. Under a memory limit the default is lower.",
+        least=limits.FETCHED_BYTES_MAX >> 20,
+        most=1 << 20,
+    )
     hint_window: int = _option(
         limits.HINT_WINDOW_S,
         "Seconds for which hints are kept for a node that is down. Use the same value on all nodes."

@@ -232,6 +232,7 @@ class Daemon:
             self.scheduler,
             memtable_bytes=config.memtable_mb << 20,
             cache_bytes=config.cache_mb << 20,
+            row_cache_bytes=config.row_cache_mb << 20,
             sync_period_ms=config.sync_period_ms if config.durability == "periodic" else None,
         )
         self._is_leaving = False

@@ -123,7 +123,7 @@ class Store(Protocol):
     """
 
     def get(self, family: int, key: bytes) -> bytes | None | Later:
-        """The value, None when there is none, or LATER when answering would wait for the disk."""
+        """The value, None when there is none, or, in DATA, LATER when answering would wait for the disk."""
         ...
 
     def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:

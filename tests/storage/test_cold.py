@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.durability.folders import HandScheduler, sync
+from tests.durability.folders import HandScheduler, data_files, sync
 from tests.storage.tables import PLAIN
 
 from ourodb import limits
 from ourodb.cql.types.native import INT
+from ourodb.errors import StoreDamaged
 from ourodb.ports import LATER, Later
 from ourodb.storage.families import DATA
 from ourodb.storage.mutation import Mutation, MutationBuilder
@@ -121,6 +122,25 @@ def test_what_is_kept_is_bounded(cold: ColdStore) -> None:
     assert cold.store.get(DATA, KEYS[0]) is LATER
 
 
+def test_fetches_end_in_their_order_and_damage_fails_only_its_own(cold: ColdStore) -> None:
+    draw = random.Random(9)
+    values = {key: draw.randbytes(9_000) for key in KEYS}
+    cold.put(values)
+    cold.store.close()
+    file = data_files(cold.path)[0]
+    content = file.read_bytes()
+    damaged = KEYS[150]
+    file.write_bytes(content.replace(values[damaged][100:200], bytes(100)))
+    cold.open()
+    heard: list[bytes | None | Exception] = []
+    for key in KEYS:
+        cold.store.fetch(DATA, key, heard.append)
+    cold.scheduler.run_until(lambda: len(heard) == len(KEYS))
+    assert isinstance(heard.pop(KEYS.index(damaged)), StoreDamaged)
+    assert heard == [values[key] for key in KEYS if key != damaged]
+    assert cold.store.damaged == 1
+
+
 def test_a_missing_key_is_missing(cold: ColdStore) -> None:
     cold.put(dict.fromkeys(KEYS[::2], b"value"))
     cold.restart()
@@ -131,19 +151,23 @@ def test_a_missing_key_is_missing(cold: ColdStore) -> None:
 
 
 @pytest.mark.parametrize("settled", [False, True])
-@pytest.mark.parametrize("how", ["put", "delete", "delete range"])
+@pytest.mark.parametrize("how", ["put", "batch", "delete", "delete range"])
 def test_a_write_overtakes_what_is_being_fetched(cold: ColdStore, how: str, settled: bool) -> None:
     """The reader thread has the old value, and it isn't delivered yet."""
     old, new = random.Random(4).randbytes(3 << 20), random.Random(5).randbytes(3 << 20)
     cold.put({b"key": old})
     cold.restart()
     heard: list[bytes | None | Exception] = []
-    cold.store.fetch(DATA, b"key", heard.append)
-    cold.store.fetch(DATA, b"key", heard.append)
-    cold.scheduler.wait_for_handed(2)
-    expected = new if how == "put" else None
+    for count in (1, 2):
+        cold.store.fetch(DATA, b"key", heard.append)
+        cold.scheduler.wait_for_handed(count)
+    expected = new if how in ("put", "batch") else None
     if how == "delete range":
         cold.store.delete_range(DATA, b"a", b"z")
+    elif how == "batch":
+        batch = cold.store.batch()
+        batch.add([(DATA, b"key", expected)])
+        batch.write()
     else:
         cold.store.apply([(DATA, b"key", expected)])
     if settled:
@@ -157,15 +181,19 @@ def test_a_write_overtakes_what_is_being_fetched(cold: ColdStore, how: str, sett
     assert found == expected
 
 
-@pytest.mark.parametrize("how", ["put", "delete", "delete range"])
+@pytest.mark.parametrize("how", ["put", "batch", "delete", "delete range"])
 def test_a_write_overtakes_what_was_fetched(cold: ColdStore, how: str) -> None:
     old, new = random.Random(6).randbytes(3 << 20), random.Random(7).randbytes(3 << 20)
     cold.put({b"key": old})
     cold.restart()
     assert cold.fetch(b"key") == old
-    expected = new if how == "put" else None
+    expected = new if how in ("put", "batch") else None
     if how == "delete range":
         cold.store.delete_range(DATA, b"a", b"z")
+    elif how == "batch":
+        batch = cold.store.batch()
+        batch.add([(DATA, b"key", expected)])
+        batch.write()
     else:
         cold.store.apply([(DATA, b"key", expected)])
     sync(cold.store)

@@ -302,7 +302,26 @@ APPLIED_RECORDS_MAX: Final = FETCHES_AT_ONCE_MAX
 """Records in one piece of a write that may be split, so that all its keys can be fetched at once and kept."""
 
 FETCHED_BYTES_MAX: Final = 16 * MIB
-"""Values fetched from disk that the store caches for callers that wait for several."""
+"""Values fetched from disk that the store caches for callers that wait for several: the least size of its row cache."""
+
+ROW_CACHE_BYTES: Final = 128 * MIB
+"""Records that were read lately, with their keys and what Python needs for both."""
+
+ROW_CACHE_PARTS: Final = 16
+"""By default the row cache takes at most one of so many parts of a memory limit."""
+
+CACHED_RECORDS_MAX: Final = 1 << 18
+"""Keys in the row cache. The loop waits while their dict is rebuilt or emptied."""
+
+CACHED_RECORD_BYTES_MAX: Final = 16 * 1024
+"""A longer record is cached only for a caller that has waited for it: copying it costs more than finding it."""
+
+READER_THREADS: Final = 4
+"""Reads of cold keys that are at the disk at once."""
+
+READ_AT_ONCE_MAX: Final = 16
+READ_AT_ONCE_BYTES: Final = 1 * MIB
+"""Cold keys that a reader thread takes in one go; after values of so many bytes it starts again with one."""
 
 PURGE_SLICE_KEYS: Final = 512
 """Stored keys that a purge examines in one time slice."""

@@ -49,7 +49,7 @@ JOINS: Final = "joins"
 PACKAGES: Final = ("duckdb", "nanoarrow", "numpy", "sqlglot")
 
 NODE_MB: Final = 256
-"""Left to a node beside its memtables and its cache, where memory is limited."""
+"""Left to a node beside its memtables and its caches, where memory is limited."""
 
 MISSING: Final = "Joins and other SQL need some more packages where this node runs: pip install 'ourodb[sql]'"
 
@@ -63,11 +63,17 @@ def own_address(listen: str) -> str:
 
 
 def within_memory(config: Config, limit_bytes: int | None) -> Config:
-    """Return the config with ``joins_mb`` lowered to fit a memory limit, unless the operator has set it."""
-    option = OPTIONS["joins_mb"]
-    if limit_bytes is None or config.joins_mb != option.default:
+    """Return the config with the defaults of ``row_cache_mb`` and ``joins_mb`` lowered to fit a memory limit."""
+    if limit_bytes is None:
         return config
-    node_mb = NODE_MB + config.cache_mb + config.memtable_mb * limits.MEMTABLES_MAX
+    option = OPTIONS["row_cache_mb"]
+    if config.row_cache_mb == option.default:
+        share_mb = max(limit_bytes // limits.ROW_CACHE_PARTS >> 20, option.metadata["least"])
+        config = replace(config, row_cache_mb=min(config.row_cache_mb, share_mb))
+    option = OPTIONS["joins_mb"]
+    if config.joins_mb != option.default:
+        return config
+    node_mb = NODE_MB + config.cache_mb + config.row_cache_mb + config.memtable_mb * limits.MEMTABLES_MAX
     fitting_mb = max(joining_mb_within(limit_bytes - (node_mb << 20)), option.metadata["least"])
     if fitting_mb >= config.joins_mb:
         return config

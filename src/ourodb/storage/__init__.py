@@ -36,5 +36,6 @@ Expired and deleted data is removed by ``purge``, which follows an index by hour
 keep old values for reads as of a time (``past``).
 
 RocksDB caches blocks, and the filters and indexes of data files in pieces of that size, so a key costs a few blocks
-however large its file is. Its compactions run at a lower priority than requests (``opening``).
+however large its file is. Its compactions run at a lower priority than requests (``opening``). Records that
+were read by key are cached in front of it (``row_cache``).
 """

@@ -2,8 +2,8 @@
 
 The writes of one loop pass collect in an overlay, which reads check first. ``settle`` writes them as one batch, which
 halves the cost of a put. Acknowledgements wait for ``settle``, or under ``group`` durability for the next fsync. One
-flusher thread fsyncs the write-ahead log (the only call that releases the GIL for long), and all writes that arrive
-meanwhile share the next fsync.
+flusher thread fsyncs the write-ahead log (that call releases the GIL), and all writes that arrive meanwhile
+share the next fsync.
 
 **Damage.** RocksDB is configured to cut a torn tail of its log and to refuse damage elsewhere. A flipped bit near the
 end of the log looks like a torn tail to it. So after each fsync the store records the sequence number in ``SYNCED``,
@@ -17,9 +17,9 @@ read-only until a probe write succeeds. It refuses fsyncs meanwhile, because the
 sync a log with a cut-off write.
 
 **Cold reads.** While the data files are smaller than half of the machine's memory, they are assumed to be in the page
-cache and are read at once. Beyond that, a key that the engine doesn't have in memory returns LATER, and a thread reads
-it. The value stays in a bounded cache until the key is written, so the retried request finds it even if it is too large
-for the engine's cache, or if many other keys are fetched too.
+cache and are read at once. Beyond that, a key of DATA that isn't in memory returns LATER, and a thread reads it
+(``readers``). The value goes into the cache of records (``row_cache``), so the retried request finds it even if it is
+too large for the engine's cache, or if many other keys are fetched too.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakSet
@@ -41,11 +42,13 @@ from rocksdict import Checkpoint, WriteBatch, WriteOptions
 from ourodb import limits
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.machine import memory_bytes
-from ourodb.ports import LATER, Later, Scheduler, Timer, Write, get_each
+from ourodb.ports import LATER, Later, Scheduler, Timer, Write
 from ourodb.storage.families import DATA, METADATA, NAMES, PAST
 from ourodb.storage.frozen import FrozenEngine
 from ourodb.storage.memory import overlaid
 from ourodb.storage.opening import FULL_DISK, open_engine, open_synced, write_synced
+from ourodb.storage.readers import Readers
+from ourodb.storage.row_cache import RowCache
 
 log = structlog.get_logger()
 
@@ -60,8 +63,6 @@ ENDED: Final = "Shutdown in progress"
 """The start of the engine's error after its background work was cancelled."""
 WRITING_OUT: Final = "rocksdb.num-running-flushes"
 """The property that counts the running flushes of all families."""
-
-_MISSING: Final[Any] = object()
 
 
 class Trouble(Enum):
@@ -153,6 +154,7 @@ class RocksStore:
         *,
         memtable_bytes: int = limits.MEMTABLE_BYTES,
         cache_bytes: int = limits.BLOCK_CACHE_BYTES,
+        row_cache_bytes: int = limits.FETCHED_BYTES_MAX,
         sync_period_ms: int | None = None,
     ) -> None:
         """Open the store, or make it.
@@ -186,12 +188,12 @@ class RocksStore:
         self._dirty = False
         self._batch_followers: list[Callable[[OuroError | None], None]] = []
         self._may_be_cold = False
-        self._fetching: dict[tuple[int, bytes], int] = {}
-        """The keys that the reader thread is fetching, each with its number of requests."""
-        self._overtaken: dict[tuple[int, bytes], None] = {}
-        """Those of them that were written to since: what the thread read may be out of date."""
-        self._fetched: dict[tuple[int, bytes], bytes | None] = {}
-        self._fetched_bytes = 0
+        self._cache = RowCache(row_cache_bytes)
+        self._cached = self._cache.records
+        self._fetching: dict[bytes, int] = {}
+        """The keys that the reader threads are fetching, each with its number of requests."""
+        self._overtaken: dict[bytes, None] = {}
+        """Those of them that the engine has written since: what a thread read may be out of date."""
         self._frozen: WeakSet[FrozenEngine] = WeakSet()
         self._memory_bytes = memory_bytes()
         try:
@@ -206,8 +208,7 @@ class RocksStore:
         self._closed = False
         self._flusher = threading.Thread(target=self._flush_loop, name="ouro-flusher", daemon=True)
         self._flusher.start()
-        self._fetches: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._reader: threading.Thread | None = None
+        self._readers: Readers | None = None
         self._deleted: queue.SimpleQueue[tuple[int, bytes, bytes] | None] = queue.SimpleQueue()
         """Ranges whose disk space is to be given back."""
         self._room_maker: threading.Thread | None = None
@@ -215,77 +216,80 @@ class RocksStore:
     # Reading
 
     def get(self, family: int, key: bytes) -> bytes | None | Later:
-        value = self._pending[family].get(key, _MISSING)
-        if value is not _MISSING:
-            return value  # type: ignore[no-any-return]
+        value: bytes | None | Later = self._pending[family].get(key, LATER)
+        if value is not LATER:
+            return value
+        if family != DATA:
+            return self._stored(family, key)
+        value = self._cached.get(key, LATER)
+        return self._uncached(key) if value is LATER else value
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        pending, cached = self._pending[family], self._cached
+        values: list[bytes | None | Later] = []
+        for key in keys:
+            value: bytes | None | Later
+            if family != DATA or key in pending:
+                value = self.get(family, key)
+            else:
+                value = cached.get(key, LATER)
+                if value is LATER:
+                    value = self._uncached(key)
+            values.append(value)
+            if isinstance(value, bytes):
+                bytes_max -= len(value)
+                if bytes_max < 0:
+                    break
+        return values
+
+    def _stored(self, family: int, key: bytes) -> bytes | None:
+        try:
+            value: bytes | None = self._gets[family](key)
+        except Exception as error:
+            raise self._told(error) from error
+        return value
+
+    def _uncached(self, key: bytes) -> bytes | None | Later:
+        """Ask the engine for a key of DATA, and offer its answer to the cache."""
+        value: bytes | None
         try:
             if self._may_be_cold:
-                value = self._fetched.get((family, key), _MISSING)
-                if value is not _MISSING:
-                    return value  # type: ignore[no-any-return]
-                may_exist, found = self._columns[family].key_may_exist(key, True)
-                if not may_exist:
-                    return None
-                if not found:
+                may_exist, value = self._columns[DATA].key_may_exist(key, True)
+                if may_exist and not value:
                     # The engine also returns an empty value if not even a data file's index is in memory.
                     self.laters += 1
                     return LATER
-                return found  # type: ignore[no-any-return]
-            return self._gets[family](key)  # type: ignore[no-any-return]
+                if not may_exist:
+                    value = None
+            else:
+                value = self._gets[DATA](key)
         except Exception as error:
             raise self._told(error) from error
-
-    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
-        return get_each(self, family, keys, bytes_max)
+        self._cache.offer(key, value)
+        return value
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
-        named = (family, key)
-        self._fetching[named] = self._fetching.get(named, 0) + 1
-        if key in self._pending[family]:
-            self._overtaken[named] = None
+        assert family == DATA, "no other family answers LATER"
+        if self._readers is None:
+            self._readers = Readers(self._columns[DATA], self._scheduler.from_thread)
+        self._fetching[key] = self._fetching.get(key, 0) + 1
+        self._readers.read(key, partial(self._fetched, key, done))
 
-        def read() -> None:
-            result: bytes | None | Exception
-            try:
-                result = self._gets[family](key)
-            except Exception as error:
-                result = self._told(error)
-            self._scheduler.from_thread(lambda: deliver(result))
-
-        def deliver(result: bytes | None | Exception) -> None:
-            if named not in self._overtaken and not isinstance(result, Exception):
-                self._keep(named, result)
-            self._fetching[named] -= 1
-            if not self._fetching[named]:
-                del self._fetching[named]
-                self._overtaken.pop(named, None)
-            done(result)
-
-        if self._reader is None:
-            self._reader = threading.Thread(target=self._read_loop, name="ouro-reader", daemon=True)
-            self._reader.start()
-        self._fetches.put(read)
-
-    def _keep(self, named: tuple[int, bytes], value: bytes | None) -> None:
-        """Cache a fetched value, evicting the oldest first."""
-        self._forget_fetched(named)
-        self._fetched[named] = value
-        self._fetched_bytes += len(named[1]) + len(value or b"")
-        while self._fetched_bytes > limits.FETCHED_BYTES_MAX and len(self._fetched) > 1:
-            self._forget_fetched(next(iter(self._fetched)))
-
-    def _forget_fetched(self, named: tuple[int, bytes]) -> None:
-        value = self._fetched.pop(named, _MISSING)
-        if value is not _MISSING:
-            self._fetched_bytes -= len(named[1]) + len(value or b"")
-
-    def _overtake(self, writes: Iterable[Write]) -> None:
-        """Invalidate the cached values and running fetches of these keys."""
-        for family, key, _ in writes:
-            named = (family, key)
-            self._forget_fetched(named)
-            if named in self._fetching:
-                self._overtaken[named] = None
+    def _fetched(
+        self, key: bytes, done: Callable[[bytes | None | Exception], None], result: bytes | None | Exception
+    ) -> None:
+        is_overtaken = key in self._overtaken
+        others = self._fetching.pop(key) - 1
+        if others:
+            self._fetching[key] = others
+        elif is_overtaken:
+            del self._overtaken[key]
+        if isinstance(result, Exception):
+            done(self._told(result))
+            return
+        if not is_overtaken:
+            self._cache.keep(key, result)
+        done(result)
 
     def scan(
         self, family: int, start: bytes, end: bytes, *, reverse: bool = False
@@ -352,9 +356,6 @@ class RocksStore:
     def apply(self, writes: Iterable[Write]) -> None:
         if self.read_only is not None:
             raise self._refusal()
-        if self._fetched or self._fetching:
-            writes = tuple(writes)
-            self._overtake(writes)
         pending = self._pending
         for family, key, value in writes:
             pending[family][key] = value
@@ -375,12 +376,16 @@ class RocksStore:
             raise StoreReadOnly(f"this node is read-only: {self.read_only}")
         if self._dirty:
             self._write_pending()
-        known = [named for named in (*self._fetched, *self._fetching) if named in keys]
         try:
             self._db.write(batch, self._write_options)
         except Exception as error:
             raise self._told(error) from error
-        self._overtake([(*named, None) for named in known])
+        for family, key in keys:
+            if family == DATA and key in self._cached:
+                self._cache.forget(key)
+        for key in self._fetching:
+            if (DATA, key) in keys:
+                self._overtaken[key] = None
         self.puts += len(keys)
         self._sync_soon()
 
@@ -388,7 +393,9 @@ class RocksStore:
         changed = self._pending[family]
         for key in [key for key in changed if start <= key < end]:
             del changed[key]
-        self._overtake([(*named, None) for named in (*self._fetched, *self._fetching)])
+        if family == DATA:
+            self._cache.clear()
+            self._overtaken = dict.fromkeys(self._fetching)
         try:
             self._columns[family].delete_range(start, end)
         except Exception as error:
@@ -444,13 +451,12 @@ class RocksStore:
         for family, changed in enumerate(self._pending):
             if not changed:
                 continue
-            handle = self._handles[family]
-            put, delete = batch.put, batch.delete
+            batch.set_default_column_family(self._handles[family])
             for key, value in changed.items():
                 if value is None:
-                    delete(key, handle)
+                    del batch[key]
                 else:
-                    put(key, value, handle)
+                    batch[key] = value
             self.puts += len(changed)
         try:
             self._db.write(batch, self._write_options)
@@ -459,6 +465,12 @@ class RocksStore:
                 # Set before the flusher thread can sync the log.
                 self._trouble = Trouble.FULL
             raise self._told(error) from error
+        written = self._pending[DATA]
+        self._cache.follow(written)
+        if self._fetching:
+            for key in written:
+                if key in self._fetching:
+                    self._overtaken[key] = None
         self._end_batch(None)
 
     def _end_batch(self, error: OuroError | None) -> None:
@@ -524,11 +536,6 @@ class RocksStore:
         self._flush_on()
         for done in waiting:
             done(failure)
-
-    def _read_loop(self) -> None:
-        """The reader thread."""
-        while (read := self._fetches.get()) is not None:
-            read()
 
     # Upkeep
 
@@ -660,9 +667,8 @@ class RocksStore:
             self._sync_timer.cancel()
         self._flush_wanted.put(False)
         self._flusher.join()
-        if self._reader is not None:
-            self._fetches.put(None)
-            self._reader.join()
+        if self._readers is not None:
+            self._readers.close()
         failure: Exception | None = None
         try:
             self.settle()
@@ -689,6 +695,7 @@ class RocksStore:
         self._columns.clear()
         self._handles.clear()
         self._gets.clear()
+        self._cache.clear()
         try:
             self._db.close()
         except Exception as error:

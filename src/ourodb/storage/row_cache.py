@@ -1,0 +1,116 @@
+"""The records that were read lately, in a dict in front of the engine: a hit costs a fraction of the engine's get.
+
+The cache says what the engine has, including that it has nothing under a key. Writes that wait for the end of the pass
+lie over it, and reach it only once the engine has taken them, so a lost batch leaves no trace. Only reads bring keys
+in; a write replaces the record of a key that is there.
+
+A hit changes nothing, and the oldest keys leave first. A full cache admits only one of several keys that it is offered.
+So a key that is read often soon gets in, and reads that spread over far more keys than fit pay for few evictions.
+
+Only the loop's thread uses it.
+
+Source: Qureshi et al. 2007, "Adaptive insertion policies for high performance caching" (bimodal insertion).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb import limits
+from ourodb.ports import LATER, Later
+
+ENTRY_BYTES: Final = 160
+"""What CPython needs beside the bytes of key and record: two objects, and their place in a partly empty dict."""
+
+ADMITS_ONE_IN: Final = 16
+
+EVICTED_BYTES: Final = 256 * 1024
+EVICTED_KEYS: Final = 1024
+"""Keys leave in groups, since a dict finds its oldest key by stepping over all that have left before."""
+
+
+class RowCache:
+    """A bounded map of keys of the family DATA to their records.
+
+    Attributes:
+        records: None for a key that the engine doesn't have. Callers only read it.
+        size_bytes: the memory that they take.
+    """
+
+    __slots__ = ("_bytes_max", "_is_full", "_passed_over", "records", "size_bytes")
+
+    def __init__(self, bytes_max: int) -> None:
+        self.records: dict[bytes, bytes | None] = {}
+        self.size_bytes = 0
+        self._bytes_max = bytes_max
+        self._is_full = False
+        self._passed_over = 0
+
+    def offer(self, key: bytes, record: bytes | None) -> None:
+        """Keep what the engine has returned for a key that isn't here, if that is worth it."""
+        if self._is_full:
+            self._passed_over += 1
+            if self._passed_over < ADMITS_ONE_IN:
+                return
+            self._passed_over = 0
+        if record is None or len(record) <= limits.CACHED_RECORD_BYTES_MAX:
+            self._add(key, record)
+
+    def keep(self, key: bytes, record: bytes | None) -> None:
+        """Keep a record of any size as the newest, for a request that has waited for it and will ask again."""
+        self.forget(key)
+        self._add(key, record)
+
+    def follow(self, written: dict[bytes, bytes | None]) -> None:
+        """Take over what the engine has written; None deletes."""
+        records = self.records
+        grown = 0
+        for key, record in written.items():
+            old = records.get(key, LATER)
+            if isinstance(old, Later):
+                continue
+            length = 0 if record is None else len(record)
+            if length > limits.CACHED_RECORD_BYTES_MAX:
+                self.forget(key)
+                continue
+            records[key] = record
+            grown += length if old is None else length - len(old)
+        self.size_bytes += grown
+        if self.size_bytes > self._bytes_max:
+            self._evict()
+
+    def forget(self, key: bytes) -> None:
+        record = self.records.pop(key, LATER)
+        if not isinstance(record, Later):
+            self.size_bytes -= _size(key, record)
+
+    def clear(self) -> None:
+        self.records.clear()
+        self.size_bytes = 0
+        self._is_full = False
+
+    def _add(self, key: bytes, record: bytes | None) -> None:
+        self.records[key] = record
+        self.size_bytes += _size(key, record)
+        if self.size_bytes > self._bytes_max or len(self.records) > limits.CACHED_RECORDS_MAX:
+            self._evict()
+
+    def _evict(self) -> None:
+        """Let the oldest keys go until there is room for some more; the newest stays."""
+        self._is_full = True
+        records = self.records
+        excess_bytes = self.size_bytes - self._bytes_max + EVICTED_BYTES
+        excess_keys = len(records) - limits.CACHED_RECORDS_MAX + EVICTED_KEYS
+        others = len(records) - 1
+        leaving: list[bytes] = []
+        for key, record in records.items():
+            if len(leaving) == others or (excess_bytes <= 0 and len(leaving) >= excess_keys):
+                break
+            leaving.append(key)
+            excess_bytes -= _size(key, record)
+        for key in leaving:
+            self.forget(key)
+
+
+def _size(key: bytes, record: bytes | None) -> int:
+    return ENTRY_BYTES + len(key) + (0 if record is None else len(record))
