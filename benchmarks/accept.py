@@ -469,7 +469,7 @@ def stored_rows(count: int) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
     statements = statements_of(LOAD)
     schema = schema_of(statements.keyspace, statements.table)
     plan = compile_modification(statements.by_kind[INSERT], schema)
-    assert plan.fast is not None
+    assert plan.recipe is not None
     workload = Workload(replace(LOAD, reads=1.0), 0)
     now_us = time.time_ns() // 1000
 
@@ -478,7 +478,7 @@ def stored_rows(count: int) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
         values = []
         while reader.remaining():
             values.append(reader.nullable_bytes())
-        mutation = plan.fast(values, now_us, now_us // 1_000_000)
+        mutation = plan.recipe.mutation(values, now_us, now_us // 1_000_000)
         ((suffix, record),) = mutation.writes
         return plan.keys.prefix(mutation.position) + suffix, record
 

@@ -170,10 +170,10 @@ class ConditionalWrites:
         ids = list_cell_ids or self._list_cell_ids
         at = options.timestamp_us if timestamp is None else timestamp
         for done, (plan, values) in enumerate(statements, 1):
-            fast = None if plan.keys.incarnation in ordered else plan.fast
-            mutation = None if fast is None else fast(values, at, options.now_s)
+            recipe = None if plan.keys.incarnation in ordered else plan.recipe
+            mutation = None if recipe is None else recipe.mutation(values, at, options.now_s)
             if mutation is not None:
-                changes.add(plan.keys, mutation, options.now_s)
+                changes.add(plan.keys, mutation)
             else:
                 yield from plan.adding_to(changes, values, options, ids, _no_row, timestamp)
             if not done % limits.STEP_UNITS:

@@ -31,7 +31,7 @@ from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.replica.writes import OnWritten, Writes
 from ourodb.replication.routes import KeyspaceRoutes, Route, Routing
 from ourodb.ring.hints import Hints
-from ourodb.ring.write import Over, Together, WriteContext, WriteOperation, writing_all
+from ourodb.ring.write import Over, Together, WriteContext, WriteOperation, write_together, writing_all
 from ourodb.schema.keyspaces import LOCAL
 from ourodb.storage.mutation import Mutation
 from ourodb.time_slices import SlicedWork
@@ -171,6 +171,15 @@ class Coordinator:
         self.peers.check_room()
         WriteOperation(self.writing, mutation, route, need, "SIMPLE", done).start(now_s)
 
+    def write_together(
+        self, route: Route, mutations: list[Mutation], level: int, now_s: int, done: OnWritten
+    ) -> None:
+        """Write unrelated mutations of one table that have the same replicas on the ring. Raises as ``write``."""
+        if len(mutations) == 1:
+            self.write(route.keyspace.name, mutations[0], level, now_s, done)
+        else:
+            write_together(self.writing, mutations, route, level, now_s, done)
+
     def writing_all(
         self,
         changes: Sequence[tuple[str, Mutation]],
@@ -246,14 +255,14 @@ class Coordinator:
 
     # Reads
 
-    def is_answered_here(self, route: Route, level: int) -> bool:
-        """Whether this node alone answers a read of a partition at this level.
+    def is_answered_here(self, route: Route, level: int, count: int = 1) -> bool:
+        """Whether this node alone answers ``count`` reads of single partitions at this level.
 
         Raises:
             Unavailable, InvalidRequest: the level can't be met, or isn't allowed.
         """
         if isinstance(route, RangeRoute):
-            return self.fetches.ranges.reads_here(route, level)
+            return self.fetches.ranges.reads_here(route, level, count)
         return route.read_nodes(level) == (self.peers.me,)
 
     def fetch(self, command: ReadCommand, route: Route, level: int) -> AnyFetch:
@@ -268,12 +277,12 @@ class Coordinator:
         replica = self.range_client.range_store.replicas.get(route.range.id)
         return replica is not None and replica.leads
 
-    def confirm(self, route: Route, position: bytes, level: int, done: Certain) -> None:
-        """Tell ``done`` once the partition can be read from this node's store. Raises as ``fetch``."""
+    def confirm(self, route: Route, positions: list[bytes], level: int, done: Certain) -> None:
+        """Tell ``done`` once the partitions can be read from this node's store. Raises as ``fetch``."""
         assert isinstance(route, RangeRoute)
         self.range_client.check(route, level, write=False)
         self.peers.check_room()
-        Confirmation(self.range_client, route, level, done).start(position)
+        Confirmation(self.range_client, route, positions, level, done).start()
 
     def route_of(self, keyspace: str, position: bytes) -> Route:
         return self.routes(keyspace).find(position)

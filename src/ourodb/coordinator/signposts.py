@@ -24,7 +24,8 @@ from ourodb.cql.analysis.bound import ColumnSpec
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
 from ourodb.cql.wire.codes import TABLETS_PAYLOAD
 from ourodb.cql.wire.primitives import Value
-from ourodb.ranges.routes import RangeRoutes
+from ourodb.replication.routes import Route
+from ourodb.schema.model import KEY
 from ourodb.storage.keys import composite, token_start
 
 _TABLET: Final = struct.Struct(">iqiqiiii16sii")
@@ -49,13 +50,21 @@ class Signposts:
         if not indexes or len(values) != len(variables):
             return None
         routes = self._coordinator.routes(variables[indexes[0]].keyspace)
-        if not isinstance(routes, RangeRoutes) or not routes.by_hash:
+        if not routes.keyspace.has_leaders:
             return None
         key = [value for value in [values[index] for index in indexes] if isinstance(value, bytes)]
         if len(key) != len(indexes):
             return None
-        route = routes.find(token_start(token(key[0] if len(key) == 1 else composite(key))))
-        assert route.range is not None
+        return self._payload(routes.find(token_start(token(key[0] if len(key) == 1 else composite(key)))))
+
+    def has_any(self, routes: Sequence[Route]) -> bool:
+        """Whether a request on one of these routes gets a payload."""
+        return any(self._payload(route) is not None for route in routes)
+
+    def _payload(self, route: Route) -> dict[str, bytes | None] | None:
+        sharding = route.keyspace.sharding
+        if route.range is None or (sharding is not None and sharding.by == KEY):
+            return None
         client = self._coordinator.range_client
         leader = client.leader_of(route.range)
         member = self._coordinator.cluster.members.get(leader)

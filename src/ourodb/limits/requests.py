@@ -114,6 +114,12 @@ TURNS_MS: Final = 10
 REQUESTS_PER_TURN: Final = 16
 """Queued requests of one client that start before the next client's turn."""
 
+BUNDLE_REQUESTS_MAX: Final = 64
+BUNDLE_BYTES_MAX: Final = 128 * KIB
+"""Of the requests that recipes bind at once, and so of a bundle (``session.bundles``)."""
+
+TTL_SECONDS_MAX: Final = 20 * 365 * 24 * 60 * 60
+
 OVERDUE_MS: Final = 500
 """A request queued this long is overdue, and is refused if its client sends without waiting for responses."""
 

@@ -133,6 +133,10 @@ class Tallies:
             self._of(verb, "", "") for verb in (OTHER, BATCH, TRANSACTION, JOIN)
         )
 
+    def answered_all(self, answer: Answered, count: int) -> None:
+        """Count several responses of the same kind and age."""
+        self._answered += [answer] * count
+
     def failed(self, answer: Answered, error: RequestError) -> int:
         """Count an error response, and return the request's latency."""
         took_ns = self._now_ns() - answer.since_ns

@@ -11,7 +11,7 @@ from ourodb.ports import NodeId
 from ourodb.replication.consistency import misuse, quorum, unavailable
 from ourodb.replication.peers import Peers
 from ourodb.replication.routes import Distance, KeyspaceRoutes, Route
-from ourodb.schema.model import KEY, Keyspace
+from ourodb.schema.model import Keyspace
 
 
 class RangeRoute(Route):
@@ -45,13 +45,9 @@ class RangeRoute(Route):
 
 
 class RangeRoutes(KeyspaceRoutes):
-    """The routes of one keyspace with leaders.
+    """The routes of one keyspace with leaders."""
 
-    Attributes:
-        by_hash: its ranges are ranges of tokens.
-    """
-
-    __slots__ = ("_led", "by_hash")
+    __slots__ = ("_led",)
 
     def __init__(
         self, keyspace: Keyspace, view: ClusterView, peers: Peers, data_center: str, distance: Distance
@@ -60,7 +56,6 @@ class RangeRoutes(KeyspaceRoutes):
             (each for each in view.ranges.values() if each.keyspace == keyspace.name),
             key=lambda each: each.start,
         )
-        self.by_hash = keyspace.sharding is None or keyspace.sharding.by != KEY
         placement = Placement(
             [each.start for each in self._led[1:]],
             [ReplicaSet(each.nodes, view.members) for each in self._led],

@@ -110,6 +110,7 @@ class Route:
         local: this node is in one of the sets.
         reads_here: this node is in the set that reads go to, so it has the complete range.
         alone: this node is the only replica.
+        alike: the first route that was made to the same nodes, if that is another one.
         remote: the other live replicas of both sets with their links, nearest first.
         down: replicas of both sets that the failure detector considers down.
         data_centers: the data centre of each replica.
@@ -120,6 +121,7 @@ class Route:
         "_needs",
         "_reads",
         "_routes",
+        "alike",
         "alone",
         "data_centers",
         "down",
@@ -138,6 +140,7 @@ class Route:
         peers, me = routes.peers, routes.peers.me
         self._routes = routes
         self.range: Range | None = None
+        self.alike: Route | None = None
         self.epoch = routes.epoch
         self.keyspace = routes.keyspace
         self.other_keyspace = routes.other_keyspace
@@ -330,6 +333,7 @@ class KeyspaceRoutes:
 
     __slots__ = (
         "_bounds",
+        "_first",
         "_made",
         "_others",
         "_routes",
@@ -378,6 +382,7 @@ class KeyspaceRoutes:
             self._overlay(placement, after, reads_after=reads_after)
         self._routes: list[Route | None] = [None] * len(self._sets)
         self._made: dict[tuple[ReplicaSet, ReplicaSet | None], Route] = {}
+        self._first: dict[tuple[frozenset[NodeId], frozenset[NodeId]], Route] = {}
 
     def _overlay(self, placement: Placement, after: Placement, *, reads_after: bool) -> None:
         self._bounds, self._sets, self._others = [], [], []
@@ -393,6 +398,18 @@ class KeyspaceRoutes:
         index = bisect_right(self._bounds, position)
         route = self._routes[index]
         return self._at(index) if route is None else route
+
+    def divide(self, positions: list[bytes]) -> dict[Route, list[int]]:
+        """Return the indexes of positions by route. Routes to the same nodes in another order count as one."""
+        found: dict[Route, list[int]] = {}
+        for index, position in enumerate(positions):
+            route = self.find(position)
+            route = route.alike or route
+            if route in found:
+                found[route].append(index)
+            else:
+                found[route] = [index]
+        return found
 
     def all(self) -> Iterator[Route]:
         """The routes of all ranges."""
@@ -430,6 +447,9 @@ class KeyspaceRoutes:
             route = self._made.get(key)
             if route is None:
                 route = self._made[key] = Route(self, *key)
+                nodes = frozenset(key[0].nodes), frozenset(() if key[1] is None else key[1].nodes)
+                route.alike = self._first.get(nodes)
+                self._first.setdefault(nodes, route)
             self._routes[index] = route
         return route
 

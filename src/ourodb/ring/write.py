@@ -13,7 +13,7 @@ Replicas of a moving range refuse a coordinator that doesn't know of the move. I
 the current replicas; the timestamp stays, so a duplicate does no harm.
 
 A write of several partitions (a batch) is several such operations with one callback. Partitions of one table with the
-same replicas share messages of bounded size.
+same replicas share messages of bounded size. So do the writes of a bundle (``session.bundles``).
 
 Source: Cassandra's ``StorageProxy.mutate``, ``AbstractWriteResponseHandler``.
 """
@@ -21,6 +21,7 @@ Source: Cassandra's ``StorageProxy.mutate``, ``AbstractWriteResponseHandler``.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from ourodb import limits
@@ -136,7 +137,7 @@ class WriteOperation:
         self._failures: dict[NodeId, int] | None = None
         self._each = None if need.each is None else dict(need.each)
         self._is_hinted = False
-        """Some replica has a hint."""
+        """Some replica has a hint of every mutation."""
         self._is_complete = True
         """No replica has missed the write without getting a hint."""
         self._is_given_up = False
@@ -454,11 +455,10 @@ class WriteOperation:
             # The hint's age includes the wait, which is long if this process was suspended.
             waited_ms = self._context.peers.now_ms() - self.started_ms
             written_at_us = self._context.clock.wall_us() - waited_ms * 1_000
-        for mutation in self._mutations:
-            if self._context.hints.add(node, mutation, written_at_us):
-                self._is_hinted = True
-            else:
-                self._is_complete = False
+        if all([self._context.hints.add(node, mutation, written_at_us) for mutation in self._mutations]):  # noqa: C419
+            self._is_hinted = True
+        else:
+            self._is_complete = False
 
     def _end(self) -> None:
         """Store hints for the replicas that refused, answer the client if that is still open, and call ``over``."""
@@ -520,6 +520,40 @@ class Together:
             done(error)
 
 
+def write_together(
+    context: WriteContext, mutations: list[Mutation], route: Route, level: int, now_s: int, done: OnWritten
+) -> None:
+    """Write the mutations of a bundle in one operation. Raises as ``writing_all``."""
+    need = route.write_need(level)
+    if route.alone:
+        again = partial(
+            _write_again, context, mutations, [route] * len(mutations), level, "SIMPLE", now_s, done
+        )
+        context.writes.write_all(mutations, now_s, done, again)
+    else:
+        context.peers.check_room()
+        finish(
+            WriteOperation(context, mutations[0], route, need, "SIMPLE", done).starting_with(
+                mutations[1:], now_s
+            )
+        )
+
+
+def _write_again(
+    context: WriteContext,
+    mutations: Sequence[Mutation],
+    routes: Sequence[Route],
+    level: int,
+    write_type: str,
+    now_s: int,
+    done: OnWritten,
+) -> None:
+    """Route mutations anew that have waited for this node's disk."""
+    write_all(
+        context, mutations, context.routing.all_present(routes, mutations), level, write_type, now_s, done
+    )
+
+
 def write_all(
     context: WriteContext,
     mutations: Sequence[Mutation],
@@ -554,11 +588,7 @@ def writing_all(
         context.peers.later(lambda: done(None))
         return
     if all(route.alone for route in needs):
-
-        def again() -> None:
-            now = context.routing.all_present(routes, mutations)
-            write_all(context, mutations, now, level, write_type, now_s, done)
-
+        again = partial(_write_again, context, mutations, routes, level, write_type, now_s, done)
         context.writes.write_all(mutations, now_s, done, again)
         return
     groups = yield from _grouping(mutations, routes)

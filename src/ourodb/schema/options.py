@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from ourodb.errors import ConfigurationException
+from ourodb.limits import TTL_SECONDS_MAX
 from ourodb.schema.compaction import build_compaction
 from ourodb.schema.compression import build_compression
 from ourodb.schema.model import TableOptions, frozen_map
@@ -32,7 +33,6 @@ from ourodb.schema.properties import (
 )
 from ourodb.schema.tombstone_gc import build_tombstone_gc
 
-TTL_SECONDS_MAX: Final = 20 * 365 * 24 * 60 * 60
 """Twenty years."""
 
 BLOOM_FILTER_FP_CHANCE_MIN: Final = 6.71e-05

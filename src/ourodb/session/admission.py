@@ -194,7 +194,7 @@ class Admission:
 
 
 class Intake:
-    """One client's queue of requests that haven't started. It starts each with ``handle``.
+    """One client's queue of requests that haven't started.
 
     Attributes:
         session: the client's session.
@@ -210,9 +210,9 @@ class Intake:
         "_admission",
         "_growing_since_ms",
         "_grown_at_ms",
-        "_handle",
         "_impatient_since_ms",
         "_requests",
+        "_start",
         "_unanswered",
         "is_full",
         "is_newest_first",
@@ -222,9 +222,14 @@ class Intake:
         "waiting_bytes",
     )
 
-    def __init__(self, session: Session, handle: Callable[[Request], None], admission: Admission) -> None:
+    def __init__(
+        self, session: Session, start: Callable[[list[Request], int], int], admission: Admission
+    ) -> None:
+        """Args:
+        start: see ``ServedSession.start``.
+        """
         self.session = session
-        self._handle = handle
+        self._start = start
         self.waiting_bytes = 0
         self.is_full = self.is_queued = self.is_newest_first = self.is_over = False
         self._admission = admission
@@ -255,10 +260,8 @@ class Intake:
             self._keep(requests)
             if self.is_over:
                 self.end()
-        elif len(requests) <= limits.REQUESTS_PER_TURN:
-            self._begin(requests)
         else:
-            self._begin_in_time(requests)
+            self._begin(requests)
 
     def begin_waiting(self, count: int) -> int:
         """Start up to ``count`` queued requests, and return their number."""
@@ -296,41 +299,33 @@ class Intake:
         self._admission.leave(self)
 
     def _begin(self, requests: list[Request], arrived_ns: int = 0) -> None:
-        """Start requests until the client has too much output or too much in flight, and queue the rest.
+        """Start requests while this loop pass has time and the client has room, and queue the rest.
 
-        A request of 50 bytes may have a response of megabytes, and one loop pass brings thousands of them.
+        A request of 50 bytes may take milliseconds and have a response of megabytes, and one pass brings thousands.
 
         Args:
             arrived_ns: when the requests arrived; 0 for now.
         """
-        session = self.session
-        session.begun_ns = arrived_ns or self._admission.now_ns()
-        connection, handle = session.connection, self._handle
-        self._admission.count(len(requests))
-        rest = iter(requests)
-        for request in rest:
-            handle(request)
-            if (
-                connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH
+        admission, session = self._admission, self.session
+        session.begun_ns = arrived_ns or admission.now_ns()
+        at, look_at = 0, limits.REQUESTS_PER_TURN
+        while at < len(requests) and not self.is_full:
+            if at >= look_at:
+                if admission.now_ns() - session.begun_ns > limits.TURNS_MS * MS_NS:
+                    break
+                look_at = at + limits.REQUESTS_PER_TURN
+            at = self._start(requests, at)
+            self.is_full = (
+                session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH
                 or session.in_flight > limits.REQUESTS_IN_FLIGHT_MAX
-            ):
-                self.is_full = True
-                left = list(rest)
-                self._admission.count(-len(left))
-                now_ms = self._admission.now_ms()
-                self._requests.extendleft((now_ms, request) for request in reversed(left))
-                self.waiting_bytes += _taken_by(left)
-                return
-
-    def _begin_in_time(self, requests: list[Request]) -> None:
-        """Start as many requests as this loop pass has time for: reads of large rows take milliseconds each."""
-        arrived_ns = self._admission.now_ns()
-        until_ms = arrived_ns // MS_NS + limits.TURNS_MS
-        for start in range(0, len(requests), limits.REQUESTS_PER_TURN):
-            if self.is_full or self._admission.now_ms() > until_ms:
-                self._keep(requests[start:])
-                return
-            self._begin(requests[start : start + limits.REQUESTS_PER_TURN], arrived_ns)
+            )
+        admission.count(at)
+        if at < len(requests):
+            left, now_ms = requests[at:], admission.now_ms()
+            self._requests.extendleft([(now_ms, request) for request in reversed(left)])
+            self.waiting_bytes += _taken_by(left)
+            if not self.is_full:
+                admission.queue(self)
 
     def _keep(self, requests: list[Request]) -> None:
         now_ms = self._admission.now_ms()

@@ -93,7 +93,14 @@ class Bundle:
             requests = [self.requests[at] for at in places]
             positions, items = [self.positions[at] for at in places], [self.items[at] for at in places]
             part = Bundle(
-                self.session, self.statement, self.level, self.skips_metadata, self.now_s, requests, positions, items
+                self.session,
+                self.statement,
+                self.level,
+                self.skips_metadata,
+                self.now_s,
+                requests,
+                positions,
+                items,
             )
             parts.append((route, part))
         return parts
@@ -164,7 +171,9 @@ class Bundles:
             statement = self._prepared.get(id)
             assert statement is not None
             plan = statement.plan
-            skips_metadata = skips_metadata and isinstance(plan, SelectPlan) and (version >= 5 or not plan.may_change)
+            skips_metadata = (
+                skips_metadata and isinstance(plan, SelectPlan) and (version >= 5 or not plan.may_change)
+            )
             bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
             for route, part in self._parts(bundle, metadata_id):
                 if isinstance(plan, ModificationPlan):
@@ -196,7 +205,9 @@ class Bundles:
                 parts = bundle.divide(self._coordinator.routes(plan.table.keyspace))
             except RequestError:
                 pass
-        if not parts or (connection.follows_leaders and self._signposts.has_any([route for route, _ in parts])):
+        if not parts or (
+            connection.follows_leaders and self._signposts.has_any([route for route, _ in parts])
+        ):
             bundle.decline(bundle.requests)
             return []
         return parts
@@ -260,7 +271,9 @@ class Bundles:
                 return self._answer(bundle, plan, rows, None)
             elif coordinator.can_confirm(route, level):
                 bundle.will_come()
-                coordinator.confirm(route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows))
+                coordinator.confirm(
+                    route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
+                )
                 return []
             elif route.range is None and len(bundle.requests) > 1 and coordinator.fetches.reads_named:
                 command = rows_command(rows, bundle.positions, bundle.items, bundle.now_s)
@@ -299,7 +312,9 @@ class Bundles:
             until = None if end is None else next_position(end[0]) if end[1] is None else end[0]
             bundle.decline(self._answer(bundle, plan, rows_of(rows, chunk.partitions), until))
 
-    def _answer(self, bundle: Bundle, plan: SelectPlan, rows: TableRows, until: bytes | None) -> list[Request]:
+    def _answer(
+        self, bundle: Bundle, plan: SelectPlan, rows: TableRows, until: bytes | None
+    ) -> list[Request]:
         """Answer reads from these rows. Returns the requests that are left because the rows are large.
 
         Args:
@@ -338,7 +353,9 @@ class Bundles:
         return bundle.requests[count:]
 
 
-def _resolved(plan: SelectPlan, rows: TableRows, position: bytes, key: bytes, now_s: int) -> bytes | Wait | None:
+def _resolved(
+    plan: SelectPlan, rows: TableRows, position: bytes, key: bytes, now_s: int
+) -> bytes | Wait | None:
     """The result row that isn't a plain copy of its record. ``Wait`` also stands for an error."""
     try:
         return encoded_row(plan, rows.get_row(position, rows.keys.clustering_of(key, position), now_s))

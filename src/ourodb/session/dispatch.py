@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import structlog
 
@@ -70,7 +70,7 @@ class ServedSession(Session):
             connection, peer, wake, number, processor.tallies, journal.answered, journal.noted_ns
         )
         self._processor = processor
-        self.intake = Intake(self, self.handle, admission)
+        self.intake = Intake(self, self.start, admission)
 
     def take(self, requests: list[Request]) -> None:
         """Pass requests that have arrived to admission control."""
@@ -94,6 +94,21 @@ class ServedSession(Session):
 
     def _failed_to_go_on(self, error: Exception) -> None:
         log.error("internal error", client=self.peer, exc_info=error)
+
+    def start(self, requests: list[Request], at: int) -> int:
+        """Start at least one of the requests from ``at`` on. Returns where those begin that haven't started."""
+        processor = self._processor
+        if requests[at][1] == codes.EXECUTE and self.begun_ns <= processor.vigil.until_ns:
+            end = processor.bundles.start(self, requests, at)
+            if end > at:
+                self.requests += end - at
+                return end
+        self.handle(requests[at])
+        return at + 1
+
+    def carry_out(self, answer: Any) -> None:
+        answer.tally = self.tally
+        self._carry_out(answer.request, answer, is_new=True)
 
     def handle(self, request: Request) -> None:
         """Run one request; its answer goes to ``connection``, now or later."""

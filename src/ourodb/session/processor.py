@@ -1,8 +1,7 @@
 """Runs statements: from text and bound values to a response.
 
-Every statement is compiled into a plan (``compiler``), whose class says how it runs. EXECUTE of a plain INSERT or
-SELECT goes through ``execute_prepared`` straight to its plan's fast path. Everything else takes the general path, with
-one method for each kind of plan.
+Every statement is compiled into a plan (``compiler``), whose class says how it runs. There is one method for each kind
+of plan. Prepared reads and writes of single rows come here only if ``bundles`` declines them.
 
 A plan is compiled against one ``Schema``. After the epoch changes, the processor checks the plan before its next use,
 and compiles the text again unless its tables are still the same objects.
@@ -55,6 +54,7 @@ from ourodb.session.access.audit import ALWAYS, Deed, Journal, Several
 from ourodb.session.access.roles import RoleStatements
 from ourodb.session.access.users import User
 from ourodb.session.answer import Answer
+from ourodb.session.bundles import Bundles
 from ourodb.session.changes import as_all_know, level_of, put_off
 from ourodb.session.compiler import Compiler, against_schema, is_long
 from ourodb.session.events import Listeners
@@ -109,6 +109,7 @@ class QueryProcessor:
         compiler: makes the plans, and has the view of the cluster that they are for.
         prepared: statements by id.
         preparing: finds and keeps them.
+        bundles: runs those that read or write one row.
         sql: carries out what CQL lacks.
         logins: looks at names and passwords.
         roles: carries out statements on roles.
@@ -174,6 +175,7 @@ class QueryProcessor:
         self._long = LongStatements(compiler, self.preparing, ports.aside)
         self._spreading = Spreading(coordinator, scheduler)
         self._signposts = Signposts(coordinator)
+        self.bundles = Bundles(compiler, self.prepared, coordinator, self._signposts, rows, clock)
         self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)
         self.logins = roles.logins
@@ -260,22 +262,6 @@ class QueryProcessor:
             answer.payload = self._signposts.to_leader(
                 plan.variables, plan.partition_key_indexes, parameters.values
             )
-        if plan.__class__ is ModificationPlan and plan.fast is not None and answer.trace is None:
-            values = parameters.values
-            if parameters.names is None and len(values) == len(plan.variables):
-                answer.tally = plan.tally
-                now_us = self.clock.wall_us()
-                now_s = parameters.now_s or now_us // MICROS
-                timestamp_us = parameters.timestamp_us
-                if timestamp_us is None:
-                    timestamp_us = self._timestamps.next_us()
-                mutation = plan.fast(values, timestamp_us, now_s)
-                if mutation is not None:
-                    answer.will_come()
-                    self._coordinator.write(
-                        plan.table.keyspace, mutation, parameters.consistency, now_us // MICROS, answer
-                    )
-                    return
         answer.warnings = plan.warnings
         if answer.trace is not None:
             answer.trace.about(statement.text, parameters)

@@ -26,7 +26,7 @@ from ourodb.cql.syntax import ast
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import Value
-from ourodb.errors import InvalidRequest, RequestError
+from ourodb.errors import InvalidRequest
 from ourodb.ports import Ports
 from ourodb.replication.consistency import misuse
 from ourodb.replication.replica.reads import RowCommand
@@ -163,10 +163,7 @@ class Reads:
                 route = self._coordinator.route_of(table.keyspace, position)
                 if not self._coordinator.is_answered_here(route, level):
                     command = RowCommand(rows, position, clustering_key, options.now_s)
-                    if rows.is_multicell or not self._coordinator.can_confirm(route, level):
-                        self._fetch_point(plan, values, command, route, options, answer)
-                    else:
-                        self._confirm_point(plan, values, command, route, options, answer)
+                    self._fetch_point(plan, values, command, route, options, answer)
                     return
                 if rows.is_multicell:
                     watch = rows.watch()
@@ -213,37 +210,6 @@ class Reads:
         if error is not None:
             raise error
         return self._virtual.rows_of(table, options.now_s)
-
-    def _confirm_point(
-        self,
-        plan: SelectPlan,
-        values: Sequence[Value],
-        command: RowCommand,
-        route: Route,
-        options: ExecuteOptions,
-        answer: Answer,
-    ) -> None:
-        """Read one row locally, after confirming that this node leads its range. Raises as ``Coordinator.fetch``."""
-
-        def confirmed(is_certain: bool, error: RequestError | None) -> None:
-            try:
-                if error is not None:
-                    raise error
-                if not is_certain:
-                    present = self._coordinator.route_of(plan.table.keyspace, command.position)
-                    self._fetch_point(plan, values, command, present, options, answer)
-                    return
-                found = command.rows.get_row(command.position, command.clustering_key, options.now_s)
-                row = encoded_row(plan, found)
-                if isinstance(row, Wait):
-                    self._fetch_and_run_again(row, plan, values, options, answer)
-                else:
-                    self._answer_row(plan, row, options, answer)
-            except Exception as failure:
-                answer.error(as_request_error(failure))
-
-        answer.will_come()
-        self._coordinator.confirm(route, command.position, options.consistency, confirmed)
 
     def _fetch_point(
         self,

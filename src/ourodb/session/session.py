@@ -98,6 +98,10 @@ class Session:
         """The id of the latest request that started, for the log."""
         return f"{self.number}-{self.requests}"
 
+    def carry_out(self, answer: Any) -> None:
+        """Run an ``Answer``'s request, which its bundle has declined (``dispatch``)."""
+        raise NotImplementedError
+
     def begin_anew(self, answer: Any, outdated: Outdated) -> bool:
         """Restart an ``Answer``'s request, if this session can (``dispatch``). Returns whether it does."""
         return False

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from ourodb.errors import StoreError
-from ourodb.limits import FETCHES_AT_ONCE_MAX
+from ourodb.limits import CHUNK_BYTES_MAX, FETCHES_AT_ONCE_MAX
 from ourodb.ports import LATER, Later, Store, Write, value_of
 from ourodb.schema.tombstone_gc import TIMEOUT
 from ourodb.storage.expiry import FAR, entry, first_due
@@ -170,48 +170,50 @@ def apply_all(
     Returns:
         None if they are applied. Wait if none was: fetch the key and call again.
     """
+    if apply_all_plain(store, changes, keeps_past=keeps_past):
+        return None
     merged = Merged(store, now_s, keeps_past=keeps_past)
     for use, mutation in changes:
         merged.add(use, mutation, mutation.writes)
         if len(merged.cold) >= FETCHES_AT_ONCE_MAX:
             break
     if merged.cold:
-        return _wait_for(store, merged.cold)
+        return wait_for(store, merged.cold)
     store.apply([(DATA, key, record) for key, record in merged.pending.items()] + merged.others(changes))
     merged.applied(changes)
     return None
 
 
-def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]]) -> bool:
-    """The fast path of ``apply_all`` with ``keeps_past``, for rows without TTLs, tombstones or indexes.
+def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], *, keeps_past: bool) -> bool:
+    """The fast path of ``apply_all``: each mutation is one row without TTL or tombstones, in a table without indexes.
 
     Returns whether the mutations are applied; if not, none of them is.
     """
-    pending: dict[bytes, bytes] = {}
-    writes: list[Write] = []
+    keys: list[bytes] = []
     for use, mutation in changes:
-        past = use.past
-        if past is None or not use.is_quiet or len(mutation.writes) != 1:
+        if not use.is_quiet or len(mutation.writes) != 1 or (keeps_past and use.past is None):
             return False
         suffix, record = mutation.writes[0]
         if suffix[0] != ROW or not is_plain(record):
             return False
-        key = b"%b%b%b" % (use.incarnation, mutation.position, suffix)
-        stored = pending.get(key)
-        if stored is None:
-            found = store.get(DATA, key)
-            if found is LATER:
-                return False
-            assert not isinstance(found, Later)
-            stored = found
-        at_us = greatest_timestamp(record)
-        if stored is not None:
-            record = merge(stored, record)
-            if record == stored:
-                continue
-        pending[key] = record
-        writes.append((DATA, key, record))
-        writes.append(past.before(key, stored, at_us))
+        keys.append(use.incarnation + mutation.position + suffix)
+    found = store.get_all(DATA, keys, CHUNK_BYTES_MAX)
+    if len(found) < len(keys):
+        return False
+    pending: dict[bytes, bytes] = {}
+    writes: list[Write] = []
+    for at, (use, mutation) in enumerate(changes):
+        key, record = keys[at], mutation.writes[0][1]
+        stored = pending.get(key) or found[at]
+        if stored is not None and not isinstance(stored, bytes):
+            return False
+        merged = record if stored is None else merge(stored, record)
+        if merged != stored:
+            pending[key] = merged
+            writes.append((DATA, key, merged))
+            use.is_written = True
+            if keeps_past and use.past is not None:
+                writes.append(use.past.before(key, stored, greatest_timestamp(record)))
     if writes:
         store.apply(writes)
     return True
@@ -394,7 +396,7 @@ class Merged:
                 use.remember(index_entry)
 
 
-def _wait_for(store: Store, cold: Mapping[bytes, None]) -> Wait:
+def wait_for(store: Store, cold: Mapping[bytes, None]) -> Wait:
     """Fetch all these keys at once, and wait for the last, which most likely arrives last."""
     *others, last = cold
     for key in others:

@@ -24,7 +24,7 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.ports import LATER, Later
-from ourodb.storage.apply import TableUse
+from ourodb.storage.apply import TableUse, wait_for
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import (
     ALL_ROWS,
@@ -46,6 +46,7 @@ from ourodb.storage.merge import merge
 from ourodb.storage.mutation import KeyedRecord, Mutation, decode_mutation, decoding_mutation
 from ourodb.storage.ranges import Fragment, overlapping
 from ourodb.storage.record import (
+    HEADER_FORMAT,
     HEADER_RANGES,
     RANGE_FORMAT,
     CorruptRecord,
@@ -191,8 +192,12 @@ def reading_row(
     """``read_row``, in slices."""
     if not rows.use.has_headers and not rows.is_multicell:
         return read_row(rows, position, clustering_key)
-    slices = ((clustering_key, clustering_key + LAST),)
-    chunk = yield from reading_slices(rows, position, slices, rows_max=1, bytes_max=1, keys_max=_ENDLESS)
+    chunk = _get_named(rows, ((position, (clustering_key,)),), _ENDLESS)
+    if chunk is None:
+        slices = ((clustering_key, clustering_key + LAST),)
+        chunk = yield from reading_slices(rows, position, slices, rows_max=1, bytes_max=1, keys_max=_ENDLESS)
+    if isinstance(chunk, Wait):
+        return chunk
     return chunk.partitions[0] if chunk.partitions else None
 
 
@@ -329,12 +334,17 @@ def reading_range(
 
 def reading_named(
     rows: TableRows, named: Sequence[Named], *, now_s: int = 0, rows_max: int, bytes_max: int
-) -> SlicedWork[Chunk]:
+) -> SlicedWork[Chunk | Wait]:
     """Single rows of several partitions, in order; in slices of work."""
+    left = sum([len(keys) for _, keys in named])
+    if (
+        left <= min(rows_max, limits.FETCHES_AT_ONCE_MAX)
+        and (chunk := _get_named(rows, named, bytes_max)) is not None
+    ):
+        return chunk
     room = _Room(rows_max, bytes_max, _ENDLESS)
     partitions: list[Mutation] = []
     is_plain = not rows.use.has_headers and not rows.is_multicell
-    left = sum(len(keys) for _, keys in named)
     for position, keys in named:
         writes = _plain_rows(rows, position, keys, room) if is_plain else None
         bound = None
@@ -348,6 +358,44 @@ def reading_named(
             return Chunk(partitions, (position, bound))
         yield len(keys)
     return Chunk(partitions)
+
+
+def _get_named(rows: TableRows, named: Sequence[Named], bytes_max: int) -> Chunk | Wait | None:
+    """Read a few rows and their headers by key. Returns None if that takes a scan: for elements or range tombstones."""
+    if rows.is_multicell or rows.table.has_static_multicell:
+        return None
+    incarnation, has_headers = rows.use.incarnation, rows.use.has_headers
+    keys: list[bytes] = []
+    for position, clustering_keys in named:
+        prefix = incarnation + position
+        if has_headers:
+            keys.append(prefix + HEADER_BYTE)
+        keys += [prefix + ROW_BYTE + clustering_key for clustering_key in clustering_keys]
+    found = rows.store.get_all(DATA, keys, bytes_max)
+    partitions: list[Mutation] = []
+    cold: dict[bytes, None] = {}
+    end: End | None = None
+    start = 0
+    for index, (position, clustering_keys) in enumerate(named):
+        stop = start + len(clustering_keys) + (1 if has_headers else 0)
+        if stop > len(found):
+            if not index:
+                return None
+            end = named[index - 1][0], None
+            break
+        writes: list[KeyedRecord] = []
+        for at in range(start, stop):
+            record = found[at]
+            if isinstance(record, bytes):
+                if record[0] == HEADER_FORMAT and record[1] & HEADER_RANGES:
+                    return None
+                writes.append((keys[at][len(incarnation) + len(position) :], record))
+            elif record is not None:
+                cold[keys[at]] = None
+        if writes:
+            partitions.append(Mutation(rows.table.incarnation, position, writes))
+        start = stop
+    return wait_for(rows.store, cold) if cold else Chunk(partitions, end)
 
 
 def _plain_rows(

@@ -194,6 +194,10 @@ class TableKeys:
         """The DATA key of a row."""
         return b"%b%b\x40%b" % (self.incarnation, position, clustering_key)
 
+    def clustering_of(self, key: bytes, position: bytes) -> bytes:
+        """Return the clustering key in the DATA key of a row."""
+        return key[len(self.incarnation) + len(position) + 1 :]
+
     def clustering_values(self, buf: bytes, offset: int = 0) -> tuple[tuple[bytes, ...], int]:
         """The (canonical) clustering values whose clustering key starts at ``offset``, and the offset after it."""
         values: list[bytes] = []

@@ -1,7 +1,7 @@
 """Mutations: the changes of one partition, in the form in which they are both stored and sent.
 
-A mutation is a list of (key suffix, record). Planners build it directly from a ``UniformShape`` (a plain INSERT), or
-with a ``MutationBuilder``, which knows rows, cells, elements and deletions. ``storage.rows`` applies it.
+A mutation is a list of (key suffix, record). A recipe makes it by joining bytes (a plain INSERT). Plans build
+it with a ``MutationBuilder``, which knows rows, cells, elements and deletions. ``storage.rows`` applies it.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ def encoding_mutations(mutations: Iterable[Mutation]) -> SlicedWork[bytes]:
     """Mutations one after the other, in slices."""
     parts = []
     for mutation in mutations:
-        part = yield from mutation.encoding()
+        part = mutation.encode() if len(mutation.writes) == 1 else (yield from mutation.encoding())
         parts.append(part)
     return b"".join(parts)
 

@@ -43,7 +43,7 @@ from ourodb.storage.keys import (
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.past import Past, apart_where_ranges_meet
 from ourodb.storage.ranges import Fragment, RangeCursor, covering, overlapping
-from ourodb.storage.record import NEVER, ROW_FORMAT, decode_header, decode_row
+from ourodb.storage.record import HEADER_STATIC, NEVER, ROW_FORMAT, decode_header, decode_row
 from ourodb.storage.resolve import (
     RESOLVED_AT_ONCE,
     StoredElement,
@@ -279,7 +279,7 @@ class Rows:
                 return False
             changes.append((rows.use, mutation))
         self.check_open(mutations)
-        return apply_all_plain(self.store, changes)
+        return apply_all_plain(self.store, changes, keeps_past=True)
 
     def follow_past(self, keyspace: str, past: Past) -> None:
         """Keep the old values of a keyspace's tables from now on."""
@@ -494,6 +494,14 @@ class TableRows:
             return Wait(key)
         assert not isinstance(record, Later)
         return resolve_record(partition, clustering_key, record, shadowed, now_s, self._known)
+
+    def maybe_deleted(self, positions: list[bytes]) -> list[int]:
+        """Return the indexes of the partitions that may have a deletion above their rows."""
+        if not self.use.has_headers:
+            return []
+        keys = [self._incarnation + position + HEADER_BYTE for position in positions]
+        headers = self.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
+        return [at for at in range(len(keys)) if at >= len(headers) or may_delete(headers[at])]
 
     def resolve(self, position: bytes, clustering_key: bytes, record: bytes, now_s: int) -> LiveRow | None:
         """Resolve a row that consists of this one record; return None if it isn't live."""
@@ -866,6 +874,11 @@ class TableRows:
             pause_in -= skipped
             first = seek
         return first
+
+
+def may_delete(header: bytes | None | Later) -> bool:
+    """Whether a header, as the store gives it, isn't known to delete nothing."""
+    return bool(header[1] & ~HEADER_STATIC) if isinstance(header, bytes) else header is not None
 
 
 def _met(partition: LivePartition, fragments: Iterator[Fragment]) -> Iterator[Fragment]:

@@ -1,8 +1,8 @@
 """INSERT, UPDATE and DELETE, compiled: bound values in, mutations out.
 
 A ``ModificationPlan`` adds its statement's writes to ``Changes``, which collects the mutations of one request: one for
-each partition, however many statements of a batch touch it. The commonest statement, one row of simple columns bound to
-markers, has a fast path: ``fast`` builds its mutation by joining bytes and never builds a cell.
+each partition, however many statements of a batch touch it. The commonest statement, one row of simple columns, has a
+``recipe``, which makes its mutation by joining bytes.
 
 Nothing here reads the store. A statement that needs the current row (list elements by index) says so (``reads``), and
 the code that executes it supplies the row.
@@ -12,15 +12,16 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Container, Sequence
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from ourodb import limits
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context, Marker
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
 from ourodb.cql.analysis.modifications import Modification, ModificationKind, RowKey
 from ourodb.cql.analysis.operations import CellIds, UpdateParameters
-from ourodb.cql.analysis.restrictions.keys import KEY_BYTES_MAX, check_key_length, check_partition_key
-from ourodb.cql.plan.indexed_values import TOO_LONG, check_indexed_values, plain_indexes
+from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key
+from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
+from ourodb.cql.plan.recipes import recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UNSET, Value
@@ -30,22 +31,13 @@ from ourodb.schema.model import Column, ColumnKind, Table
 from ourodb.storage.chunk import merge_partitions
 from ourodb.storage.keys import Slice, TableKeys
 from ourodb.storage.merge import merge
-from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder, row_suffix
-from ourodb.storage.record import NEVER, UniformShape
+from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder
+from ourodb.storage.record import NEVER
 from ourodb.storage.row import LiveRow
 from ourodb.time_slices import SlicedWork, finish
 
-TTL_SECONDS_MAX: Final = 20 * 365 * 24 * 3600
-
 _INT = struct.Struct(">i")
 _LONG = struct.Struct(">q")
-
-_LENGTHS: Final = tuple(_INT.pack(length) for length in range(4096))
-"""[i32 length] of short values, which most are."""
-
-FastPath: TypeAlias = Callable[[Sequence[Value], int, int], Mutation | None]
-"""(values, timestamp in us, now in s) to the mutation; None: take the general path, which also tells what's
-wrong."""
 
 ReadRow: TypeAlias = Callable[[TableKeys, bytes, bytes | None], LiveRow | None]
 """(keys, position, clustering key or None for the static row) to the live row as it is."""
@@ -91,7 +83,7 @@ class Changes:
         self._ordered = ordered
         self._builders: dict[tuple[bytes, bytes], MutationBuilder] = {}
         self._made: dict[tuple[bytes, bytes], tuple[Mutation, dict[bytes, bytes]]] = {}
-        """What ``FastPath`` made: for each partition a mutation, still empty, and its records."""
+        """What recipes made: for each partition a mutation, still empty, and its records."""
         self._rows = self._bytes = 0
         """The rows that the statements' IN lists have multiplied to."""
         self.counters: list[CounterDelta] = []
@@ -129,12 +121,13 @@ class Changes:
         builder.now_s = now_s
         return builder
 
-    def add(self, keys: TableKeys, mutation: Mutation, now_s: int) -> None:
-        """Add what ``FastPath`` made of a statement: one record."""
+    def add(self, keys: TableKeys, mutation: Mutation) -> None:
+        """Add what a recipe made of a statement: one record."""
+        if keys.table.indexes:
+            check_indexed_values(keys, mutation)
         ((suffix, record),) = mutation.writes
         made = self._made.get((keys.incarnation, mutation.position))
         if made is None:
-            mutation.stamped_at = now_s
             self._made[keys.incarnation, mutation.position] = mutation, {suffix: record}
             return
         records = made[1]
@@ -182,7 +175,7 @@ class ModificationPlan:
         reads: some operation needs the row as it was.
         changes_lists: their elements may be added or removed, twice if it is carried out twice.
         wishes: its USING TIMESTAMP only says where it stands among the statements of a batch: a leader gives the time.
-        fast: the path for plain rows, or None.
+        recipe: of a plain row, or None.
         source: the text, and the keyspace for names that have none, of which a leader makes the same plan. In a batch
             that is one text, only the first statement has it, and stands for all.
         tally: counts its executions; set by the code that runs it for clients.
@@ -193,11 +186,11 @@ class ModificationPlan:
         "_partition_terms",
         "called",
         "changes_lists",
-        "fast",
         "keys",
         "modification",
         "partition_key_indexes",
         "reads",
+        "recipe",
         "source",
         "table",
         "tally",
@@ -223,7 +216,7 @@ class ModificationPlan:
         )
         keyspace = context.schema.keyspaces.get(self.table.keyspace)
         self.wishes = modification.timestamp is not None and keyspace is not None and keyspace.has_leaders
-        self.fast = _fast_path(modification, keys)
+        self.recipe = None if self.wishes else recipe_of_write(modification, keys, len(self.variables))
 
     @property
     def is_conditional(self) -> bool:
@@ -431,8 +424,8 @@ def ttl_value(value: bytes) -> int:
     ttl: int = _INT.unpack(value)[0]
     if ttl < 0:
         raise InvalidRequest(f"A TTL must be greater or equal to 0, but was {ttl}")
-    if ttl > TTL_SECONDS_MAX:
-        raise InvalidRequest(f"ttl is too large. requested ({ttl}) maximum ({TTL_SECONDS_MAX})")
+    if ttl > limits.TTL_SECONDS_MAX:
+        raise InvalidRequest(f"ttl is too large. requested ({ttl}) maximum ({limits.TTL_SECONDS_MAX})")
     return ttl
 
 
@@ -470,111 +463,3 @@ def _key_values(
             raise InvalidRequest(f"Invalid unset value for column {column.name}")
         found.append(value)
     return tuple(found)  # type: ignore[arg-type]
-
-
-def _fast_path(modification: Modification, keys: TableKeys) -> FastPath | None:
-    """The path for one row whose key and simple columns are all bound to markers, or None when it isn't that.
-
-    Values that are null, unset or empty keys are left to the general path.
-    """
-    table = modification.table
-    key = modification.key
-    if (
-        modification.kind is ModificationKind.DELETE
-        or modification.is_conditional
-        or table.is_counter
-        or modification.timestamp is not None
-        or modification.ttl is not None
-        or key is None
-        or key.clustering is None
-        or keys.normalizes
-    ):
-        return None
-    cells: list[tuple[int, Marker]] = []
-    for operation in modification.operations:
-        term = operation.term
-        if operation.column.kind is not ColumnKind.REGULAR or not isinstance(term, Marker) or term.ordered:
-            return None
-        cells.append((operation.column.id, term))
-    markers = [*key.partition, *key.clustering]
-    if not all(isinstance(term, Marker) and not term.ordered for term in markers):
-        return None
-    cells.sort(key=lambda cell: cell[0])
-    shape = UniformShape([id for id, _ in cells], marker=modification.kind is ModificationKind.INSERT)
-    return _compile_fast_path(
-        [term for term in key.partition if isinstance(term, Marker)],
-        [term for term in key.clustering if isinstance(term, Marker)],
-        [term for _, term in cells],
-        shape,
-        keys,
-        table.options.default_time_to_live,
-    )
-
-
-def _compile_fast_path(
-    partition: Sequence[Marker],
-    clustering: Sequence[Marker],
-    cells: Sequence[Marker],
-    shape: UniformShape,
-    keys: TableKeys,
-    ttl: int,
-) -> FastPath:
-    """The function, unrolled for its columns: a loop over them would cost as much as all the rest.
-
-    Only indexes and names made here enter the source; nothing of the statement's text does.
-    """
-    names: dict[str, object] = {
-        "Mutation": Mutation,
-        "position": keys.position,
-        "clustering": keys.clustering,
-        "row_suffix": row_suffix,
-        "record": shape.record,
-        "expiring_record": shape.expiring_record,
-        "incarnation": keys.table.incarnation,
-        "LENGTHS": _LENGTHS,
-        "pack": _INT.pack,
-    }
-    lines = ["def fast(values, timestamp, now_s):"]
-
-    is_indexed = bool(plain_indexes(keys.table))
-
-    def take(name: str, term: Marker, may_be_empty: bool) -> None:
-        lines.append(f"    {name} = values[{term.index}]")
-        test = f"{name}.__class__ is not bytes"
-        if is_indexed:
-            test += f" or len({name}) >= {TOO_LONG}"
-        lines.append(f"    if {test}{'' if may_be_empty else f' or not {name}'}: return None")
-        if term.validator is not None:
-            names[f"check_{name}"] = term.validator
-            lines.append(f"    check_{name}({name})")
-
-    for i, term in enumerate(partition):
-        take(f"p{i}", term, may_be_empty=len(partition) > 1)
-    for i, term in enumerate(clustering):
-        take(f"c{i}", term, may_be_empty=True)
-    for i, term in enumerate(cells):
-        take(f"v{i}", term, may_be_empty=True)
-    sizes = " + ".join(f"len(p{i}) + 3" for i in range(len(partition)))
-    lines.append(f"    if {sizes} > {KEY_BYTES_MAX}: return None")
-    if clustering:
-        lines.append(
-            f"    if {' + '.join(f'len(c{i})' for i in range(len(clustering)))} > {KEY_BYTES_MAX}: return None"
-        )
-    pieces = []
-    for i in range(len(cells)):
-        lines.append(f"    n{i} = len(v{i})")
-        pieces += [f"LENGTHS[n{i}] if n{i} < {len(_LENGTHS)} else pack(n{i})", f"v{i}"]
-    joined = f"b''.join(({', '.join(pieces)},))" if pieces else "b''"
-    row_values = ", ".join(f"c{i}" for i in range(len(clustering)))
-    suffix = f"row_suffix(clustering(({row_values},)))" if clustering else "row_suffix(b'')"
-    made = (
-        f"expiring_record(timestamp, {ttl}, now_s + {ttl}, {joined})"
-        if ttl
-        else f"record(timestamp, {joined})"
-    )
-    key_values = ", ".join(f"p{i}" for i in range(len(partition)))
-    lines.append(f"    return Mutation(incarnation, position(({key_values},)), [({suffix}, {made})])")
-    # The source holds only names and numbers made above.
-    exec(compile("\n".join(lines), "<fast path of a modification>", "exec"), names)  # noqa: S102
-    fast: FastPath = names["fast"]  # type: ignore[assignment]
-    return fast

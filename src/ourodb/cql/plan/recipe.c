@@ -346,13 +346,16 @@ static PyObject *Recipe_mutation(PyObject *object, PyObject *arguments) {
     long long timestamp;
     if (!PyArg_ParseTuple(arguments, "OLO!", &sequence, &timestamp, &PyLong_Type, &now_s)) return NULL;
     Stamp stamp = {timestamp, PyLong_AsLongLong(now_s), 0};
-    PyObject *bound = PyErr_Occurred() ? NULL : PySequence_Tuple(sequence);
+    PyObject *bound = PyErr_Occurred() ? NULL : PySequence_Fast(sequence, "values are a sequence");
     if (!bound) return NULL;
     Value *values = PyMem_New(Value, self->markers + 1);
-    Outcome outcome = PyTuple_GET_SIZE(bound) == self->markers ? DONE : NOT_MINE;
+    Outcome outcome = PySequence_Fast_GET_SIZE(bound) == self->markers ? DONE : NOT_MINE;
     if (!values) outcome = (PyErr_NoMemory(), FAILED);
-    for (Py_ssize_t i = 0; outcome == DONE && i < self->markers; i++)
-        if (read_value(PyTuple_GET_ITEM(bound, i), &values[i]) < 0) outcome = FAILED;
+    /* Only its own values: a statement of a batch has the markers of all others, too. */
+    for (Py_ssize_t i = 0; outcome == DONE && i < self->cells_end + 2; i++) {
+        Py_ssize_t marker = self->sources[i].marker;
+        if (marker >= 0 && read_value(PySequence_Fast_GET_ITEM(bound, marker), &values[marker]) < 0) outcome = FAILED;
+    }
     if (outcome == DONE) outcome = find_row(self, values, &position, &suffix);
     if (outcome == DONE) {
         mutation = mutation_of(self, values, position, suffix, stamp, now_s);

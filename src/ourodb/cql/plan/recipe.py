@@ -79,10 +79,11 @@ class Recipe:
         clustering: tuple[Source, ...],
         position: Callable[[Sequence[bytes]], bytes] | None,
         clustering_key: Callable[[Sequence[bytes]], bytes],
-        cells: tuple[Source, ...] = (),
-        column_ids: tuple[int, ...] = (),
-        using: tuple[Source | None, Source | None] = (None, None),
-        default_ttl: int = 0,
+        cells: tuple[Source, ...],
+        column_ids: tuple[int, ...],
+        using: tuple[Source | None, Source | None],
+        default_ttl: int,
+        /,
     ) -> None:
         """
         Args:
@@ -94,7 +95,12 @@ class Recipe:
         self._kind = kind
         self._incarnation = incarnation
         self._markers = markers
-        self._sources = (*partition, *clustering, *cells, *[each or (-1, UNSET, -1, False, None) for each in using])
+        self._sources = (
+            *partition,
+            *clustering,
+            *cells,
+            *[each or (-1, UNSET, -1, False, None) for each in using],
+        )
         self._partition_end = len(partition)
         self._key_end = len(partition) + len(clustering)
         self._position = position or (single_position if len(partition) == 1 else composite_position)
@@ -103,7 +109,7 @@ class Recipe:
         self._shape = UniformShape(column_ids, marker=kind == INSERT)
         self._default_ttl = default_ttl
 
-    def mutation(self, values: Sequence[Value], timestamp: int, now_s: int) -> Mutation | None:
+    def mutation(self, values: Sequence[Value], timestamp: int, now_s: int, /) -> Mutation | None:
         """Return what a write changes, or None.
 
         Args:
@@ -163,7 +169,9 @@ class Recipe:
                 return None
             record = encode_row(row)
         else:
-            record = self._shape.record(timestamp, b"".join([_pack_int(len(value)) + value for value in values]))
+            record = self._shape.record(
+                timestamp, b"".join([_pack_int(len(value)) + value for value in values])
+            )
         return Mutation(self._incarnation, position, [(suffix, record)], now_s)
 
 
@@ -174,6 +182,7 @@ def bind(
     recipe_of: Callable[[bytes], Recipe | None],
     next_us: Callable[[], int],
     now_s: int,
+    /,
 ) -> tuple[int, list[Bound]]:
     """Bind the requests from ``start`` on, up to the first one that no recipe takes. Returns where that is.
 

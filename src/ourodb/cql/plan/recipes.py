@@ -51,7 +51,9 @@ def _recipe(
     cells: dict[int, BoundTerm],
     using: tuple[BoundTerm | None, BoundTerm | None],
 ) -> Recipe | None:
-    if not all(term is None or _is_plain(term) for term in (*partition, *clustering, *cells.values(), *using)):
+    if not all(
+        term is None or _is_plain(term) for term in (*partition, *clustering, *cells.values(), *using)
+    ):
         return None
     ttl, timestamp = [None if term is None else _source(term) for term in using]
     column_ids = sorted(cells)

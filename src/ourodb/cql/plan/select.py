@@ -23,6 +23,8 @@ from ourodb.cql.analysis.selection.selectable import NewGroup, RowFunction
 from ourodb.cql.plan.copying import RowCopier
 from ourodb.cql.plan.moment import Moment
 from ourodb.cql.plan.options import ExecuteOptions
+from ourodb.cql.plan.recipe import Recipe
+from ourodb.cql.plan.recipes import recipe_of_read
 from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of, encode_value
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
@@ -210,6 +212,7 @@ class SelectPlan:
         hash: the statement's hash, by which older nodes recognize its paging states.
         table_hash: a hash of the table's name and key types; paging states with another one are refused.
         point: the fast path to one row, or None.
+        recipe: finds that row's key in an EXECUTE, or None.
         is_long: the text is long, so it may name thousands of keys.
         called: the user-defined functions that it calls.
         tally: counts its executions; the session sets it.
@@ -229,6 +232,7 @@ class SelectPlan:
         "may_change",
         "partition_key_indexes",
         "point",
+        "recipe",
         "specs",
         "table",
         "table_hash",
@@ -276,6 +280,7 @@ class SelectPlan:
         self._is_copier_due = self._as_of is None
         self.warnings = [*context.warnings, *_aggregation_warnings(self.checked)]
         self.point = None if self._as_of is not None or table.view_of else self._point()
+        self.recipe = self._recipe()
 
     @property
     def copier(self) -> RowCopier | None:
@@ -408,6 +413,17 @@ class SelectPlan:
         """Whether it may be about several partitions."""
         restrictions = self.checked.restrictions
         return restrictions.is_range or restrictions.partition_key_has_in or bool(self.table.view_of)
+
+    def _recipe(self) -> Recipe | None:
+        if self.point is None or not self.variables or self.table.virtual or self.table.has_multicell:
+            return None
+        partition, clustering = (
+            self.checked.restrictions.partition_terms,
+            self.checked.restrictions.clustering_terms,
+        )
+        if partition is None or clustering is None:
+            return None
+        return recipe_of_read(self.keys, len(self.variables), partition, clustering)
 
     def _point(self) -> PointPlan | None:
         checked = self.checked

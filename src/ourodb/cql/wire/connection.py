@@ -367,6 +367,11 @@ class ServerConnection:
         """Answer with a RESULT Void: the hot path of writes."""
         self._outgoing.append(_pack_void(self._version_byte, 0, stream, RESULT, 4, RESULT_VOID))
 
+    def send_voids(self, requests: list[Request]) -> None:
+        """Answer each of these requests with a RESULT Void."""
+        for request in requests:
+            self.send_void(request[0])
+
     def send_error(self, stream: int, error: RequestError, flags: int = 0, prefix: bytes = b"") -> None:
         """Answer with an ERROR; a fatal ``ProtocolError`` also sets ``closing``."""
         if 0 < self.version < VERSIONS[0]:

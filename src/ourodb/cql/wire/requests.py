@@ -3,9 +3,6 @@
 A body is decoded only when its request is dispatched, so that a dispatcher can look at the opcode first. Values stay
 the bytes that the client sent: slices of the body, None for null, ``UNSET`` for a value that was not set.
 
-EXECUTE is the hot one: ``decode_execute`` reads its common form in one go, and leaves what is rare or wrong to the
-general decoder.
-
 Every decoder raises ``ProtocolError``, and nothing else, for a malformed body. Bytes after the last field are ignored,
 as Cassandra does. Whether a level is allowed as serial consistency, or a paging state is genuine, is for the session
 to judge.
@@ -44,16 +41,8 @@ TIMESTAMP_NONE: Final = -(1 << 63)
 
 _short = struct.Struct(">H").unpack_from
 _int = struct.Struct(">i").unpack_from
-_long = struct.Struct(">q").unpack_from
 _consistency_flags_v4 = struct.Struct(">HB").unpack_from
 _consistency_flags_v5 = struct.Struct(">HI").unpack_from
-_page_timestamp = struct.Struct(">iq").unpack_from
-
-ID_SIZES: Final = (16, *range(20, 64, 6))
-"""Sizes of statement ids: without markers, with markers, and with each user type (``session.statement_ids``)."""
-_EXECUTE_V4: Final = {size: struct.Struct(f">{size}sHBH").unpack_from for size in ID_SIZES}
-_EXECUTE_V5: Final = {size: struct.Struct(f">{size}sH16sHIH").unpack_from for size in ID_SIZES}
-"""What stands before the values, by the size of the id."""
 
 _TAIL: Final = (
     QUERY_PAGE_SIZE
@@ -64,13 +53,6 @@ _TAIL: Final = (
     | QUERY_NOW
 )
 """Flags of the fields after the values."""
-
-_SKIP_METADATA: Final = QUERY_SKIP_METADATA
-_PAGE: Final = QUERY_VALUES | QUERY_PAGE_SIZE
-_TIMESTAMP: Final = QUERY_VALUES | QUERY_TIMESTAMP
-_PAGE_TIMESTAMP: Final = QUERY_VALUES | QUERY_PAGE_SIZE | QUERY_TIMESTAMP
-_COMMON: Final = frozenset((QUERY_VALUES, _PAGE, _TIMESTAMP, _PAGE_TIMESTAMP))
-"""Flags of the form in which nearly every EXECUTE comes."""
 
 
 class QueryParameters:
@@ -173,51 +155,7 @@ class Batch:
 
 
 def decode_execute(version: int, body: bytes) -> Execute:
-    """EXECUTE, values collected as slices of ``body``."""
-    try:
-        (size,) = _short(body)
-        if version >= 5:
-            statement_id, metadata_id_bytes, metadata_id, consistency, flags, count = _EXECUTE_V5[size](
-                body, 2
-            )
-            offset = 28 + size
-        else:
-            statement_id, consistency, flags, count = _EXECUTE_V4[size](body, 2)
-            metadata_id, metadata_id_bytes = b"", 16
-            offset = 7 + size
-        tail = flags & ~_SKIP_METADATA
-        if tail in _COMMON and consistency <= CONSISTENCY_MAX and metadata_id_bytes == 16:
-            # As in ``read_values``: most requests come by here.
-            values: list[Value] = []
-            while count:
-                (size,) = _int(body, offset)
-                start = offset + 4
-                if size >= 0:
-                    offset = start + size
-                    values.append(body[start:offset])
-                else:
-                    offset = start
-                    values.append(_no_value(version, size))
-                count -= 1
-            page_size, timestamp = -1, None
-            if tail == _PAGE_TIMESTAMP:
-                page_size, timestamp = _page_timestamp(body, offset)
-            elif tail == _TIMESTAMP:
-                (timestamp,) = _long(body, offset)
-            elif tail == _PAGE:
-                (page_size,) = _int(body, offset)
-            if page_size and timestamp != TIMESTAMP_NONE and offset <= len(body):
-                parameters = QueryParameters(
-                    consistency, flags != tail, values, None, page_size, None, SERIAL, timestamp
-                )
-                return Execute(statement_id, metadata_id, parameters)
-    except (struct.error, KeyError):
-        pass
-    return _decode_execute(version, body)
-
-
-def _decode_execute(version: int, body: bytes) -> Execute:
-    """Any EXECUTE, or what is wrong with it."""
+    """EXECUTE."""
     try:
         (size,) = _short(body)
         offset = 2 + size

@@ -1,7 +1,7 @@
 """Reads of rows that this node leads: a majority only confirms that it still leads.
 
-So a row goes from the store into the response, as on a single node. If the confirmation fails, the coordinator fetches
-the row like any other (``read_requests``), and so finds the leader.
+So a row goes from the store into the response, as on a single node. If the confirmation fails, or a transaction has an
+intent in one of the partitions, the coordinator fetches each row like any other (``read_requests``).
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Callable
 from ourodb.errors import ReadTimeout, RequestError
 from ourodb.ports import NodeId
 from ourodb.ranges.client.requests import RangeClient
+from ourodb.ranges.replica.intents import Intents
 from ourodb.ranges.routes import RangeRoute
 from ourodb.replication.peers import RequestClass
 from ourodb.storage.keys import next_position
@@ -20,26 +21,33 @@ Certain = Callable[[bool, RequestError | None], None]
 
 
 class Confirmation:
-    """Confirms this node's leadership for one read. Implements ``Operation``."""
+    """Confirms this node's leadership for reads of some partitions. Implements ``Operation``."""
 
-    __slots__ = ("_client", "_done", "_level", "_range", "_request", "is_done", "started_ms")
+    __slots__ = ("_client", "_done", "_level", "_positions", "_range", "_request", "is_done", "started_ms")
 
-    def __init__(self, client: RangeClient, route: RangeRoute, level: int, done: Certain) -> None:
+    def __init__(
+        self, client: RangeClient, route: RangeRoute, positions: list[bytes], level: int, done: Certain
+    ) -> None:
         assert route.range is not None
         self.started_ms = 0
         self.is_done = False
         self._client = client
         self._range = route.range
+        self._positions = positions
         self._level = level
         self._done = done
         self._request = 0
 
-    def start(self, position: bytes) -> None:
-        """Ask the other replicas whether this node still leads a partition's range."""
+    def start(self) -> None:
+        """Ask the other replicas whether this node still leads the range."""
         client = self._client
         client.staleness.will_ask(self._range)
         self._request = client.peers.begin(RequestClass.READ, self)
-        client.range_store.read(self._range.id, position, next_position(position), 0, self._told)
+        sampled = client.range_store.sampled
+        if sampled.range == self._range.id:
+            for position in self._positions:
+                sampled.note(position)
+        client.range_store.replicas[self._range.id].read(self._told, len(self._positions))
 
     def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
         return self.is_done
@@ -62,8 +70,15 @@ class Confirmation:
         client = self._client
         client.peers.end(self._request)
         replica = client.range_store.replicas.get(self._range.id)
-        if error is not None or replica is None:
+        if error is not None or replica is None or self._has_intents(replica.intents):
             self._done(False, None)
             return
         client.staleness.heard(self._range, self.started_ms, replica.position)
         self._done(True, None)
+
+    def _has_intents(self, intents: Intents) -> bool:
+        if intents.promises:
+            for position in self._positions:
+                if intents.hides(position, next_position(position), 0):
+                    return True
+        return False

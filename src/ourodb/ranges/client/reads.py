@@ -77,13 +77,13 @@ class RangeReads(Gathering[RangeFetch]):
             StaleReplicaRequest(client, route, (fetch,), command.kind).start()
         return fetch
 
-    def reads_here(self, route: RangeRoute, level: int) -> bool:
-        """Whether this node's replica answers a read that begins now."""
+    def reads_here(self, route: RangeRoute, level: int, count: int = 1) -> bool:
+        """Whether this node's replica answers ``count`` reads that begin now."""
         client, range_ = self._client, route.range
         if level not in AT_ONE or range_ is None:
             return False
         if client.staleness.answers(range_) or is_left_alone(client, range_):
-            client.staleness.reads += 1
+            client.staleness.reads += count
             return True
         return False
 

@@ -230,6 +230,7 @@ class RangeCommand:
     __slots__ = (
         "bytes_max",
         "end",
+        "kind",
         "named",
         "names_last",
         "nearest",
@@ -245,7 +246,6 @@ class RangeCommand:
     )
 
     verb = Verb.READ_RANGE
-    kind = RequestClass.RANGE
 
     def __init__(
         self,
@@ -264,6 +264,7 @@ class RangeCommand:
         nearest: Nearest | None = None,
         named: Sequence[Named] = (),
     ) -> None:
+        self.kind = RequestClass.RANGE
         self.rows = rows
         self.probes = probes
         self.runs = runs
@@ -379,6 +380,18 @@ class RangeCommand:
             bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
             keys_max=limits.CHUNK_KEYS_PER_PASS,
         )
+
+
+def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:
+    """Return the command for the rows of a bundle, given by position and whole key. It times out as one row does."""
+    by_position: dict[bytes, list[bytes]] = {}
+    for key, position in sorted(dict(zip(keys, positions, strict=True)).items()):
+        by_position.setdefault(position, []).append(rows.keys.clustering_of(key, position))
+    named: list[Named] = list(by_position.items())
+    start, end = named[0][0], next_position(named[-1][0])
+    command = RangeCommand(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES, named=named)
+    command.kind = RequestClass.READ
+    return command
 
 
 def _chunk_of(row: Mutation | Wait | None) -> Chunk | Wait:
