@@ -34,7 +34,7 @@ def ring() -> Iterator[Ring]:
 @pytest.mark.parametrize(
     "workload",
     [
-        pytest.param(name, marks=pytest.mark.thorough if name in UNDER_FAULTS else ())
+        pytest.param(name, marks=pytest.mark.thorough if name in {*UNDER_FAULTS, "pairs"} else ())
         for name in sorted(WORKLOADS)
     ],
 )

@@ -163,6 +163,7 @@ def _parser() -> argparse.ArgumentParser:
     plan.add_argument("--dcs", type=_count, dest="data_centers", help="data centres")
     plan.add_argument("--racks", type=_count, help="in each data centre")
     plan.add_argument("--clients", type=_count)
+    plan.add_argument("--threads", type=_count, help="of each client; they share its connection")
     plan.add_argument(
         "--level",
         choices=(QUORUM, LOCAL_QUORUM, *SINGLE),

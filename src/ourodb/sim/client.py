@@ -4,6 +4,9 @@ It behaves like a careful driver. It connects to a random node and prepares each
 resends a request, except after UNPREPARED, which means that nothing was executed. After a lost connection or a timeout
 it switches to another node. It also switches at random, so that every node gets to coordinate.
 
+Several threads may share a client and its connection (``SharedClient``). Their requests leave together, as those of a
+busy driver do, so that nodes run them in bundles.
+
 It implements ``workloads.stage.Client`` and returns promises.
 """
 
@@ -28,7 +31,7 @@ from ourodb.errors import RequestError, Unprepared
 from ourodb.sim.chance import Chance
 from ourodb.sim.machine import Machine
 from ourodb.sim.stream import ClientEnd
-from ourodb.sim.tasks import Promise, S, Task
+from ourodb.sim.tasks import MS, Promise, S, Task
 from ourodb.sim.workloads.stage import NoAnswer, NotSent, Reply
 from ourodb.sim.world import World
 
@@ -47,6 +50,8 @@ QUORUM_MIN: Final = 2
 """The smallest quorum of a row that has several replicas."""
 MOVE_ONE_IN: Final = 100
 """A client switches to a random node before one in this many statements."""
+GATHER_NS: Final = 30 * MS
+"""A shared connection collects requests for this long: longer than most workloads pause between two operations."""
 
 Answer = RequestError | NotSent | NoAnswer | Any
 """An error, or the message from ``decode_response``."""
@@ -60,6 +65,7 @@ class Wire:
         opened: resolves to whether the handshake succeeded.
         is_open: requests may be sent.
         prepared: the statements prepared on this connection.
+        gather_ns: a request waits this long for others, and all leave in one piece.
     """
 
     def __init__(self, world: World, place: int, machine: Machine, version: int, compression: str) -> None:
@@ -67,6 +73,8 @@ class Wire:
         self.opened: Promise[bool] = Promise()
         self.is_open = False
         self.prepared: dict[str, Prepared] = {}
+        self.gather_ns = 0
+        self._is_gathering = False
         self._loop = world.loop
         self._protocol = ClientConnection(version, compression)
         self._waiting: dict[int, Promise[Answer]] = {}
@@ -84,18 +92,31 @@ class Wire:
         stream = self._free_stream()
         self._waiting[stream] = promise
         self._protocol.send(stream, opcode, body, flags)
-        self._end.send(self._protocol.take_outgoing())
+        if not self.gather_ns:
+            self._flush(None)
+        elif not self._is_gathering:
+            self._is_gathering = True
+            self._loop.after(self.gather_ns, self._flush)
         self._loop.after(timeout_ns, self._on_timeout, (stream, promise))
         return promise
 
     def close(self) -> None:
-        """Close the connection. No request may be outstanding."""
+        """Close the connection. Outstanding requests get ``NoAnswer``."""
         self._end.close()
         self._lose("hung up")
 
     @property
     def version(self) -> int:
         return self._protocol.version
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._waiting
+
+    def _flush(self, _: object) -> None:
+        self._is_gathering = False
+        if self.is_open:
+            self._end.send(self._protocol.take_outgoing())
 
     def _free_stream(self) -> int:
         while True:
@@ -208,7 +229,6 @@ class CqlClient:
         is_prepared: bool = True,
     ) -> Promise[Reply]:
         """Run a statement; see ``workloads.stage.Client``."""
-        self.consistency = consistency
         parameters = QueryParameters(
             consistency,
             False,
@@ -228,7 +248,7 @@ class CqlClient:
         self, statement: str, parameters: QueryParameters, timeout_ns: int, is_prepared: bool
     ) -> Generator[Promise[Any], Any, Reply]:
         wire = yield from self._connected()
-        self.coordinator = None if wire is None else wire.machine
+        self.coordinator, self.consistency = None if wire is None else wire.machine, parameters.consistency
         if wire is None:
             return Reply(NotSent("no node can be reached"))
         known, agreed = _epoch(wire.machine, 0), self._agreed_epoch()
@@ -239,6 +259,8 @@ class CqlClient:
         if isinstance(answer, NoAnswer | NotSent) and self.wire is not None:
             self._avoid(self.wire.machine)
             self.close()
+        # Other threads may have run statements meanwhile.
+        self.coordinator, self.consistency = wire.machine, parameters.consistency
         if isinstance(answer, RequestError | NoAnswer | NotSent):
             return Reply(answer, epochs=epochs)
         if isinstance(answer, Rows):
@@ -268,7 +290,7 @@ class CqlClient:
             answer = yield wire.ask(EXECUTE, body, timeout_ns)
             if not isinstance(answer, Unprepared):
                 return answer
-            del wire.prepared[statement]
+            wire.prepared.pop(statement, None)
         return answer
 
     def _connected(self) -> Script:
@@ -302,6 +324,22 @@ class CqlClient:
 
     def _avoid(self, machine: Machine) -> None:
         self._avoided_until_ns[machine.index] = self._world.loop.now_ns + AVOID_NS
+
+
+class SharedClient(CqlClient):
+    """A client for several threads. It switches nodes at random only while none of them waits for a response."""
+
+    _connecting: Promise[Wire | None] | None = None
+
+    def _connected(self) -> Script:
+        wire = self.wire
+        if wire is None or not wire.is_open or wire.is_idle:
+            if self._connecting is None or self._connecting.is_kept:
+                self._connecting = Task(super()._connected())
+            wire = yield self._connecting
+        if wire is not None:
+            wire.gather_ns = GATHER_NS
+        return wire
 
 
 def _epoch(machine: Machine, otherwise: int) -> int:

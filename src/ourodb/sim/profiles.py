@@ -48,8 +48,11 @@ restart syncs first.
 
 LED: Final = ("register", "append", "set", "counter", "deletion", "monotonic", "indexed", "columns")
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
-ONLY_LED: Final = ("transaction",)
+ONLY_LED: Final = ("transaction", "pairs")
 """Workloads that need a keyspace with leaders."""
+BUNDLED: Final = ("set", "deletion", "monotonic", "indexed", "columns", "schema", "pairs")
+"""Workloads with statements that run in bundles. Only their clients are drawn with several threads."""
+THREADS: Final = (1, 3, 5)
 
 
 def drawn(seed: int, *, workloads: Sequence[str] = tuple(WORKLOADS), **said: Any) -> Plan:
@@ -102,6 +105,8 @@ def drawn(seed: int, *, workloads: Sequence[str] = tuple(WORKLOADS), **said: Any
             traits["level"] = profile.child("which single").choice(SINGLE)
     if traits["level"] == LOCAL_QUORUM and "nodes" not in said:
         traits["nodes"] = profile.child("nodes of data centres").choice(NODES_OF_DATA_CENTERS)
+    if "threads" not in said and traits["workload"] in BUNDLED:
+        traits["threads"] = profile.child("threads").choice(THREADS)
     if "faults" not in traits:
         traits["faults"] = _faults(profile.child("faults"), traits["sync_period_ms"] is not None)
     return Plan(seed, **traits)

@@ -27,7 +27,7 @@ from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.availability import success_share, undisturbed
 from ourodb.sim.checkers.linearizability import TooTangled
 from ourodb.sim.checkers.monotonic import STALE_NS_MAX
-from ourodb.sim.client import CqlClient
+from ourodb.sim.client import CqlClient, SharedClient
 from ourodb.sim.faults.nemesis import GAP_MS_MAX, Nemesis, Strike
 from ourodb.sim.history import NEVER, History, Operation, Outcome
 from ourodb.sim.logs import captured
@@ -80,6 +80,7 @@ class Plan:
         seed: the source of all randomness.
         workload: a name in ``WORKLOADS``.
         nodes, data_centers, racks (in each), clients: how many.
+        threads: of each client. They share its connection, and each counts as a client for the workload.
         consistency: the keyspace's, "eventual" or "global".
         level: "QUORUM"; or, for workloads that support them (``sides``), "ONE", "ANY", or "LOCAL_QUORUM", which pins
             each client to one data centre.
@@ -115,6 +116,7 @@ class Plan:
     success_percent_min: int = 95
     operations_min: int = 0
     story: bool = False
+    threads: int = 1
 
 
 @dataclass(slots=True)
@@ -203,8 +205,10 @@ class SimStage:
         leisure: multiplies the clients' pauses between operations.
     """
 
-    def __init__(self, world: World, level: str = QUORUM, consistency: str = EVENTUAL) -> None:
-        """See ``Plan`` for ``level`` and ``consistency``."""
+    def __init__(
+        self, world: World, level: str = QUORUM, consistency: str = EVENTUAL, threads: int = 1
+    ) -> None:
+        """See ``Plan`` for ``level``, ``consistency`` and ``threads``."""
         self.consistency = consistency
         self.level = Consistency[level]
         self.random: Chance = world.chance.child("workload")
@@ -223,7 +227,8 @@ class SimStage:
             }
         self.reaches = [Reach(world, min(3, len(home())), home) for home in self._homes]
         self._world = world
-        self._clients: dict[int, CqlClient] = {}
+        self._threads = threads
+        self._clients: dict[tuple[int, int], CqlClient] = {}
         self._unexplained: Counter[str] = Counter()
         self._newest: tuple[int, str] | None = None
         """(client, problem) of the latest reply; None if it had no problem, or that is already handled."""
@@ -236,13 +241,19 @@ class SimStage:
 
     def client(self, number: int) -> WatchedClient:
         home = self._homes[number % len(self._homes)]
-        client = self._clients.get(number)
+        client = self._clients.get(self._client_of(number))
         if client is None:
-            client = self._clients[number] = CqlClient(self._world, home())
+            kind = CqlClient if self._threads == 1 else SharedClient
+            client = self._clients[self._client_of(number)] = kind(self._world, home())
         return WatchedClient(client, home, lambda statement, reply: self._look(number, statement, reply))
 
     def sleep(self, seconds: float) -> Promise[None]:
         return self._world.sleep(seconds * self.leisure)
+
+    def _client_of(self, number: int) -> tuple[int, int]:
+        """Return the home of a thread's client, and which of that home's clients it is."""
+        at_home, home = divmod(number, len(self._homes))
+        return home, at_home // self._threads
 
     def _look(self, number: int, statement: str, reply: Reply) -> None:
         self._keep_newest()
@@ -258,7 +269,7 @@ class SimStage:
     def _tell(self, operation: Operation) -> None:
         if operation.outcome is Outcome.DONE and self._newest and self._newest[0] == operation.process:
             self._newest = None
-        client = self._clients.get(operation.process)
+        client = self._clients.get(self._client_of(operation.process))
         if client is not None:
             reach = self.reaches[operation.process % len(self.reaches)]
             if client.coordinator is not None:
@@ -291,7 +302,7 @@ def run(plan: Plan, build: Build, inspect: Inspect | None = None) -> Verdict:
         machine.range_entries_max = plan.range_entries_max
     world.hands_over = plan.level in SINGLE
     verdict = Verdict(plan)
-    stage = SimStage(world, plan.level, plan.consistency)
+    stage = SimStage(world, plan.level, plan.consistency, plan.threads)
     workload = WORKLOADS[plan.workload](stage)
     nemesis = Nemesis(world, plan.faults, only=plan.strikes, gap_ms_max=plan.gap_ms_max)
     with captured(world) as bugs:
@@ -400,7 +411,7 @@ def _play(
     for reach in stage.reaches:
         reach.watch()
     until_ns = world.loop.now_ns + round(plan.seconds * S)
-    clients = [world.spawn(workload.run_client(number)) for number in range(plan.clients)]
+    clients = [world.spawn(workload.run_client(number)) for number in range(plan.clients * plan.threads)]
     faults = world.spawn(nemesis.run(until_ns))
     world.loop.run_until(until_ns)
     world.run_until(lambda: faults.is_kept, FINISH_SECONDS_MAX)

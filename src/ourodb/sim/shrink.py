@@ -88,6 +88,8 @@ def smaller(verdict: Verdict) -> Iterator[Plan]:
     for clients in sorted({1, plan.clients // 2, plan.clients - 1}):
         if 0 < clients < plan.clients:
             yield replace(plan, clients=clients)
+    if plan.threads > 1:
+        yield replace(plan, threads=1)
     for nodes in sorted({1, 3, plan.nodes - 1}):
         if plan.data_centers <= nodes < plan.nodes:
             yield replace(plan, nodes=nodes)

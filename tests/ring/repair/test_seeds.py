@@ -37,6 +37,7 @@ def plan_of(seed: int) -> Plan:
         **({} if seed % 3 == 0 else {"nodes": 3 + seed // 3 % 2, "data_centers": 1}),
         seconds=KEPT_S + 4,
         quiet_seconds=1,
+        threads=1,
         success_percent_min=0,
     )
     return replace(plan, level=QUORUM) if plan.level in SINGLE else plan

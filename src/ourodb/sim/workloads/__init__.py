@@ -17,6 +17,7 @@ from ourodb.sim.workloads.counter import CounterWorkload
 from ourodb.sim.workloads.deletion import DeletionWorkload
 from ourodb.sim.workloads.indexed import IndexedWorkload
 from ourodb.sim.workloads.monotonic import MonotonicWorkload
+from ourodb.sim.workloads.pairs import PairsWorkload
 from ourodb.sim.workloads.register import RegisterWorkload
 from ourodb.sim.workloads.schema import SchemaWorkload
 from ourodb.sim.workloads.set import SetWorkload
@@ -39,5 +40,6 @@ WORKLOADS: Final[dict[str, Callable[[Stage], Workload]]] = {
     "transaction": TransactionWorkload,
     "indexed": IndexedWorkload,
     "columns": ColumnsWorkload,
+    "pairs": PairsWorkload,
 }
 """The workloads by name."""

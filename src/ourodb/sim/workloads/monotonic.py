@@ -60,12 +60,12 @@ class MonotonicWorkload:
                 keys = sorted(self._versions)
                 key = keys[stage.random.below(len(keys))]
                 operation = history.invoke(number, "read", key)
-                yield from perform(stage, operation, READ, (bigint(key),), _version, consistency=level)
+                yield from perform(stage, operation, READ, (bigint(key),), version_of, consistency=level)
             yield stage.sleep(stage.random.below(20) / 1000)
 
     def finish(self) -> Script[None]:
         for key in sorted(self._versions):
-            yield from final_value(self._stage, READ, key, _version)
+            yield from final_value(self._stage, READ, key, version_of)
 
     def problems(self) -> list[str]:
         if self._is_led:
@@ -73,6 +73,6 @@ class MonotonicWorkload:
         return judged(self._stage, lambda seen, _: check_monotonic(seen), {})
 
 
-def _version(reply: Reply) -> int:
+def version_of(reply: Reply) -> int:
     """Return the version; 0 if there is none."""
     return reply.number("version") or 0

@@ -180,7 +180,7 @@ class Stage(Protocol):
     def random(self) -> Random: ...
 
     def client(self, number: int) -> Client:
-        """Return the client with this number. Each has its own connection."""
+        """Return the client with this number. It may share its connection with others."""
         ...
 
     def sleep(self, seconds: float) -> Any:
