@@ -47,6 +47,7 @@ class Coordinator:
         fetches, writing: what all reads and all writes share.
         slicer: runs large requests in time slices.
         reads_frozen: all members know what several questions of one read are to see.
+        takes_bundles: all members serve a bundle's rows without stalling on those that aren't in memory.
     """
 
     def __init__(
@@ -67,7 +68,7 @@ class Coordinator:
         )
         self.range_client: RangeClient
         self.range_writes: RangeWrites
-        self.reads_frozen = False
+        self.reads_frozen = self.takes_bundles = False
         self.slicer = writes.slicer
         peers.caught_up(view.epoch)
         self._follow_steps(view)
@@ -103,7 +104,7 @@ class Coordinator:
         """Enable the messages that all members now understand."""
         self.fetches.reads_named = view.feature_level >= RELEASE_2
         self.fetches.reads_ranges = view.feature_level >= RELEASE_3
-        self.reads_frozen = view.feature_level >= RELEASE_3
+        self.reads_frozen = self.takes_bundles = view.feature_level >= RELEASE_3
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""

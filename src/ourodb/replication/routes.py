@@ -105,6 +105,7 @@ class Route:
         epoch: the metadata epoch of the route. Requests carry it, and a replica that knows better refuses them.
         replicas: the set that reads go to.
         other: the second set that writes go to; usually None.
+        node_sets: the nodes of both, without their order.
         other_keyspace: the keyspace's definition for the second set.
         keyspace: its definition for reads.
         local: this node is in one of the sets.
@@ -128,6 +129,7 @@ class Route:
         "epoch",
         "keyspace",
         "local",
+        "node_sets",
         "other",
         "other_keyspace",
         "range",
@@ -147,6 +149,7 @@ class Route:
         self.replicas = replicas
         self.other = other
         nodes = replicas.nodes
+        self.node_sets = frozenset(nodes), frozenset(() if other is None else other.nodes)
         self.data_centers = {node: name for name, held in replicas.by_dc.items() for node in held}
         if other is not None:
             nodes = (*nodes, *(node for node in other.nodes if node not in nodes))
@@ -165,9 +168,7 @@ class Route:
 
     def has_nodes_of(self, other: Route) -> bool:
         """Whether both routes lead to the same nodes."""
-        return self.replicas.nodes == other.replicas.nodes and (
-            None if self.other is None else self.other.nodes
-        ) == (None if other.other is None else other.other.nodes)
+        return self.node_sets == other.node_sets
 
     @property
     def alive(self) -> int:
@@ -447,9 +448,8 @@ class KeyspaceRoutes:
             route = self._made.get(key)
             if route is None:
                 route = self._made[key] = Route(self, *key)
-                nodes = frozenset(key[0].nodes), frozenset(() if key[1] is None else key[1].nodes)
-                route.alike = self._first.get(nodes)
-                self._first.setdefault(nodes, route)
+                route.alike = self._first.get(route.node_sets)
+                self._first.setdefault(route.node_sets, route)
             self._routes[index] = route
         return route
 

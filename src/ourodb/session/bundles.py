@@ -111,13 +111,15 @@ class Bundle:
         self.session.in_flight += self._waits
         self.session.unanswered += self._waits
 
-    def has_come(self) -> None:
-        """End ``will_come``, before the requests are answered or declined."""
-        if self._waits:
-            self.session.in_flight -= self._waits
-            self.session.unanswered -= self._waits
-            self._waits = 0
-            self.session.wake()
+    def has_come(self) -> bool:
+        """End ``will_come``, before the requests are answered or declined. Returns False if it has ended already."""
+        if not self._waits:
+            return False
+        self.session.in_flight -= self._waits
+        self.session.unanswered -= self._waits
+        self._waits = 0
+        self.session.wake()
+        return True
 
     def answer_to(self, request: Request) -> Answer:
         """Return the ``Answer`` of a request that leaves the bundle."""
@@ -130,6 +132,15 @@ class Bundle:
         self.has_come()
         for request in requests:
             self.session.carry_out(self.answer_to(request))
+
+    def decline_some(self) -> list[Request]:
+        """Decline the requests while the client has room for their responses. Returns the others."""
+        self.has_come()
+        for at, request in enumerate(self.requests):
+            if self.session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+                return self.requests[at:]
+            self.session.carry_out(self.answer_to(request))
+        return []
 
     def fail(self, error: RequestError) -> None:
         for request in self.requests:
@@ -166,21 +177,28 @@ class Bundles:
         Reads that would give the client too much at once are moved there, too.
         """
         version, now_s = session.connection.version, self._clock.wall_us() // MICROS
-        end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
+        try:
+            end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
+        except Exception:
+            # Nothing has started, and the ordinary way meets the same error.
+            return at
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
             statement = self._prepared.get(id)
             assert statement is not None
             plan = statement.plan
-            skips_metadata = (
-                skips_metadata and isinstance(plan, SelectPlan) and (version >= 5 or not plan.may_change)
-            )
+            if version < 5 and isinstance(plan, SelectPlan) and plan.may_change:
+                skips_metadata = False
             bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
-            for route, part in self._parts(bundle, metadata_id):
+            parts = self._parts(bundle, metadata_id)
+            left = [] if parts else bundle.decline_some()
+            for route, part in parts:
                 if isinstance(plan, ModificationPlan):
                     self._write(part, route)
-                elif left := self._read(part, plan, route):
-                    requests[end - len(left) : end] = left
-                    end -= len(left)
+                else:
+                    left += self._read(part, plan, route)
+            if left:
+                requests[end - len(left) : end] = left
+                end -= len(left)
         return end
 
     def _find_recipe(self, id: bytes) -> Recipe | None:
@@ -194,29 +212,32 @@ class Bundles:
         return plan.recipe
 
     def _parts(self, bundle: Bundle, metadata_id: bytes) -> list[tuple[Route, Bundle]]:
-        """Divide a bundle by replicas, or decline it."""
+        """Divide a bundle by replicas. Returns no part if it has to be declined."""
         session, plan = bundle.session, bundle.statement.plan
         connection = session.connection
-        parts: list[tuple[Route, Bundle]] = []
-        if bundle.level not in _SERIAL_LEVELS and not outdated(plan, connection.version, metadata_id):
-            try:
-                if session.user is not None:
-                    session.user.check_plan(plan, self._compiler.view.schema)
-                parts = bundle.divide(self._coordinator.routes(plan.table.keyspace))
-            except RequestError:
-                pass
-        if not parts or (
-            connection.follows_leaders and self._signposts.has_any([route for route, _ in parts])
-        ):
-            bundle.decline(bundle.requests)
+        if bundle.level in _SERIAL_LEVELS or outdated(plan, connection.version, metadata_id):
             return []
-        return parts
+        try:
+            if session.user is not None:
+                session.user.check_plan(plan, self._compiler.view.schema)
+            parts = bundle.divide(self._coordinator.routes(plan.table.keyspace))
+        except RequestError:
+            return []
+        return (
+            []
+            if connection.follows_leaders and self._signposts.has_any([part[0] for part in parts])
+            else parts
+        )
 
     # Writes
 
     def _write(self, bundle: Bundle, route: Route) -> None:
-        if route.range is not None or bundle.level == codes.Consistency.ANY:
-            # A leader gives each write its own timestamp, and at ANY each needs its own hint.
+        # A leader gives each write its own timestamp, and at ANY each needs its own hint.
+        if (
+            route.range is not None
+            or bundle.level == codes.Consistency.ANY
+            or not self._coordinator.takes_bundles
+        ):
             self._write_each(bundle, None)
             return
         bundle.will_come()
@@ -224,8 +245,8 @@ class Bundles:
             done = partial(self._written, bundle)
             self._coordinator.write_together(route, bundle.items, bundle.level, bundle.now_s, done)
         except Exception as error:
-            bundle.has_come()
-            bundle.fail(as_request_error(error))
+            if bundle.has_come():
+                bundle.fail(as_request_error(error))
 
     def _write_each(self, bundle: Bundle, doubt: RequestError | None) -> None:
         """Args:
@@ -242,7 +263,8 @@ class Bundles:
                 answer.error(as_request_error(error))
 
     def _written(self, bundle: Bundle, error: RequestError | None) -> None:
-        bundle.has_come()
+        if not bundle.has_come():
+            return
         if error is None:
             session = bundle.session
             session.connection.send_voids(bundle.requests)
@@ -265,17 +287,15 @@ class Bundles:
             return bundle.requests
         coordinator, rows, level = self._coordinator, self._rows.of(plan.table), bundle.level
         try:
-            if rows.is_multicell:
-                pass
-            elif coordinator.is_answered_here(route, level, len(bundle.requests)):
+            if coordinator.is_answered_here(route, level, len(bundle.requests)):
                 return self._answer(bundle, plan, rows, None)
-            elif coordinator.can_confirm(route, level):
+            if coordinator.can_confirm(route, level):
                 bundle.will_come()
                 coordinator.confirm(
                     route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
                 )
                 return []
-            elif route.range is None and len(bundle.requests) > 1 and coordinator.fetches.reads_named:
+            if route.range is None and len(bundle.requests) > 1 and coordinator.takes_bundles:
                 command = rows_command(rows, bundle.positions, bundle.items, bundle.now_s)
                 fetch = coordinator.fetch(command, route, level)
                 bundle.will_come()
@@ -286,8 +306,7 @@ class Bundles:
                 return []
         except RequestError:
             pass
-        bundle.decline(bundle.requests)
-        return []
+        return bundle.decline_some()
 
     def _confirmed(
         self, bundle: Bundle, plan: SelectPlan, rows: TableRows, is_certain: bool, error: RequestError | None

@@ -23,7 +23,7 @@ from itertools import islice, pairwise
 from typing import Final
 
 from ourodb import limits
-from ourodb.ports import LATER, Later
+from ourodb.ports import LATER, Later, get_each
 from ourodb.storage.apply import TableUse, wait_for
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import (
@@ -371,7 +371,7 @@ def _get_named(rows: TableRows, named: Sequence[Named], bytes_max: int) -> Chunk
         if has_headers:
             keys.append(prefix + HEADER_BYTE)
         keys += [prefix + ROW_BYTE + clustering_key for clustering_key in clustering_keys]
-    found = rows.store.get_all(DATA, keys, bytes_max)
+    found = get_each(rows.store, DATA, keys, bytes_max)
     partitions: list[Mutation] = []
     cold: dict[bytes, None] = {}
     end: End | None = None

@@ -470,7 +470,7 @@ static int is_in_another(const Binding *binding, const Taken *next) {
 /* Sets `next->recipe`, which the caller then owns, and `next->bound` if an earlier request has the same head. */
 static Outcome find_recipe(const Binding *binding, const Head *head, Taken *next) {
     *next = (Taken){.head = head->all};
-    for (const Taken *each = next; each-- > binding->taken;)
+    for (const Taken *each = binding->taken; each < next; each++)
         if (are_equal(each->head, head->all)) {
             next->recipe = (Recipe *)Py_NewRef(each->recipe);
             next->bound = each->bound;

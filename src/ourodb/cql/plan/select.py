@@ -415,7 +415,7 @@ class SelectPlan:
         return restrictions.is_range or restrictions.partition_key_has_in or bool(self.table.view_of)
 
     def _recipe(self) -> Recipe | None:
-        if self.point is None or not self.variables or self.table.virtual or self.table.has_multicell:
+        if self.point is None or not self.variables or self.table.virtual or may_have_elements(self.table):
             return None
         partition, clustering = (
             self.checked.restrictions.partition_terms,

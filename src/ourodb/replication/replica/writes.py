@@ -101,10 +101,8 @@ class Writes:
             return
         if wait is not None:
             self._when_ready(wait.key, again or (lambda: self.write(mutation, now_s, done)), done)
-            return
-        if not self._unsettled:
-            self._arm()
-        self._unsettled.append(done)
+        else:
+            self._applied(done)
 
     def write_all(
         self,
@@ -117,7 +115,21 @@ class Writes:
         if sum([len(mutation.writes) for mutation in mutations]) > limits.LARGE_WRITE_RECORDS:
             self._write_large(mutations, now_s, done, again)
             return
-        self.run(lambda: self.rows.apply_many(mutations, now_s), done, again=again)
+        try:
+            wait = self.rows.apply_many(mutations, now_s)
+        except OuroError as error:
+            done(as_request_error(error))
+            return
+        if wait is None:
+            self._applied(done)
+        else:
+            # A large write keeps the rows that it has fetched. Together they may be more than the cache holds.
+            self._write_large(mutations, now_s, done, again)
+
+    def _applied(self, done: OnWritten) -> None:
+        if not self._unsettled:
+            self._arm()
+        self._unsettled.append(done)
 
     def _write_large(
         self,
