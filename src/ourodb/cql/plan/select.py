@@ -41,6 +41,7 @@ from ourodb.storage.indexes.finding import Probe
 from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.indexes.vectors import comparer, is_comparable, similarity_of
 from ourodb.storage.keys import ALL_ROWS, Slice, TableKeys
+from ourodb.storage.resolve import may_have_elements
 from ourodb.storage.row import LiveRow
 
 UNLIMITED = (1 << 31) - 1
