@@ -10,6 +10,7 @@ from ourodb.cql.types import CqlType, parse_type
 from ourodb.sql import engine as engines
 from ourodb.sql.arrow import Relation
 from ourodb.sql.catalog import Table
+from ourodb.sql.cells import Cells
 from ourodb.sql.engine import Engine, Task
 from ourodb.sql.fetching import Fetched
 from ourodb.sql.messages import Ask, Question
@@ -38,7 +39,7 @@ class Given:
             for part in (rows[:1], rows[1:]):
                 relation.add(
                     [
-                        [_cell(types[name], row[place]) for row in part]
+                        Cells.of([_cell(types[name], row[place]) for row in part])
                         for name, place in zip(source.columns, places, strict=True)
                     ]
                 )

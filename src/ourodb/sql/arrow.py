@@ -9,36 +9,37 @@ Source: the Arrow Columnar Format and its C Data Interface (arrow.apache.org).
 from __future__ import annotations
 
 import sys
-from array import array
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
-from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 import nanoarrow
+import numpy as np
 from nanoarrow.c_array_stream import CArrayStream
 
 from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import InvalidRequest
+from ourodb.sql.cells import WHOLE, Cells, Flags
 
-Cells = Sequence[bytes | None]
-
-_INTEGERS: Final[dict[str, tuple[str, Callable[[], Any]]]] = {
-    "tinyint": ("b", nanoarrow.int8),
-    "smallint": ("h", nanoarrow.int16),
-    "int": ("i", nanoarrow.int32),
-    "bigint": ("q", nanoarrow.int64),
-    "counter": ("q", nanoarrow.int64),
-    "float": ("i", nanoarrow.float32),
-    "double": ("q", nanoarrow.float64),
-    "timestamp": ("q", lambda: nanoarrow.timestamp("ms")),
-    "time": ("q", lambda: nanoarrow.time64("us")),
-    "date": ("i", nanoarrow.date32),
+_FIXED: Final[dict[str, Callable[[], Any]]] = {
+    "tinyint": nanoarrow.int8,
+    "smallint": nanoarrow.int16,
+    "int": nanoarrow.int32,
+    "bigint": nanoarrow.int64,
+    "counter": nanoarrow.int64,
+    "float": nanoarrow.float32,
+    "double": nanoarrow.float64,
+    "timestamp": lambda: nanoarrow.timestamp("ms"),
+    "time": lambda: nanoarrow.time64("us"),
+    "date": nanoarrow.date32,
 }
-"""By type: the code of numbers of its size, and the type in Arrow."""
+"""The Arrow types of numbers of one size."""
+_ENCODINGS: Final = {**WHOLE, "float": ">u4", "double": ">u8", "uuid": "V16", "timeuuid": "V16"}
+"""How numpy reads the cells of one size; it leaves the bits of floats alone."""
+_FIRST_DAY: Final = np.uint32(1 << 31)
+"""1970-01-01 in CQL."""
 
-_FLIP_TOP_BIT: Final = bytes(byte ^ 0x80 for byte in range(256))
 _DIGITS_MAX: Final = 38
 
 
@@ -75,8 +76,8 @@ def arrow_type(type_: CqlType, form: Form = _UNKNOWN) -> Any:
     name = type_.cql_name
     if name == "time" and form is None:
         return nanoarrow.time64("ns")
-    if name in _INTEGERS:
-        return _INTEGERS[name][1]()
+    if name in _FIXED:
+        return _FIXED[name]()
     if name == "boolean":
         return nanoarrow.bool_()
     if isinstance(form, Scales) and not form.is_text and name == "decimal":
@@ -121,30 +122,27 @@ def form_of(type_: CqlType, pages: Sequence[Cells], name: str) -> Form:
     Raises:
         InvalidRequest: there is none.
     """
-    if type_.cql_name == "duration":
-        has_rest = any(cell and type_.decode(cell).nanoseconds % 1000 for cells in pages for cell in cells)
-        return None if has_rest else 0
     if type_.cql_name == "time":
-        has_rest = any(cell and int.from_bytes(cell, "big") % 1000 for cells in pages for cell in cells)
-        return None if has_rest else 0
-    if type_.cql_name in ("decimal", "varint"):
-        return _form_of_numbers(
-            type_.cql_name == "decimal", [cell for cells in pages for cell in cells if cell], name
-        )
+        return None if any((cells.fixed(WHOLE["time"]) % 1000).any() for cells in pages) else 0
+    if type_.cql_name == "varint":
+        is_long = any((cells.lengths > _SHORT_MAX).any() for cells in pages)
+        return Scales((0,), is_text=True) if is_long else 0
+    if type_.cql_name == "decimal":
+        return _form_of_decimals(pages, name)
+    values = (cell for cells in pages for cell in cells.listed() if cell)
+    if type_.cql_name == "duration":
+        return None if any(type_.decode(cell).nanoseconds % 1000 for cell in values) else 0
     # Inside others all decimals have as many digits after the point as the longest.
-    return max(
-        (scale for cells in pages for cell in cells if cell for scale in _scales(type_, cell, name)),
-        default=_UNKNOWN,
-    )
+    return max((scale for cell in values for scale in _scales(type_, cell, name)), default=_UNKNOWN)
 
 
-def _form_of_numbers(has_scale: bool, cells: Sequence[bytes], name: str) -> Form:
-    if not has_scale:
-        return Scales((0,), is_text=True) if any(len(cell) > _SHORT_MAX for cell in cells) else 0
+def _form_of_decimals(pages: Sequence[Cells], name: str) -> Form:
     longest: dict[int, int] = {}
-    for cell in cells:
-        scale = int.from_bytes(cell[:4], "big", signed=True)
-        longest[scale] = max(longest.get(scale, 0), len(cell) - 4)
+    for cells in pages:
+        there = cells.lengths > 0
+        for both in np.unique(cells.scales()[there] << 32 | cells.lengths[there]).tolist():
+            scale, length = divmod(both, 1 << 32)
+            longest[scale] = max(longest.get(scale, 0), length - 4)
     if any(abs(scale) > _WRITTEN_MAX for scale in longest):
         raise _too_long(name, _WRITTEN_MAX)
     if not longest:
@@ -192,59 +190,45 @@ def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> An
         InvalidRequest: a value can't be carried.
     """
     kind = type_.cql_name
-    count = len(cells)
-    if None in cells or (b"" in cells and kind not in ("text", "ascii", "blob")):
-        may_be_empty = kind in ("text", "ascii", "blob")
-        valid = _bits([cell is not None and (may_be_empty or bool(cell)) for cell in cells])
-        cells = [cell or b"" for cell in cells]
-    else:
-        valid = None
-    made = arrow_type(type_, form)
+    there = cells.lengths >= (0 if kind in ("text", "ascii", "blob") else 1)
+    valid = None if there.all() else _bits(there)
 
-    def of(*buffers: bytes, children: Sequence[Any] = ()) -> Any:
-        return nanoarrow.c_array_from_buffers(made, count, [valid, *buffers], children=list(children))
+    def of(*buffers: bytes, children: Sequence[Any] = (), made: Any = None) -> Any:
+        made = arrow_type(type_, form) if made is None else made
+        return nanoarrow.c_array_from_buffers(made, len(cells), [valid, *buffers], children=list(children))
 
-    if kind in _INTEGERS:
-        code = _INTEGERS[kind][0]
-        if valid is not None:
-            zero = bytes(type_.fixed_length or 0)
-            cells = [cell or zero for cell in cells]
-        joined = b"".join(cells)  # type: ignore[arg-type]
+    if kind in _ENCODINGS:
+        numbers = cells.fixed(_ENCODINGS[kind])
         if kind == "date":
-            # Days count from 2**31 there.
-            flipped = bytearray(joined)
-            flipped[::4] = joined[::4].translate(_FLIP_TOP_BIT)
-            joined = bytes(flipped)
-        numbers = array(code, joined)
-        if sys.byteorder == "little":
-            numbers.byteswap()
-        if kind == "time" and form is not None:
-            numbers = array(code, [number // 1000 for number in numbers])
+            numbers ^= _FIRST_DAY
+        elif kind == "time" and form is not None:
+            numbers //= 1000
         return of(numbers.tobytes())
     if kind == "boolean":
-        return of(_bits([cell not in (b"", b"\x00") for cell in cells]))
-    if kind in ("uuid", "timeuuid"):
-        return of(b"".join([cell or bytes(16) for cell in cells]))
+        return of(_bits(cells.fixed("u1") != 0))
     if kind == "decimal" and isinstance(form, Scales) and not form.is_text:
-        return of(children=_with_scales(cells, form.scales[-1], valid, name))
+        digits = form.scales[-1]
+        values = of(_numbers(cells, kind, digits, name), made=nanoarrow.decimal128(_DIGITS_MAX, digits))
+        scales = of(np.maximum(cells.scales(), 0).astype(np.int32).tobytes(), made=nanoarrow.int32())
+        return of(children=[values, scales])
     if kind in ("varint", "decimal") and isinstance(form, int):
-        return of(b"".join([_number(cell, kind, form, name) for cell in cells]))
+        return of(_numbers(cells, kind, form, name))
     if kind == "duration" and form is not None:
-        return of(b"".join([_duration(type_, cell) for cell in cells]))
+        return of(b"".join([_duration(type_, cell) for cell in cells.listed()]))
     if kind == "inet":
-        cells = [str(type_.decode(cell)).encode() if cell else b"" for cell in cells]
+        cells = Cells.of([cell and str(type_.decode(cell)).encode() for cell in cells.listed()])
     elif kind == "duration":
-        cells = [(STORED + cell.hex()).encode() if cell else b"" for cell in cells]
+        cells = Cells.of([cell and (STORED + cell.hex()).encode() for cell in cells.listed()])
     elif kind in ("varint", "decimal"):
-        cells = [_written(type_, cell, name) if cell else b"" for cell in cells]
+        cells = Cells.of([cell and _written(type_, cell, name) for cell in cells.listed()])
     elif isinstance(type_, ListType | SetType | VectorType):
-        parts = [type_.split(cell) if cell else [] for cell in cells]
-        flat = [part for each in parts for part in each]
+        parts = [type_.split(cell) if cell else [] for cell in cells.listed()]
+        flat = Cells.of([part for each in parts for part in each])
         return of(_offsets(parts), children=[column(type_.element, flat, name, form)])
     elif isinstance(type_, MapType):
-        pairs = [type_.split(cell) if cell else [] for cell in cells]
-        keys = column(type_.key, [key for each in pairs for key, _ in each], name, form)
-        values = column(type_.element, [value for each in pairs for _, value in each], name, form)
+        pairs = [type_.split(cell) if cell else [] for cell in cells.listed()]
+        keys = column(type_.key, Cells.of([key for each in pairs for key, _ in each]), name, form)
+        values = column(type_.element, Cells.of([value for each in pairs for _, value in each]), name, form)
         entries = nanoarrow.struct(
             {"key": arrow_type(type_.key, form), "value": arrow_type(type_.element, form)}
         )
@@ -252,41 +236,40 @@ def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> An
         child = nanoarrow.c_array_from_buffers(entries, number, [None], children=[keys, values])
         return of(_offsets(pairs), children=[child])
     elif isinstance(type_, UserType | TupleType):
-        rows = [type_.split(cell) if cell else [] for cell in cells]
+        rows = [type_.split(cell) if cell else [] for cell in cells.listed()]
         return of(
             children=[
-                column(part, [row[index] if index < len(row) else None for row in rows], name, form)
+                column(part, Cells.of([row[index] if index < len(row) else None for row in rows]), name, form)
                 for index, part in enumerate(type_.components)
             ]
         )
-    return of(_offsets(cells), b"".join(cells))  # type: ignore[arg-type]
+    return of(cells.offsets().tobytes(), cells.data)
 
 
-def _with_scales(cells: Cells, greatest: int, valid: bytes | None, name: str) -> list[Any]:
-    """Decimals, and beside them how many digits after the point each has."""
-    numbers = b"".join([_number(cell, "decimal", greatest, name) for cell in cells])
-    scales = [max(int.from_bytes(cell[:4], "big", signed=True), 0) if cell else 0 for cell in cells]
-    return [
-        nanoarrow.c_array_from_buffers(type_, len(cells), [valid, buffer])
-        for type_, buffer in (
-            (nanoarrow.decimal128(_DIGITS_MAX, greatest), numbers),
-            (nanoarrow.int32(), array("i", scales).tobytes()),
-        )
-    ]
-
-
-def _bits(flags: Sequence[bool]) -> bytes:
+def _bits(flags: Flags) -> bytes:
     """Pack flags into a bitmap, the first one in the lowest bit."""
-    number = int("".join(["1" if flag else "0" for flag in reversed(flags)]) or "0", 2)
-    return number.to_bytes(-(-len(flags) // 8), "little")
+    return np.packbits(flags, bitorder="little").tobytes()
 
 
 def _offsets(parts: Sequence[Any]) -> bytes:
-    return array("i", accumulate(map(len, parts), initial=0)).tobytes()
+    return np.cumsum([0, *map(len, parts)], dtype=np.int32).tobytes()
+
+
+def _numbers(cells: Cells, kind: str, scale: int, name: str) -> bytes:
+    """Encode numbers as 128-bit integers, in units of the scale: all at once if they fit in 64 bits."""
+    values = cells.varints(4 if kind == "decimal" else 0)
+    if values is not None and kind == "decimal":
+        zeros = np.where(cells.lengths > 0, scale - cells.scales(), 0)
+        if zeros.any():
+            fits = zeros.min() >= 0 and zeros.max() <= 18 and (abs(values * 10.0**zeros) < 2.0**62).all()
+            values = values * 10**zeros if fits else None
+    if values is None:
+        return b"".join([_number(cell, kind, scale, name) for cell in cells.listed()])
+    halves = [values, values >> 63]
+    return np.stack(halves if sys.byteorder == "little" else halves[::-1], axis=1).tobytes()
 
 
 def _number(cell: bytes | None, kind: str, scale: int, name: str) -> bytes:
-    """Encode a number as a 128-bit integer, in units of the scale."""
     if not cell:
         return bytes(16)
     value = int.from_bytes(cell if kind == "varint" else cell[4:], "big", signed=True)

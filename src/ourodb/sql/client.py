@@ -1,7 +1,7 @@
 """The SQL process's CQL connection to a node, with many requests in flight.
 
-It decodes pages by column, as Arrow needs them; there may be hundreds of thousands of rows. The paging state precedes
-the rows, so the node already produces the next page while this one is decoded.
+It leaves the rows of a page as they came, for ``batches`` to cut into columns. The paging state precedes the rows, so
+the node already produces the next page while this one is cut.
 """
 
 from __future__ import annotations
@@ -29,25 +29,19 @@ _length_at = struct.Struct(">i").unpack_from
 _HEAD: Final = struct.Struct(">iii")
 """The start of a RESULT Rows without metadata: its kind, flags, and the number of columns."""
 
-Column = list[bytes | None]
-
 
 class Page(NamedTuple):
     """One page of a result.
 
     Attributes:
         state: the paging state for the next page, or None.
-        columns: the cells of each column.
-        bytes: its size on the wire.
+        rows: their number.
+        body: their cells, as on the wire.
     """
 
     state: bytes | None
-    columns: list[Column]
-    bytes: int
-
-    @property
-    def rows(self) -> int:
-        return len(self.columns[0])
+    rows: int
+    body: bytes
 
 
 class NodeClient(Client):
@@ -88,12 +82,12 @@ class NodeClient(Client):
         """A result, page by page; raises as ``query``."""
         self._send(0, prepared, parameters)
         while True:
-            ((_, state, body, at),) = self._answers(1)
-            if state is not None:
-                parameters.paging_state = state
+            ((_, page),) = self._answers(1)
+            if page.state is not None:
+                parameters.paging_state = page.state
                 self._send(0, prepared, parameters)
-            yield Page(state, _columns(body, at, len(prepared.result.columns or ())), len(body))
-            if state is None:
+            yield page
+            if page.state is None:
                 return
 
     def first_pages(
@@ -102,16 +96,15 @@ class NodeClient(Client):
         """The first page of each, in whatever order they come: (number, page). Raises as ``query``."""
         left = iter(range(len(requests)))
         under_way = 0
-        count = len(prepared.result.columns or ())
         while True:
             while under_way < UNDER_WAY and (number := next(left, None)) is not None:
                 self._send(number, prepared, requests[number])
                 under_way += 1
             if not under_way:
                 return
-            for number, state, body, at in self._answers():
+            for answer in self._answers():
                 under_way -= 1
-                yield number, Page(state, _columns(body, at, count), len(body))
+                yield answer
 
     def _send(self, stream: int, prepared: Prepared, parameters: QueryParameters) -> None:
         body = encode_execute(
@@ -119,9 +112,9 @@ class NodeClient(Client):
         )
         self.wire.send(stream, EXECUTE, body)
 
-    def _answers(self, least: int = 0) -> list[tuple[int, bytes | None, bytes, int]]:
-        """Wait for at least ``least`` responses, and return (stream, paging state, body, row count's offset)."""
-        found: list[tuple[int, bytes | None, bytes, int]] = []
+    def _answers(self, least: int = 0) -> list[tuple[int, Page]]:
+        """Wait for at least ``least`` responses, and return each with its stream."""
+        found: list[tuple[int, Page]] = []
         try:
             self.socket.sendall(self.wire.take_outgoing())
             while len(found) < max(least, 1):
@@ -129,14 +122,14 @@ class NodeClient(Client):
                 if not data or self.wire.error is not None:
                     raise BenchError(f"the connection to {self._named()} is lost")
                 for stream, opcode, flags, body, _ in self.wire.receive(data):
-                    found.append((stream, *self._look(opcode, flags, body)))
+                    found.append((stream, self._look(opcode, flags, body)))
         except TimeoutError as error:
             raise BenchError(f"{self._named()} doesn't answer") from error
         except OSError as error:
             raise BenchError(f"the connection to {self._named()} is lost: {error}") from error
         return found
 
-    def _look(self, opcode: int, flags: int, body: bytes) -> tuple[bytes | None, bytes, int]:
+    def _look(self, opcode: int, flags: int, body: bytes) -> Page:
         if opcode != RESULT:
             error = decode_response(self.wire.version, opcode, flags, body).message
             raise error if isinstance(error, RequestError) else BenchError("an answer isn't a result")
@@ -149,27 +142,9 @@ class NodeClient(Client):
         at += _HEAD.size
         if not shown & ROWS_NO_METADATA:
             raise BenchError("a table has changed meanwhile")
-        if not shown & ROWS_MORE_PAGES:
-            return None, body, at
-        (length,) = _length_at(body, at)
-        return body[at + 4 : at + 4 + length], body, at + 4 + length
-
-
-def _columns(body: bytes, at: int, count: int) -> list[Column]:
-    """The cells of each column."""
-    columns: list[Column] = [[] for _ in range(count)]
-    appends = [column.append for column in columns]
-    length_at = _length_at
-    (rows,) = length_at(body, at)
-    at += 4
-    for _ in range(rows):
-        for append in appends:
-            start = at + 4
-            (length,) = length_at(body, at)
-            if length < 0:
-                append(None)
-                at = start
-            else:
-                at = start + length
-                append(body[start:at])
-    return columns
+        state = None
+        if shown & ROWS_MORE_PAGES:
+            (length,) = _length_at(body, at)
+            state = body[at + 4 : at + 4 + length]
+            at += 4 + length
+        return Page(state, _length_at(body, at)[0], body[at + 4 :])

@@ -21,6 +21,7 @@ from ourodb.errors import InvalidRequest, Overloaded, RequestError
 from ourodb.sql.answers import cql_type, encode_rows, encoder, outgoing
 from ourodb.sql.arrow import Relation, form_of, has_form
 from ourodb.sql.catalog import Catalog, read_catalog
+from ourodb.sql.cells import Cells
 from ourodb.sql.client import NodeClient
 from ourodb.sql.connections import RingConnections
 from ourodb.sql.conversions import interval_text
@@ -281,7 +282,7 @@ class Engine:
             for number, (type_, value) in enumerate(_values(statement, bound)):
                 if number in statement.composed:
                     row = Relation({"v": type_})
-                    row.add([[value]])
+                    row.add([Cells.of([value])])
                     row.forms()
                     connection.register(f"{VALUES}{number}", row)
             yield connection
@@ -361,7 +362,7 @@ def _forms(relations: Sequence[Relation], statement: Statement, bound: Sequence[
     }
     for number, (type_, value) in enumerate(_values(statement, bound)):
         if has_form(type_):
-            forms["", str(number)] = form_of(type_, [[value]], "?")
+            forms["", str(number)] = form_of(type_, [Cells.of([value])], "?")
     return forms
 
 

@@ -1,9 +1,12 @@
 """Fetches the rows that a statement needs from each table, in the cheapest known way.
 
 In order of preference: partitions whose keys the statement names; partitions whose keys appear in tables already read;
-rows that an index finds for values from those tables; a full scan. Each way also passes the statement's conditions to
-the nodes. A table may get more rows than it needs. It gets fewer only where a part may satisfy LIMIT (``limit``), and
-the engine fetches more if it didn't.
+rows that an index finds for values from those tables; a full scan. Each way also applies the statement's conditions:
+at the nodes, or for a scan of small rows here (``batches``). A table may get more rows than it needs. It gets fewer
+only where a part may satisfy LIMIT (``limit``), and the engine fetches more if it didn't.
+
+If the statement names a table again, a scan takes the columns of all its sources, and is kept while memory is to spare.
+The other sources are planned as ever, and then find their rows in it.
 """
 
 from __future__ import annotations
@@ -12,11 +15,13 @@ import operator
 import queue
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
-from itertools import chain, compress, product
+from dataclasses import dataclass, field, replace
+from itertools import chain, islice, product
 from typing import Any, Final, NamedTuple, Protocol
+
+import numpy as np
 
 from ourodb.bench.options import BenchError
 from ourodb.cql.types import ListType
@@ -25,6 +30,7 @@ from ourodb.cql.wire.primitives import Value
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest
 from ourodb.sql.arrow import Relation
+from ourodb.sql.batches import Batch, Condition
 from ourodb.sql.client import NodeClient, Page
 from ourodb.sql.keys import (
     TERM_BYTES_MAX,
@@ -44,7 +50,12 @@ PAGE_ROWS: Final = 5_000
 PAGES_AHEAD: Final = 2
 """Pages per node that may be fetched ahead of their use."""
 GATHERED: Final = 500
-"""Single-partition pages that are merged into one."""
+"""Single-partition pages that make one batch."""
+SAMPLE_ROWS: Final = 100
+SMALL_ROW_BYTES: Final = 512
+"""If a table's first rows are no larger on average, a node sends its rows for less than it takes to test them."""
+KEPT_PARTS: Final = 4
+"""Scans that are kept for other sources may use one part in this many of the memory."""
 _TOKENS: Final = 1 << 64
 KEYS_MAX: Final = 5_000
 """Partitions that are read one by one; for more of them the whole table is read."""
@@ -83,14 +94,6 @@ class Way(NamedTuple):
     keys: list[Key] | None = None
 
 
-class Condition(NamedTuple):
-    """A condition in CQL's terms; the value of IN is a list."""
-
-    column: str
-    op: str
-    value: bytes
-
-
 class Query(NamedTuple):
     """The CQL query for one source.
 
@@ -125,6 +128,28 @@ class Fetched:
     ms: float = 0.0
     is_part: bool = False
     seen: Seen = field(default_factory=dict)
+
+
+@dataclass(eq=False)
+class Kept:
+    """The rows of a scan, kept for the other sources of its table.
+
+    Attributes:
+        query: what the nodes were asked.
+    """
+
+    query: Query
+    batches: list[Batch] = field(default_factory=list)
+    bytes: int = 0
+
+    def serves(self, query: Query) -> bool:
+        """Whether it has all rows and columns of this query."""
+        own = self.query
+        return (
+            query.source.table is own.source.table
+            and set(query.source.columns) <= set(own.source.columns)
+            and set(own.conditions) <= set(query.conditions)
+        )
 
 
 class Connections(Protocol):
@@ -174,6 +199,7 @@ class Fetching:
         self._bytes_max = bytes_max
         self._check = check
         self._bytes = 0
+        self._kept: list[Kept] = []
         self._limit = statement.limit
         self._parts = [] if statement.limit is None else statement.limit.parts(values)
         self._looked_for_by = {
@@ -206,6 +232,7 @@ class Fetching:
         """
         while len(self.fetched) < len(self._sources):
             self._fetch(*self._next())
+            self._kept = [each for each in self._kept if self._unread(each.query.source)]
 
     def plan(self) -> Iterator[tuple[int, str]]:
         """In which order the sources will be read, and how, as far as it is known before."""
@@ -238,6 +265,14 @@ class Fetching:
         filters = [each.column for each in self._sources[number].filters if each.op == "="]
         indexed = next((column for column in filters if column in self._sources[number].table.indexed), None)
         return number, Way("all partitions" if indexed is None else f"by the index on {indexed}")
+
+    def _unread(self, source: Source) -> list[Source]:
+        """The other sources of its table that weren't read yet."""
+        return [
+            each
+            for number, each in enumerate(self._sources)
+            if each.table is source.table and each is not source and number not in self.fetched
+        ]
 
     def _can_be_named(self, number: int, left: Sequence[int]) -> bool:
         """Whether its keys may be known once some other source has been read."""
@@ -326,21 +361,26 @@ class Fetching:
         source, started, bytes_before = self._sources[number], time.perf_counter(), self._bytes
         fetched = Fetched(Relation(source.types), way.how, None if way.keys is None else len(way.keys))
         query = self._query(number, way)
-        pages: Iterable[Page]
+        batches: Iterable[Batch]
         first = None if query.order is None else self._first_in_order(query, way.keys or ())
         if first is not None:
-            pages, fetched.is_part = first
+            batches, fetched.is_part = first
         else:
             if query.order is not None:
                 query = query._replace(order=None, limit=None)
-            pages = self._scan(query) if way.keys is None else self._found(query, way.keys)
+            kept = next((each for each in self._kept if query.limit is None and each.serves(query)), None)
+            if kept is not None:
+                batches = self._among(kept, query, way.keys)
+                fetched.how += f", among the rows read for {kept.query.source.alias}"
+            else:
+                batches = self._scan(query) if way.keys is None else self._found(query, way.keys)
         watched = {
             column: set[bytes]() for column in source.columns if (number, column) in self._looked_for_by
         }
-        for page in pages:
-            fetched.relation.add(page.columns)
+        for batch in batches:
+            fetched.relation.add(list(batch.columns.values()))
             for column, seen in list(watched.items()):
-                seen.update([cell for cell in page.columns[source.columns.index(column)] if cell is not None])
+                seen.update([cell for cell in set(batch.columns[column].listed()) if cell is not None])
                 if len(seen) > SEEN_MAX:
                     del watched[column]
         if query.order is None and query.limit is not None:
@@ -370,7 +410,53 @@ class Fetching:
         part = whole._replace(order=limit.order, limit=self._parts[0])
         return part if rank_of(source.table.columns[first]) is not None and self._is_taken(part) else whole
 
-    def _scan(self, query: Query) -> Iterator[Page]:
+    def _scan(self, query: Query) -> Iterator[Batch]:
+        """Yield the rows from all partitions, and keep them if they serve other sources."""
+        source = query.source
+        others = [Query(each, (), self._conditions(each, Way(""))) for each in self._unread(source)]
+        asked, whole = query if query.limit is not None else _widened(query, others), None
+        if asked != query and not asked.conditions:
+            sample = self._sample(asked)
+            if sample.state is None:
+                whole = [sample]
+            elif len(sample.body) > SMALL_ROW_BYTES * sample.rows:
+                asked = query
+        kept = Kept(asked)
+        if query.limit is None and any(map(kept.serves, others)):
+            self._kept.append(kept)
+        with closing(self._all_pages(asked)) as pages:
+            for page in whole or pages:
+                batch = Batch.of([page], asked.source.columns)
+                if kept in self._kept:
+                    kept.batches.append(batch)
+                    kept.bytes += len(page.body)
+                yield self._narrowed(batch, source, () if asked.conditions else query.conditions)
+
+    def _among(self, kept: Kept, query: Query, keys: Sequence[Key] | None) -> Iterator[Batch]:
+        """Yield the rows of a kept scan that the nodes would return for this query and these keys."""
+        conditions = list(query.conditions)
+        for place, column in enumerate(query.named):
+            named = ListType(query.source.table.columns[column], frozen=True)
+            conditions.append(Condition(column, "IN", named.join([key[place] for key in keys or ()])))
+        # If memory runs short meanwhile, the scan is no longer kept, and each batch goes once it is used.
+        batches = kept.batches[::-1]
+        while batches:
+            yield self._narrowed(batches.pop(), query.source, conditions)
+
+    def _narrowed(self, batch: Batch, source: Source, conditions: Sequence[Condition]) -> Batch:
+        """Return what a source needs of a batch, and count it. Raises as ``_count``."""
+        batch = batch.narrowed(source.columns, conditions, source.table.columns)
+        self._count(batch.wire_bytes)
+        return batch
+
+    def _sample(self, query: Query) -> Page:
+        """Read the first rows of a scan."""
+        parameters = self._parameters(query)
+        parameters.page_size = SAMPLE_ROWS
+        ((_, page),) = self.client.first_pages(self.client.prepare(self._text(query)), [parameters])
+        return page
+
+    def _all_pages(self, query: Query) -> Generator[Page, None, None]:
         """Scan all partitions, with each node reading one token slice in parallel."""
         source = query.source
         names = ", ".join(map(quote_identifier, source.table.partition_key))
@@ -433,7 +519,6 @@ class Fetching:
                     raise page
                 else:
                     room.release()
-                    self._count(page)
                     yield page
         finally:
             is_over = True
@@ -493,7 +578,7 @@ class Fetching:
             return False
         return True
 
-    def _found(self, query: Query, keys: Sequence[Key]) -> Iterator[Page]:
+    def _found(self, query: Query, keys: Sequence[Key]) -> Iterator[Batch]:
         """Yield the rows of these keys; with a limit, stop after the keys that reach it."""
         rows, start = 0, 0
         while start < len(keys) and (query.limit is None or rows < query.limit):
@@ -503,10 +588,10 @@ class Fetching:
                 rows += page.rows
                 gathered.append(page)
                 if len(gathered) == GATHERED or page.rows >= GATHERED:
-                    yield _together(gathered)
+                    yield Batch.of(gathered, query.source.columns)
                     gathered = []
             if gathered:
-                yield _together(gathered)
+                yield Batch.of(gathered, query.source.columns)
             start = end
 
     def _pages_of(self, query: Query, keys: Sequence[Key]) -> Iterator[tuple[int, Page]]:
@@ -515,17 +600,17 @@ class Fetching:
         requests = [self._parameters(query, key) for key in keys]
         unfinished = []
         for number, page in self.client.first_pages(prepared, requests):
-            self._count(page)
+            self._count(len(page.body))
             yield number, page
             if page.state is not None:
                 requests[number].paging_state = page.state
                 unfinished.append(number)
         for number in unfinished:
             for page in self.client.pages(prepared, requests[number]):
-                self._count(page)
+                self._count(len(page.body))
                 yield number, page
 
-    def _first_in_order(self, query: Query, keys: Sequence[Key]) -> tuple[list[Page], bool] | None:
+    def _first_in_order(self, query: Query, keys: Sequence[Key]) -> tuple[list[Batch], bool] | None:
         """All rows of these partitions before some value of the sorted column, and whether there are others.
 
         Returns:
@@ -533,30 +618,33 @@ class Fetching:
         """
         assert query.order is not None
         name, descends = query.order
-        place, rank = query.source.columns.index(name), rank_of(query.source.table.columns[name])
+        columns, rank = query.source.columns, rank_of(query.source.table.columns[name])
         assert rank is not None
-        pages = []
-        cells: dict[int, list[bytes | None]] = {}
-        for number, page in self._pages_of(query, keys):
-            pages.append(page)
-            cells.setdefault(number, []).extend(page.columns[place])
-        longer = [number for number, found in cells.items() if len(found) == query.limit]
+        pages = list(self._pages_of(query, keys))
+        whole = Batch.of([page for _, page in pages], columns)
+        cells = whole.columns[name].listed()
+        by_key: dict[int, list[bytes | None]] = {}
+        left = iter(cells)
+        for number, page in pages:
+            by_key.setdefault(number, []).extend(islice(left, page.rows))
+        longer = [number for number, found in by_key.items() if len(found) == query.limit]
         if not longer:
-            return [_together(pages)] if pages else [], False
-        whole = _together(pages)
+            return [whole], False
         other_end = query._replace(order=(name, not descends), limit=1)
-        ends = [page.columns[place] for _, page in self._pages_of(other_end, [keys[each] for each in longer])]
-        if not all(chain(whole.columns[place], *ends)):
+        ends = [page for _, page in self._pages_of(other_end, [keys[each] for each in longer])]
+        if not all(chain(cells, Batch.of(ends, columns).columns[name].listed())):
             return None
-        lasts: list[Any] = [rank(cells[number][-1] or b"") for number in longer]
+        lasts: list[Any] = [rank(by_key[number][-1] or b"") for number in longer]
         before, bound = (operator.gt, max(lasts)) if descends else (operator.lt, min(lasts))
-        kept = [before(rank(cell or b""), bound) for cell in whole.columns[place]]
-        return [whole._replace(columns=[list(compress(column, kept)) for column in whole.columns])], True
+        return [whole.where(np.array([before(rank(cell or b""), bound) for cell in cells]))], True
 
-    def _count(self, page: Page) -> None:
-        """Count a page's bytes. Raises as ``check``, and InvalidRequest past the limit."""
+    def _count(self, size: int) -> None:
+        """Count a source's bytes; kept scans make way. Raises as ``check``, and InvalidRequest past the limit."""
         self._check()
-        self._bytes += page.bytes
+        self._bytes += size
+        spare = min(self._bytes_max // KEPT_PARTS, self._bytes_max - self._bytes)
+        while self._kept and sum([each.bytes for each in self._kept]) > spare:
+            self._kept.pop().batches.clear()
         if self._bytes > self._bytes_max:
             raise InvalidRequest(
                 f"The statement needs more than {self._bytes_max >> 20} MiB of rows (--joins-mb): name keys, or"
@@ -592,11 +680,13 @@ class Fetching:
         return QueryParameters(self._question.consistency, True, bound, page_size=PAGE_ROWS)
 
 
-def _together(pages: Sequence[Page]) -> Page:
-    """Merge small pages into one: each page costs as much as hundreds of rows."""
-    if len(pages) == 1:
-        return pages[0]
-    columns = [
-        list(chain.from_iterable(cells)) for cells in zip(*[page.columns for page in pages], strict=True)
-    ]
-    return Page(None, columns, sum([page.bytes for page in pages]))
+def _widened(query: Query, others: Sequence[Query]) -> Query:
+    """Return the scan without conditions that the engine tests for less, and with the columns of those it may serve."""
+    table = query.source.table
+    # A node skips rows by these columns. For conditions on the rest it would test each row.
+    skipping = {*table.partition_key, *table.clustering[:1], *table.indexed, *table.analysed}
+    conditions = query.conditions if any(each.column in skipping for each in query.conditions) else []
+    served = [each for each in others if set(conditions) <= set(each.conditions)]
+    wanted = {column for each in (query, *served) for column in each.source.columns}
+    columns = [column for column in table.columns if column in wanted]
+    return Query(replace(query.source, columns=columns), query.named, conditions)

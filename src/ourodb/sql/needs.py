@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import operator
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from sqlglot import exp
@@ -78,6 +80,43 @@ class Source:
 
 
 Found = tuple[Source, exp.Table]
+
+
+def drop_unused(tree: exp.Expression) -> None:
+    """Remove the plain columns that a subquery in FROM or WITH selects for nothing, as ``SELECT *`` does."""
+    for node in tree.walk():
+        # These use columns without naming them.
+        if (
+            (isinstance(node, exp.Star) and not isinstance(node.parent, exp.Count))
+            or isinstance(node, exp.TableColumn)
+            or (isinstance(node, exp.TableAlias) and node.columns)
+            or (isinstance(node, exp.Join) and (node.method or node.args.get("using")))
+        ):
+            return
+    # Outer queries come first, since what they drop frees the inner ones.
+    for scope in reversed(traverse_scope(tree)):
+        select = scope.expression
+        if not isinstance(select, exp.Select) or not _is_read_by_names(select):
+            continue
+        outside = tree.walk(prune=partial(operator.is_, select))
+        named = {each.name for each in outside if isinstance(each, exp.Column)}
+        used = [
+            each
+            for each in select.selects
+            if each.alias_or_name in named or not isinstance(each.unalias(), exp.Column)
+        ]
+        select.set("expressions", used or select.selects[:1])
+
+
+def _is_read_by_names(select: exp.Select) -> bool:
+    """Whether it stands in FROM or WITH, and has the same rows whichever of its columns it selects."""
+    around = select.parent
+    in_from = isinstance(around, exp.Subquery) and isinstance(around.parent, exp.From | exp.Join)
+    return (
+        (isinstance(around, exp.CTE) or (in_from and around.arg_key == "this"))
+        and not any(select.args.get(name) for name in ("distinct", "group", "having", "order"))
+        and all(each.find_ancestor(exp.Window) for each in select.find_all(exp.AggFunc))
+    )
 
 
 def find_sources(tree: exp.Expression, catalog: Catalog) -> list[Found]:

@@ -28,7 +28,7 @@ from ourodb.sql.catalog import Catalog
 from ourodb.sql.checks import check_harmless, check_types
 from ourodb.sql.kinds import DIALECT, SQL_TYPES
 from ourodb.sql.limit import Limit, find_limit
-from ourodb.sql.needs import CQL, Found, Source, find_sources, is_stored, note_conditions
+from ourodb.sql.needs import CQL, Found, Source, drop_unused, find_sources, is_stored, note_conditions
 from ourodb.sql.parsing import parsed, told
 from ourodb.sql.postgresql import Meaning
 from ourodb.sql.values import Constant, composed_markers, spell_out_rows, take_values_of_drivers, type_markers
@@ -121,6 +121,7 @@ def read(text: str, keyspace: str, catalog: Catalog) -> Statement:
         raise InvalidRequest(told(error)) from None
     except SqlglotError as error:
         raise InvalidRequest(f"The statement can't be understood: {told(error)}") from None
+    drop_unused(tree)
     sources = find_sources(tree, catalog)
     origins = _origins(tree, traverse_scope(tree))
     markers = type_markers(tree, names)

@@ -1,0 +1,83 @@
+"""Rows of a table by column, and the conditions that the engine applies to them as they arrive.
+
+A node copies a small row into a page for less than it takes to test it. So the engine asks for all rows, and drops
+those that the node would have dropped, before they count against the statement's memory.
+"""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+
+from ourodb.cql.types import CqlType, ListType
+from ourodb.sql.cells import WHOLE, Cells, Flags
+from ourodb.sql.client import Page
+from ourodb.sql.columns import cut
+
+_COMPARISONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
+    "=": operator.eq,
+    "<": operator.lt,
+    "<=": operator.le,
+    ">": operator.gt,
+    ">=": operator.ge,
+}
+
+
+class Condition(NamedTuple):
+    """A condition in CQL's terms; the value of IN is a list."""
+
+    column: str
+    op: str
+    value: bytes
+
+
+class Batch(NamedTuple):
+    """Some rows of a table: the cells of one or more columns, by name."""
+
+    columns: dict[str, Cells]
+
+    @staticmethod
+    def of(pages: Sequence[Page], names: Sequence[str]) -> Batch:
+        """Cut pages into columns, all in one go: a batch costs as much as thousands of rows."""
+        found = cut(b"".join([page.body for page in pages]), sum([page.rows for page in pages]), len(names))
+        return Batch({name: Cells(*buffers) for name, buffers in zip(names, found, strict=True)})
+
+    @property
+    def wire_bytes(self) -> int:
+        """What the rows take in a result."""
+        return sum([cells.wire_bytes for cells in self.columns.values()])
+
+    def where(self, kept: Flags) -> Batch:
+        """The rows whose flags are set."""
+        return self if kept.all() else Batch({name: each.where(kept) for name, each in self.columns.items()})
+
+    def narrowed(
+        self, names: Sequence[str], conditions: Sequence[Condition], types: Mapping[str, CqlType]
+    ) -> Batch:
+        """These columns of the rows that meet all conditions."""
+        batch = Batch({name: self.columns[name] for name in names})
+        flags = [_meeting(self.columns[each.column], types[each.column], each) for each in conditions]
+        return batch.where(np.logical_and.reduce(flags)) if flags else batch
+
+
+def _meeting(cells: Cells, type_: CqlType, condition: Condition) -> Flags:
+    """Test cells as a node does, except that an empty whole number meets no condition: to SQL it is null."""
+    _, op, value = condition
+    named = ListType(type_, frozen=True).split(value) if op == "IN" else [value]
+    values = [each for each in named if each is not None]
+    encoding = WHOLE.get(type_.cql_name)
+    if encoding is not None:
+        numbers, wanted = cells.fixed(encoding), Cells.of(values).fixed(encoding)
+        found: Flags = np.isin(numbers, wanted) if op == "IN" else _COMPARISONS[op](numbers, wanted[0])
+        return found & (cells.lengths > 0)
+    listed = cells.listed()
+    distinct = [cell for cell in set(listed) if cell is not None]
+    if op in ("=", "IN"):
+        equal = set(map(type_.canonical, values))
+        met = {cell for cell in distinct if type_.canonical(cell) in equal}
+    else:
+        met = {cell for cell in distinct if _COMPARISONS[op](type_.compare(cell, value), 0)}
+    return np.fromiter(map(met.__contains__, listed), np.bool_, len(listed))

@@ -1,0 +1,102 @@
+"""Holds a page's cells of one column in two buffers, which numpy converts and filters without an object for each."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+Flags = NDArray[np.bool_]
+Numbers = NDArray[np.int64]
+
+WHOLE: Final = {
+    "tinyint": "i1",
+    "smallint": ">i2",
+    "int": ">i4",
+    "bigint": ">i8",
+    "counter": ">i8",
+    "timestamp": ">i8",
+    "time": ">i8",
+    "date": ">u4",
+}
+"""The CQL types whose values are whole numbers of one size, and numpy's names for their encodings."""
+
+
+class Cells:
+    """Cells in CQL's encoding.
+
+    Attributes:
+        lengths: of each cell; negative for a null.
+        data: the bytes of all cells.
+    """
+
+    __slots__ = ("data", "lengths")
+
+    def __init__(self, lengths: bytes, data: bytes) -> None:
+        """Take a column as ``columns.cut`` returns it."""
+        self.lengths = np.frombuffer(lengths, np.int32)
+        self.data = data
+
+    @staticmethod
+    def of(cells: Sequence[bytes | None]) -> Cells:
+        """Gather single cells."""
+        lengths = np.array([-1 if cell is None else len(cell) for cell in cells], np.int32)
+        return Cells(lengths.tobytes(), b"".join(filter(None, cells)))
+
+    def __len__(self) -> int:
+        return len(self.lengths)
+
+    @property
+    def wire_bytes(self) -> int:
+        """What the cells take in a result."""
+        return self.lengths.nbytes + len(self.data)
+
+    def offsets(self) -> NDArray[np.int32]:
+        """Where each cell starts in ``data``, and where the last one ends."""
+        found = np.zeros(len(self) + 1, np.int32)
+        np.cumsum(np.maximum(self.lengths, 0), out=found[1:])
+        return found
+
+    def listed(self) -> list[bytes | None]:
+        """The cells one by one."""
+        data, lengths = self.data, self.lengths
+        found: list[bytes | None]
+        if data and (lengths == lengths[0]).all():
+            found = np.frombuffer(data, f"V{lengths[0]}").tolist()
+            return found
+        found = [data[start:end] for start, end in pairwise(self.offsets().tolist())]
+        for row in np.flatnonzero(lengths < 0).tolist():
+            found[row] = None
+        return found
+
+    def where(self, kept: Flags) -> Cells:
+        """The cells whose flags are set."""
+        data = np.frombuffer(self.data, np.uint8)[np.repeat(kept, np.maximum(self.lengths, 0))]
+        return Cells(self.lengths[kept].tobytes(), data.tobytes())
+
+    def fixed(self, encoding: str) -> NDArray[Any]:
+        """Values of one size, in this machine's byte order; zero for nulls and empty cells."""
+        values = np.frombuffer(self.data, encoding)
+        found = np.zeros(len(self), values.dtype.newbyteorder("="))
+        found[slice(None) if len(values) == len(self) else self.lengths > 0] = values
+        return found
+
+    def scales(self) -> Numbers:
+        """The scales of decimals; zero for nulls and empty cells."""
+        return np.where(self.lengths > 0, self._words(0) >> 32, 0)
+
+    def varints(self, skipped: int) -> Numbers | None:
+        """The numbers that follow the first ``skipped`` bytes of each cell; None if one has more than eight bytes."""
+        sizes = self.lengths - skipped
+        if sizes.max(initial=0) > 8:
+            return None
+        return np.where(sizes > 0, self._words(skipped) >> (64 - 8 * np.maximum(sizes, 1)), 0)
+
+    def _words(self, skipped: int) -> Numbers:
+        """The eight bytes after the first ``skipped`` of each cell, as a number; they may reach past the cell."""
+        padded = self.data + bytes(skipped + 8)
+        at_each_byte: NDArray[Any] = np.ndarray((len(self.data) + 1,), ">i8", padded, skipped, (1,))
+        return at_each_byte[self.offsets()[:-1]].astype(np.int64)

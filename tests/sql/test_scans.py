@@ -1,0 +1,112 @@
+"""A table that a query names again is scanned once, and the engine tests conditions on small rows itself.
+
+If this fails, such a query reads a table three times, loses rows, or needs more memory than its conditions leave.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+from tests.harness.nodes import NodeProcess
+
+from ourodb.bench.client import Client
+from ourodb.errors import InvalidRequest
+from ourodb.sql import fetching
+from ourodb.sql.client import NodeClient
+from ourodb.sql.engine import Engine, Task
+from ourodb.sql.messages import Ask, Question
+
+pytestmark = pytest.mark.slow
+
+ROWS = 300
+"""More than a sample has."""
+
+
+class Watched:
+    """An engine in this process, and the CQL that it sends for pages."""
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine = engine
+        self.sent: list[str] = []
+
+    def number(self, text: str) -> int:
+        self.sent.clear()
+        (row,) = self.engine.run(Question(Ask.RUN, text, "scans", 1), Task(60)).rows
+        return int.from_bytes(row[4:], "big")
+
+
+@pytest.fixture(scope="module")
+def engine(node: NodeProcess) -> Engine:
+    with closing(Client((node.host, node.port), timeout_s=60)) as client:
+        client.query("DROP KEYSPACE IF EXISTS scans")
+        replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
+        client.query(f"CREATE KEYSPACE scans WITH replication = {replication}")
+        client.query("CREATE TABLE scans.t (k int, c int, v int, up int, big text, PRIMARY KEY (k, c))")
+        inserts = [
+            f"INSERT INTO scans.t (k, c, v, up, big) VALUES ({n // 3}, {n % 3}, {n}, {n // 30}, '{'x' * 600}');"
+            for n in range(ROWS)
+        ]
+        for start in range(0, ROWS, 30):
+            client.query(f"BEGIN UNLOGGED BATCH {''.join(inserts[start : start + 30])} APPLY BATCH")
+    return Engine((node.host, node.port))
+
+
+@pytest.fixture
+def watched(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> Iterator[Watched]:
+    found, send = Watched(engine), NodeClient._send
+
+    def noting(client: NodeClient, stream: int, prepared: Any, parameters: Any) -> None:
+        if parameters.paging_state is None and parameters.page_size == fetching.PAGE_ROWS:
+            found.sent += [text for text, each in client._prepared.items() if each is prepared]
+        send(client, stream, prepared, parameters)
+
+    monkeypatch.setattr(NodeClient, "_send", noting)
+    monkeypatch.setattr(fetching, "PAGE_ROWS", 70)
+    yield found
+    engine._connections.renew()
+
+
+THRICE = """SELECT count(*) FROM t a JOIN t b ON b.k = a.up AND b.c IN (0, 2) JOIN t d ON d.v = a.v + 1 AND d.up < 5
+WHERE a.v >= 100"""
+
+
+def test_a_table_named_three_times_is_scanned_once(watched: Watched) -> None:
+    assert watched.number(THRICE) == 2 * 49
+    assert watched.sent == ["SELECT k, c, up, v FROM scans.t"]
+
+
+def test_a_scan_that_outgrows_the_spare_memory_is_read_again(
+    watched: Watched, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The rows that meet the conditions fit, the whole table doesn't."""
+    monkeypatch.setattr(watched.engine, "_fetched_max", 7_000)
+    assert watched.number(THRICE) == 2 * 49
+    assert sum("WHERE" not in text for text in watched.sent) == 2
+    with pytest.raises(InvalidRequest, match="needs more than"):
+        watched.number("SELECT sum(k + c + v + up) FROM t")
+
+
+@pytest.mark.parametrize(
+    ("text", "right", "is_at_nodes"),
+    [
+        ("SELECT count(up) FROM t WHERE v < 7", 7, False),
+        ("SELECT count(big) FROM t WHERE v < 7", 7, True),
+        ("SELECT count(up) FROM t WHERE v < 7 AND c = 1", 2, True),
+    ],
+)
+def test_nodes_get_the_conditions_that_save_work(
+    watched: Watched, text: str, right: int, is_at_nodes: bool
+) -> None:
+    assert watched.number(text) == right
+    assert ["v < ?" in each for each in watched.sent] == [is_at_nodes]
+
+
+def test_rows_that_the_nodes_left_out_are_not_missed_by_another_source(watched: Watched) -> None:
+    text = "SELECT count(*) FROM t a JOIN t b ON b.v = a.v + {} WHERE a.c = 1 AND b.c = {}"
+    assert watched.number(text.format(1, 2)) == ROWS // 3
+    assert len(watched.sent) == 2
+    assert watched.number(text.format(3, 1)) == ROWS // 3 - 1
+    assert len(watched.sent) == 1
