@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import operator
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final
 
 from sqlglot import exp
@@ -98,8 +96,9 @@ def drop_unused(tree: exp.Expression) -> None:
         select = scope.expression
         if not isinstance(select, exp.Select) or not _is_read_by_names(select):
             continue
-        outside = tree.walk(prune=partial(operator.is_, select))
-        named = {each.name for each in outside if isinstance(each, exp.Column)}
+        name = select.parent.alias
+        aliases = {"", name, *(each.alias for each in tree.find_all(exp.Table) if each.name == name)}
+        named = {each.name for each in tree.find_all(exp.Column) if each.table in aliases}
         used = [
             each
             for each in select.selects
