@@ -104,6 +104,16 @@ def test_nodes_get_the_conditions_that_save_work(
     assert ["v < ?" in each for each in watched.sent] == [is_at_nodes]
 
 
+@pytest.mark.parametrize(("keys", "requests"), [(90, 0), (20, 20)])
+def test_many_keys_are_found_in_a_scan_if_the_table_is_small(
+    watched: Watched, monkeypatch: pytest.MonkeyPatch, keys: int, requests: int
+) -> None:
+    monkeypatch.setattr(fetching, "TRIED_ROWS_MIN", 50)
+    text = f"SELECT count(v) FROM t WHERE k IN {tuple(range(keys))} AND c IN (0, 2)"
+    assert watched.number(text) == 2 * keys
+    assert len(watched.sent) == requests
+
+
 def test_rows_that_the_nodes_left_out_are_not_missed_by_another_source(watched: Watched) -> None:
     text = "SELECT count(*) FROM t a JOIN t b ON b.v = a.v + {} WHERE a.c = 1 AND b.c = {}"
     assert watched.number(text.format(1, 2)) == ROWS // 3

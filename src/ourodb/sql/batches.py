@@ -12,7 +12,8 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from ourodb.cql.types import CqlType, ListType
+from ourodb.cql.types import CqlType
+from ourodb.cql.types.collection import split_collection
 from ourodb.sql.cells import WHOLE, Cells, Flags
 from ourodb.sql.client import Page
 from ourodb.sql.columns import cut
@@ -32,6 +33,10 @@ class Condition(NamedTuple):
     column: str
     op: str
     value: bytes
+
+    def values(self) -> list[bytes]:
+        """What the column is compared with."""
+        return split_collection(self.value) if self.op == "IN" else [self.value]
 
 
 class Batch(NamedTuple):
@@ -65,9 +70,7 @@ class Batch(NamedTuple):
 
 def _meeting(cells: Cells, type_: CqlType, condition: Condition) -> Flags:
     """Test cells as a node does, except that an empty whole number meets no condition: to SQL it is null."""
-    _, op, value = condition
-    named = ListType(type_, frozen=True).split(value) if op == "IN" else [value]
-    values = [each for each in named if each is not None]
+    op, values = condition.op, condition.values()
     encoding = WHOLE.get(type_.cql_name)
     if encoding is not None:
         numbers, wanted = cells.fixed(encoding), Cells.of(values).fixed(encoding)
@@ -79,5 +82,5 @@ def _meeting(cells: Cells, type_: CqlType, condition: Condition) -> Flags:
         equal = set(map(type_.canonical, values))
         met = {cell for cell in distinct if type_.canonical(cell) in equal}
     else:
-        met = {cell for cell in distinct if _COMPARISONS[op](type_.compare(cell, value), 0)}
+        met = {cell for cell in distinct if _COMPARISONS[op](type_.compare(cell, values[0]), 0)}
     return np.fromiter(map(met.__contains__, listed), np.bool_, len(listed))

@@ -6,17 +6,19 @@ at the nodes, or for a scan of small rows here (``batches``). A table may get mo
 only where a part may satisfy LIMIT (``limit``), and the engine fetches more if it didn't.
 
 If the statement names a table again, a scan takes the columns of all its sources, and is kept while memory is to spare.
-The other sources are planned as ever, and then find their rows in it.
+The other sources are planned as ever, and then find their rows in it. So does a source with many keys, if its table
+turns out to be small.
 """
 
 from __future__ import annotations
 
+import math
 import operator
 import queue
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice, product
 from typing import Any, Final, NamedTuple, Protocol
@@ -25,10 +27,11 @@ import numpy as np
 
 from ourodb.bench.options import BenchError
 from ourodb.cql.types import ListType
+from ourodb.cql.types.collection import join_collection
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.primitives import Value
 from ourodb.cql.wire.requests import QueryParameters
-from ourodb.errors import InvalidRequest
+from ourodb.errors import InvalidRequest, ReadFailure, ReadTimeout, Unavailable
 from ourodb.sql.arrow import Relation
 from ourodb.sql.batches import Batch, Condition
 from ourodb.sql.client import NodeClient, Page
@@ -54,6 +57,10 @@ GATHERED: Final = 500
 SAMPLE_ROWS: Final = 100
 SMALL_ROW_BYTES: Final = 512
 """If a table's first rows are no larger on average, a node sends its rows for less than it takes to test them."""
+KEY_ROWS: Final = 4
+"""A scan of so many rows costs a small part of what the read of one partition does."""
+TRIED_ROWS_MIN: Final = 2_000
+"""Reads by key that are worth a scan of fewer rows don't try one."""
 KEPT_PARTS: Final = 4
 """Scans that are kept for other sources may use one part in this many of the memory."""
 _TOKENS: Final = 1 << 64
@@ -72,6 +79,7 @@ FIRST_KEYS: Final = 4
 LOOK_S: Final = 0.2
 """How often a fetch that is waiting for rows checks for cancellation."""
 IN_PART: Final = ", as far as LIMIT needs"
+IN_SCAN: Final = ", among the rows of a scan"
 
 _SIDES: Final = {"=": "<>", "IN": "<>", "<": "<", "<=": "<", ">": ">", ">=": ">"}
 """Which bounds of a column a condition sets."""
@@ -141,6 +149,10 @@ class Kept:
     query: Query
     batches: list[Batch] = field(default_factory=list)
     bytes: int = 0
+
+    def add(self, batch: Batch) -> None:
+        self.batches.append(batch)
+        self.bytes += batch.wire_bytes
 
     def serves(self, query: Query) -> bool:
         """Whether it has all rows and columns of this query."""
@@ -368,10 +380,10 @@ class Fetching:
         else:
             if query.order is not None:
                 query = query._replace(order=None, limit=None)
-            kept = next((each for each in self._kept if query.limit is None and each.serves(query)), None)
+            kept = None if query.limit is not None else self._kept_for(query, way.keys or ())
             if kept is not None:
                 batches = self._among(kept, query, way.keys)
-                fetched.how += f", among the rows read for {kept.query.source.alias}"
+                fetched.how += IN_SCAN
             else:
                 batches = self._scan(query) if way.keys is None else self._found(query, way.keys)
         watched = {
@@ -416,7 +428,7 @@ class Fetching:
         others = [Query(each, (), self._conditions(each, Way(""))) for each in self._unread(source)]
         asked, whole = query if query.limit is not None else _widened(query, others), None
         if asked != query and not asked.conditions:
-            sample = self._sample(asked)
+            sample = self._page(asked, SAMPLE_ROWS)
             if sample.state is None:
                 whole = [sample]
             elif len(sample.body) > SMALL_ROW_BYTES * sample.rows:
@@ -428,17 +440,37 @@ class Fetching:
             for page in whole or pages:
                 batch = Batch.of([page], asked.source.columns)
                 if kept in self._kept:
-                    kept.batches.append(batch)
-                    kept.bytes += len(page.body)
+                    kept.add(batch)
                 yield self._narrowed(batch, source, () if asked.conditions else query.conditions)
+
+    def _kept_for(self, query: Query, keys: Sequence[Key]) -> Kept | None:
+        """Return a scan that has the query's rows: an earlier one, or a new one that costs less than these keys."""
+        for each in self._kept:
+            if each.serves(query):
+                return each
+        slices = math.prod([len(each.values()) for each in query.conditions])
+        rows_left = len(keys) * (KEY_ROWS + slices - 1)
+        if rows_left < TRIED_ROWS_MIN:
+            return None
+        bytes_max = min(rows_left * SMALL_ROW_BYTES, self._spare())
+        kept, state = Kept(Query(query.source, (), ())), None
+        # The keys may have all their replicas while others don't, and few tombstones while others have too many.
+        with suppress(ReadFailure, ReadTimeout, Unavailable):
+            while rows_left > 0 and kept.bytes < bytes_max:
+                self._check()
+                page = self._page(kept.query, min(rows_left, PAGE_ROWS) if state else SAMPLE_ROWS, state)
+                kept.add(Batch.of([page], query.source.columns))
+                rows_left, state = rows_left - page.rows, page.state
+                if state is None:
+                    return kept
+        return None
 
     def _among(self, kept: Kept, query: Query, keys: Sequence[Key] | None) -> Iterator[Batch]:
         """Yield the rows of a kept scan that the nodes would return for this query and these keys."""
         conditions = list(query.conditions)
         for place, column in enumerate(query.named):
-            named = ListType(query.source.table.columns[column], frozen=True)
-            conditions.append(Condition(column, "IN", named.join([key[place] for key in keys or ()])))
-        # If memory runs short meanwhile, the scan is no longer kept, and each batch goes once it is used.
+            conditions.append(Condition(column, "IN", join_collection([key[place] for key in keys or ()])))
+        # A copy, since the scan may have to make way meanwhile.
         batches = kept.batches[::-1]
         while batches:
             yield self._narrowed(batches.pop(), query.source, conditions)
@@ -449,10 +481,10 @@ class Fetching:
         self._count(batch.wire_bytes)
         return batch
 
-    def _sample(self, query: Query) -> Page:
-        """Read the first rows of a scan."""
+    def _page(self, query: Query, rows: int, state: bytes | None = None) -> Page:
+        """Read one page of a scan through this process's node."""
         parameters = self._parameters(query)
-        parameters.page_size = SAMPLE_ROWS
+        parameters.page_size, parameters.paging_state = rows, state
         ((_, page),) = self.client.first_pages(self.client.prepare(self._text(query)), [parameters])
         return page
 
@@ -560,7 +592,7 @@ class Fetching:
                 if column not in table.clustering or combinations * len(named) > COMBINATIONS_MAX:
                     continue
                 combinations *= max(len(named), 1)
-                value = ListType(type_, frozen=True).join(named)
+                value = join_collection(named)
             else:
                 value = named[0] if op == "=" else as_bound(type_, named[0], is_lower=op[0] == ">")
             bounded |= sides
@@ -642,14 +674,18 @@ class Fetching:
         """Count a source's bytes; kept scans make way. Raises as ``check``, and InvalidRequest past the limit."""
         self._check()
         self._bytes += size
-        spare = min(self._bytes_max // KEPT_PARTS, self._bytes_max - self._bytes)
-        while self._kept and sum([each.bytes for each in self._kept]) > spare:
+        while self._kept and self._spare() < 0:
             self._kept.pop().batches.clear()
         if self._bytes > self._bytes_max:
             raise InvalidRequest(
                 f"The statement needs more than {self._bytes_max >> 20} MiB of rows (--joins-mb): name keys, or"
                 " conditions"
             )
+
+    def _spare(self) -> int:
+        """How many more bytes of scans may be kept."""
+        room = min(self._bytes_max // KEPT_PARTS, self._bytes_max - self._bytes)
+        return room - sum([each.bytes for each in self._kept])
 
     def _has_moment(self, source: Source) -> bool:
         """Whether the source is read at the one timestamp that all tables with leaders share."""
