@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from tests.harness.native import twins
 
-from ourodb.cql.types import ListType, parse_type
+from ourodb.cql.types import parse_type
 from ourodb.cql.wire.columns import encode_row
 from ourodb.sql import arrow
 from ourodb.sql.batches import Batch, Condition
@@ -103,8 +103,7 @@ def test_conditions_keep_the_rows_that_meet_them(kind: str, ascending: list[list
     signs = {"=": (0,), "IN": (0,), "<": (-1,), "<=": (-1, 0), ">": (1,), ">=": (0, 1)}
     for value, rank in ranks.items():
         for op, met in signs.items():
-            bound = ListType(type_, frozen=True).join([value]) if op == "IN" else value
-            found = batch.narrowed("v", [Condition("v", op, bound)], {"v": type_}).columns["v"].listed()
+            found = batch.narrowed("v", [Condition("v", op, (value,))], {"v": type_}).columns["v"].listed()
             assert found == [cell for cell, its in ranks.items() if (its > rank) - (its < rank) in met]
 
 

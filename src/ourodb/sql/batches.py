@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 import numpy as np
 
 from ourodb.cql.types import CqlType
-from ourodb.cql.types.collection import split_collection
+from ourodb.cql.types.collection import join_collection
 from ourodb.sql.cells import WHOLE, Cells, Flags
 from ourodb.sql.client import Page
 from ourodb.sql.columns import cut
@@ -27,16 +29,18 @@ _COMPARISONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
 }
 
 
-class Condition(NamedTuple):
-    """A condition in CQL's terms; the value of IN is a list."""
+@dataclass(frozen=True)
+class Condition:
+    """A condition in CQL's terms; only IN has more or fewer values than one."""
 
     column: str
     op: str
-    value: bytes
+    values: tuple[bytes, ...]
 
-    def values(self) -> list[bytes]:
-        """What the column is compared with."""
-        return split_collection(self.value) if self.op == "IN" else [self.value]
+    @cached_property
+    def bound(self) -> bytes:
+        """The value of its marker in a CQL statement."""
+        return join_collection(self.values) if self.op == "IN" else self.values[0]
 
 
 class Batch(NamedTuple):
@@ -70,7 +74,7 @@ class Batch(NamedTuple):
 
 def _meeting(cells: Cells, type_: CqlType, condition: Condition) -> Flags:
     """Test cells as a node does, except that an empty whole number meets no condition: to SQL it is null."""
-    op, values = condition.op, condition.values()
+    op, values = condition.op, condition.values
     encoding = WHOLE.get(type_.cql_name)
     if encoding is not None:
         numbers, wanted = cells.fixed(encoding), Cells.of(values).fixed(encoding)

@@ -27,11 +27,10 @@ import numpy as np
 
 from ourodb.bench.options import BenchError
 from ourodb.cql.types import ListType
-from ourodb.cql.types.collection import join_collection
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.primitives import Value
 from ourodb.cql.wire.requests import QueryParameters
-from ourodb.errors import InvalidRequest, ReadFailure, ReadTimeout, Unavailable
+from ourodb.errors import InvalidRequest, Overloaded, ReadFailure, ReadTimeout, Unavailable
 from ourodb.sql.arrow import Relation
 from ourodb.sql.batches import Batch, Condition
 from ourodb.sql.client import NodeClient, Page
@@ -57,7 +56,7 @@ GATHERED: Final = 500
 SAMPLE_ROWS: Final = 100
 SMALL_ROW_BYTES: Final = 512
 """If a table's first rows are no larger on average, a node sends its rows for less than it takes to test them."""
-KEY_ROWS: Final = 4
+KEY_ROWS: Final = 8
 """A scan of so many rows costs a small part of what the read of one partition does."""
 TRIED_ROWS_MIN: Final = 2_000
 """Reads by key that are worth a scan of fewer rows don't try one."""
@@ -448,14 +447,14 @@ class Fetching:
         for each in self._kept:
             if each.serves(query):
                 return each
-        slices = math.prod([len(each.values()) for each in query.conditions])
+        slices = math.prod([len(each.values) for each in query.conditions])
         rows_left = len(keys) * (KEY_ROWS + slices - 1)
         if rows_left < TRIED_ROWS_MIN:
             return None
         bytes_max = min(rows_left * SMALL_ROW_BYTES, self._spare())
         kept, state = Kept(Query(query.source, (), ())), None
         # The keys may have all their replicas while others don't, and few tombstones while others have too many.
-        with suppress(ReadFailure, ReadTimeout, Unavailable):
+        with suppress(Overloaded, ReadFailure, ReadTimeout, Unavailable):
             while rows_left > 0 and kept.bytes < bytes_max:
                 self._check()
                 page = self._page(kept.query, min(rows_left, PAGE_ROWS) if state else SAMPLE_ROWS, state)
@@ -469,7 +468,7 @@ class Fetching:
         """Yield the rows of a kept scan that the nodes would return for this query and these keys."""
         conditions = list(query.conditions)
         for place, column in enumerate(query.named):
-            conditions.append(Condition(column, "IN", join_collection([key[place] for key in keys or ()])))
+            conditions.append(Condition(column, "IN", tuple([key[place] for key in keys or ()])))
         # A copy, since the scan may have to make way meanwhile.
         batches = kept.batches[::-1]
         while batches:
@@ -592,11 +591,10 @@ class Fetching:
                 if column not in table.clustering or combinations * len(named) > COMBINATIONS_MAX:
                     continue
                 combinations *= max(len(named), 1)
-                value = join_collection(named)
-            else:
-                value = named[0] if op == "=" else as_bound(type_, named[0], is_lower=op[0] == ">")
+            elif op != "=":
+                named = [as_bound(type_, named[0], is_lower=op[0] == ">")]
             bounded |= sides
-            conditions.append(Condition(column, op, value))
+            conditions.append(Condition(column, op, tuple(named)))
         # They are applied to what comes anyway. Some indexes don't go with IN.
         for tried in (conditions, [each for each in conditions if each.op != "IN"]):
             if tried and self._is_taken(Query(source, way.columns, tried)):
@@ -708,7 +706,7 @@ class Fetching:
         return text + (" AS OF ?" if self._has_moment(query.source) else "")
 
     def _parameters(self, query: Query, key: Key = ()) -> QueryParameters:
-        bound: list[Value] = [*key, *(each.value for each in query.conditions)]
+        bound: list[Value] = [*key, *(each.bound for each in query.conditions)]
         if query.limit is not None:
             bound.append(query.limit.to_bytes(4, "big"))
         if self._has_moment(query.source):

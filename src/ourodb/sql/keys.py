@@ -84,7 +84,9 @@ def as_partition_key(type_: CqlType, values: Iterable[bytes], *, is_alone: bool)
         spellings = _spellings(type_, value)
         if spellings is None:
             return None
-        found |= dict.fromkeys(each for each in spellings if len(each) <= KEY_BYTES_MAX)
+        for each in spellings:
+            if len(each) <= KEY_BYTES_MAX:
+                found[each] = None
     if is_alone:
         found.pop(b"", None)
     return list(found)
