@@ -19,20 +19,24 @@ from __future__ import annotations
 import math
 import select
 import ssl
+import sys
 import time
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 from ourodb.bench.client import RECEIVE_BYTES, Client, connect
 from ourodb.bench.following import STARTUP, Ways
 from ourodb.bench.histogram import Histogram, Sparse
 from ourodb.bench.options import BenchError, Options
-from ourodb.bench.workload import INSERT, KIND_NAMES, Operation, Source, Statements
+from ourodb.bench.partitions import Scans
+from ourodb.bench.workload import INSERT, KIND_NAMES, PAGE, READ, SLICE, Operation, Source, Statements
 from ourodb.bench.workloads import workload_of
 from ourodb.cql.wire.client_messages import ExecuteTemplate, Prepared, Rows, decode_response, encode_prepare
-from ourodb.cql.wire.codes import EXECUTE, FLAG_CUSTOM_PAYLOAD, PREPARE, RESULT
-from ourodb.cql.wire.frames import HEADER_BYTES
+from ourodb.cql.wire.codes import EXECUTE, FLAG_CUSTOM_PAYLOAD, PREPARE, QUERY, RESULT
+from ourodb.cql.wire.frames import HEADER_BYTES, pack_header
+from ourodb.cql.wire.primitives import write_short_bytes
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import RequestError, Unprepared
 
@@ -43,11 +47,16 @@ EXAMPLES_MAX: Final = 5
 """Wrong responses that a process describes each second."""
 _PREPARING: Final = -1
 """Kind of a slot whose statement is being prepared again."""
+_UNRECORDED_MAX: Final = 2_000
+"""Latencies that wait in lists. They enter the histograms together, since many responses have the same."""
 
 WOULD_BLOCK: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 clock = time.monotonic_ns
 """Shared by all processes of a machine, so the parent can give them one start time."""
+
+Encoder = Callable[[int, bytes], bytes]
+"""Makes an envelope of a stream and an operation's bytes."""
 
 
 class Phase(NamedTuple):
@@ -77,6 +86,7 @@ class Interval(NamedTuple):
         missing: rows that reads didn't find.
         verified: responses that were checked.
         examples: descriptions of some wrong responses.
+        scanned: rows in the pages of scans.
     """
 
     phase: str
@@ -86,14 +96,15 @@ class Interval(NamedTuple):
     missing: int
     verified: int
     examples: list[str]
+    scanned: int
 
 
 class Channel:
     """One connection under load. Implements ``Way``."""
 
     __slots__ = (
-        "client", "compressed", "due", "fileno", "free", "host_id", "keys", "kinds", "lost", "prepared", "resend",
-        "socket", "templates", "unsent", "waiting", "wire",
+        "client", "due", "encoders", "fileno", "free", "host_id", "kinds", "lost", "operations", "prepared", "send",
+        "socket", "unsent", "waiting", "wire",
     )  # fmt: skip
 
     def __init__(self, client: Client, options: Options, statements: Statements) -> None:
@@ -102,18 +113,20 @@ class Channel:
         self.wire = client.wire
         self.fileno = client.socket.fileno()
         self.prepared = statements.by_kind
-        self.templates = {
-            kind: _template(client.wire.version, client.prepare(text), options)
-            for kind, text in statements.by_kind.items()
-        }
-        self.compressed = options.protocol < 5 and options.wire_compression != ""
-        slots = options.in_flight
+        self.encoders: list[Encoder] = [
+            _encoder(client.prepare(self.prepared[kind]), options)
+            if kind in self.prepared
+            else partial(_envelope, options.protocol, QUERY, b"")
+            for kind in range(len(KIND_NAMES))
+        ]
+        """By kind of operation."""
+        compressed = options.protocol < 5 and options.wire_compression != ""
+        self.send: Callable[[bytes], None] = self._send_compressed if compressed else self.wire.send_envelope
+        slots = options.streams
         self.free = list(range(slots - 1, -1, -1))
         self.due = [0] * slots
         self.kinds = [0] * slots
-        self.keys = [0] * slots
-        self.resend: list[bytes] = [b""] * slots
-        """The values of each slot's request."""
+        self.operations: list[Operation] = [(INSERT, 0, b"")] * slots
         self.unsent = b""
         self.lost = False
         self.host_id = b""
@@ -128,21 +141,18 @@ class Channel:
 
     def put(self, operations: list[Operation], due_ns: list[int]) -> None:
         """Send operations. Enough slots must be free."""
-        free, due, kinds, keys, resend, templates = (
-            self.free, self.due, self.kinds, self.keys, self.resend, self.templates,
-        )  # fmt: skip
-        send = self.send_compressed if self.compressed else self.wire.send_envelope
-        for (kind, key, values), due_at in zip(operations, due_ns, strict=False):
+        free, due, kinds, held = self.free, self.due, self.kinds, self.operations
+        send, encoders = self.send, self.encoders
+        for operation, due_at in zip(operations, due_ns, strict=False):
             slot = free.pop()
             due[slot] = due_at
+            kind, _, values = held[slot] = operation
             kinds[slot] = kind
-            keys[slot] = key
-            resend[slot] = values
-            send(templates[kind].envelope(slot, values))
+            send(encoders[kind](slot, values))
 
-    def send_compressed(self, envelope: bytes) -> None:
+    def _send_compressed(self, envelope: bytes) -> None:
         """Send an envelope's body through ``wire.send``, for protocols that compress each body separately."""
-        self.wire.send(int.from_bytes(envelope[2:4], "big"), EXECUTE, envelope[HEADER_BYTES:])
+        self.wire.send(int.from_bytes(envelope[2:4], "big"), envelope[4], envelope[HEADER_BYTES:])
 
     def receive(self) -> bytes:
         """Return the bytes that have arrived. Raises OSError as a socket does."""
@@ -169,15 +179,18 @@ class Channel:
         return not self.unsent
 
 
-def _template(version: int, prepared: Prepared, options: Options) -> ExecuteTemplate:
+def _encoder(prepared: Prepared, options: Options) -> Encoder:
+    """Return the encoder of a statement's EXECUTEs. Without markers, an operation brings all their parameters."""
+    version, ids = options.protocol, (prepared.statement_id, prepared.result_metadata_id)
+    if not prepared.markers:
+        head = b"".join(map(write_short_bytes, ids if version >= 5 else ids[:1]))
+        return partial(_envelope, version, EXECUTE, head)
     parameters = QueryParameters(options.consistency_code, True, [])
-    return ExecuteTemplate(
-        version,
-        prepared.statement_id,
-        prepared.result_metadata_id,
-        len(prepared.markers),
-        parameters,
-    )
+    return ExecuteTemplate(version, *ids, len(prepared.markers), parameters).envelope
+
+
+def _envelope(version: int, opcode: int, head: bytes, stream: int, rest: bytes) -> bytes:
+    return pack_header(version, 0, stream, opcode, len(head) + len(rest)) + head + rest
 
 
 class Generator:
@@ -231,9 +244,16 @@ class Generator:
         self._ways = Ways(self._channels) if options.follow_leaders else None
         self._histograms = [Histogram() for _ in KIND_NAMES]
         self._errors: Counter[str] = Counter()
-        self._missing = self._verified = 0
+        self._latencies: list[list[int]] = [[] for _ in KIND_NAMES]
+        self._unrecorded = 0
+        self._missing = self._verified = self._scanned = 0
         self._examples: list[str] = []
-        self._answer_bytes_min = [self.workload.answer_bytes_min(kind) for kind in range(len(KIND_NAMES))]
+        opened = (PAGE, READ, SLICE) if options.verify else (PAGE,)
+        self._plain_bytes_min = [
+            sys.maxsize if kind in opened else self.workload.answer_bytes_min(kind)
+            for kind in range(len(KIND_NAMES))
+        ] + [sys.maxsize]
+        """By a slot's kind, ``_PREPARING`` last: a result of at least this size is counted without a look into it."""
         self._begin(Phase("", clock()), self.workload)
 
     def close(self) -> None:
@@ -294,7 +314,16 @@ class Generator:
         while (left := self._phase.start_ns - clock()) > 0:
             time.sleep(left / SECOND_NS)
 
+    def _record(self) -> None:
+        for histogram, latencies in zip(self._histograms, self._latencies, strict=True):
+            if latencies:
+                for latency, count in Counter(latencies).items():
+                    histogram.record(latency, count)
+                latencies.clear()
+        self._unrecorded = 0
+
     def _send_report(self) -> None:
+        self._record()
         latencies = {
             kind: histogram.take() for kind, histogram in enumerate(self._histograms) if histogram.total
         }
@@ -307,11 +336,12 @@ class Generator:
                 self._missing,
                 self._verified,
                 self._examples,
+                self._scanned,
             )
         )
         self._examples = []
         self._errors.clear()
-        self._missing = self._verified = 0
+        self._missing = self._verified = self._scanned = 0
         self._second += 1
 
     def _count_open(self) -> None:
@@ -324,7 +354,7 @@ class Generator:
     @property
     def _slots(self) -> int:
         """The most requests that may be in flight."""
-        return self._options.in_flight * sum(not channel.lost for channel in self._channels)
+        return self._options.streams * sum(not channel.lost for channel in self._channels)
 
     # Requests
 
@@ -407,7 +437,7 @@ class Generator:
             return
         channel.lost = True
         self._poll.unregister(channel.fileno)
-        open_count = self._options.in_flight - len(channel.free) + len(channel.waiting)
+        open_count = self._options.streams - len(channel.free) + len(channel.waiting)
         channel.waiting.clear()
         if self._ways is not None:
             self._ways.lose(channel)
@@ -450,41 +480,53 @@ class Generator:
 
     def _take(self, channel: Channel, data: bytes, now: int) -> None:
         """Count the answers in ``data`` and free their slots."""
-        histograms, answer_bytes_min, verify = self._histograms, self._answer_bytes_min, self._options.verify
+        latencies, plain_bytes_min = self._latencies, self._plain_bytes_min
         kinds, due, free = channel.kinds, channel.due, channel.free
-        done = 0
+        free_before = len(free)
         for stream, opcode, flags, body, _ in channel.wire.receive(data):
             kind = kinds[stream]
-            if flags == FLAG_CUSTOM_PAYLOAD and self._ways is not None:
-                flags, body = 0, self._ways.learn(body)
-            if opcode != RESULT or kind < 0:
-                if not self._take_other(channel, stream, opcode, flags, body):
-                    continue
-            else:
-                histograms[kind].record(now - due[stream])
-                if kind != INSERT:
-                    if verify:
-                        self._verify(channel, stream, flags, body)
-                    elif len(body) < answer_bytes_min[kind]:
-                        self._missing += 1
+            if opcode == RESULT and not flags and len(body) >= plain_bytes_min[kind]:
+                latencies[kind].append(now - due[stream])
+            elif opcode == RESULT and kind != _PREPARING:
+                latencies[kind].append(now - due[stream])
+                self._take_result(channel, stream, flags, body)
+            elif not self._take_other(channel, stream, opcode, flags, body):
+                continue
             free.append(stream)
-            done += 1
+        done = len(free) - free_before
         self._in_flight -= done
         self._last_answer = now
+        self._unrecorded += done
+        if self._unrecorded > _UNRECORDED_MAX:
+            self._record()
+
+    def _take_result(self, channel: Channel, slot: int, flags: int, body: bytes) -> None:
+        """Look into a result that has flags, is too short, is a page, or has to be verified."""
+        kind, key, _ = channel.operations[slot]
+        if flags == FLAG_CUSTOM_PAYLOAD and self._ways is not None:
+            flags, body = 0, self._ways.learn(body)
+        if kind == PAGE:
+            assert isinstance(self.workload, Scans)
+            rows, missing = self.workload.turn_page(key, flags, body)
+            self._scanned += rows
+            self._missing += missing
+        elif self._options.verify and kind in (READ, SLICE):
+            self._verify(channel, slot, flags, body)
+        elif len(body) < self._plain_bytes_min[kind]:
+            self._missing += 1
 
     def _take_other(self, channel: Channel, slot: int, opcode: int, flags: int, body: bytes) -> bool:
         """Handle an error or the response to PREPARE. Return whether the slot's request is finished."""
         version = channel.wire.version
         message = decode_response(version, opcode, flags, body).message
-        kind = channel.kinds[slot]
+        kind, _, values = channel.operations[slot]
         if isinstance(message, Prepared):
-            kind = channel.kinds[slot] = _PREPARING - kind
-            channel.templates[kind] = _template(version, message, self._options)
-            envelope = channel.templates[kind].envelope(slot, channel.resend[slot])
-            (channel.send_compressed if channel.compressed else channel.wire.send_envelope)(envelope)
+            channel.kinds[slot] = kind
+            channel.encoders[kind] = _encoder(message, self._options)
+            channel.send(channel.encoders[kind](slot, values))
             return False
-        if isinstance(message, Unprepared) and kind >= 0:
-            channel.kinds[slot] = _PREPARING - kind
+        if isinstance(message, Unprepared) and channel.kinds[slot] != _PREPARING:
+            channel.kinds[slot] = _PREPARING
             channel.wire.send(slot, PREPARE, encode_prepare(version, channel.prepared[kind]))
             return False
         name = type(message).__name__ if isinstance(message, RequestError) else f"Opcode{opcode:02X}"
@@ -495,8 +537,8 @@ class Generator:
         message = decode_response(channel.wire.version, RESULT, flags, body).message
         if not isinstance(message, Rows):
             raise BenchError("the server answered a SELECT with a result that isn't rows")
-        key = channel.keys[slot]
-        missing, wrong = self.workload.judge(channel.kinds[slot], key, message.rows)
+        kind, key, _ = channel.operations[slot]
+        missing, wrong = self.workload.judge(kind, key, message.rows)
         self._verified += 1
         self._missing += missing
         for name, count in (("MissingRow", missing), ("WrongRow", wrong)):

@@ -50,8 +50,8 @@ class Histogram:
         self.greatest = 0
         self.total = 0
 
-    def record(self, value: int) -> None:
-        """Count one value, clamped to the histogram's range."""
+    def record(self, value: int, count: int = 1) -> None:
+        """Count a value so many times, clamped to the histogram's range."""
         if value > self.greatest:
             self.greatest = value
         if value > VALUE_MAX:
@@ -59,8 +59,8 @@ class Histogram:
         elif value < 0:
             value = 0
         shift = value.bit_length() - _BITS - 1
-        self._counts[value if shift <= 0 else (shift << _BITS) + (value >> shift)] += 1
-        self.total += 1
+        self._counts[value if shift <= 0 else (shift << _BITS) + (value >> shift)] += count
+        self.total += count
 
     def sparse(self) -> Sparse:
         """Return the counts in sparse form."""

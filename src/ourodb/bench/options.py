@@ -8,11 +8,13 @@ from dataclasses import dataclass
 from ourodb.cql.wire.codes import Consistency
 from ourodb.trust import NO_TLS, Trust
 
-WORKLOADS = ("kv", "wide", "range", "transfer", "condition")
+WORKLOADS = ("kv", "wide", "range", "transfer", "condition", "append", "scan", "counter", "unprepared")
 DISTRIBUTIONS = ("uniform", "zipf")
 COMPRESSIONS = ("none", "lz4")
 STAMP_BYTES = 16
 """Bytes of the key and version at the start of a value, which ``verify`` needs."""
+BATCH_ROWS_MAX = 100
+"""Rows in a batch of a scan's preload."""
 
 
 class BenchError(Exception):
@@ -32,6 +34,7 @@ class Options:
         keys: rows in the table.
         rows_per_partition: in the wide table.
         slice_rows: rows that one range read returns.
+        page_rows: rows in a page of a scan.
         apart: the difference between the two account numbers of a transfer.
         row_bytes: total size of a row's value columns.
         reads: share of requests that read, 0 to 1.
@@ -52,6 +55,7 @@ class Options:
     zipf_exponent: float = 0.99
     rows_per_partition: int = 1_000
     slice_rows: int = 100
+    page_rows: int = 5_000
     apart: int = 1
     row_bytes: int = 128
     columns: int = 1
@@ -86,6 +90,18 @@ class Options:
     def wire_compression(self) -> str:
         return "" if self.compression == "none" else self.compression
 
+    @property
+    def streams(self) -> int:
+        """Requests in flight on each connection. A scan asks for one page after the other."""
+        return 1 if self.workload == "scan" else self.in_flight
+
+    @property
+    def preload_rows(self) -> int:
+        """Rows in a request of the preload. A scan's table is large, so it is loaded in batches of one partition."""
+        if self.workload != "scan":
+            return 1
+        return max(rows for rows in range(1, BATCH_ROWS_MAX + 1) if self.rows_per_partition % rows == 0)
+
     def check(self) -> None:
         """Raise ``BenchError`` if an option is invalid or conflicts with another."""
         for what, value, choices in (
@@ -101,6 +117,7 @@ class Options:
             ("keys", self.keys, 1),
             ("rows per partition", self.rows_per_partition, 1),
             ("slice", self.slice_rows, 1),
+            ("page size", self.page_rows, 1),
             ("row size", self.row_bytes, 1),
             ("columns", self.columns, 1),
             ("processes", self.processes, 1),
@@ -121,6 +138,8 @@ class Options:
             raise BenchError("a connection has 32768 streams, so no more requests can be in flight on it")
         if self.follow_leaders and self.protocol < 4:
             raise BenchError("protocol 3 has no way to say who leads; take 4 or 5 to follow leaders")
+        if self.follow_leaders and self.workload in ("scan", "unprepared"):
+            raise BenchError(f"{self.workload} binds no key that tells a leader; leave --follow-leaders out")
         if self.columns > self.row_bytes:
             raise BenchError(f"{self.columns} columns need a row size of at least {self.columns} bytes")
         if self.verify and self.row_bytes < STAMP_BYTES:
@@ -135,13 +154,15 @@ class Options:
             raise BenchError("transfers aren't verified; SELECT sum(cents) tells whether all money is there")
         if self.workload == "condition" and self.verify:
             raise BenchError("conditional writes aren't verified; leave --verify out")
+        if self.workload in ("append", "scan", "counter") and self.verify:
+            raise BenchError(f"the workload {self.workload} isn't verified; leave --verify out")
         if self.workload == "transfer" and not 0 < self.apart < self.keys:
             raise BenchError(f"accounts that are {self.apart} apart need more than {self.keys} keys")
-        if self.workload in ("wide", "range") and self.keys % self.rows_per_partition:
+        if self.workload in ("wide", "range", "append", "scan") and self.keys % self.rows_per_partition:
             raise BenchError(
                 f"{self.keys} keys don't make whole partitions of {self.rows_per_partition} rows"
             )
-        if self.workload == "range" and self.slice_rows > self.rows_per_partition:
+        if self.workload in ("range", "append") and self.slice_rows > self.rows_per_partition:
             raise BenchError(
                 f"a partition has {self.rows_per_partition} rows, so a slice can't have {self.slice_rows}"
             )

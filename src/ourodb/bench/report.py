@@ -57,6 +57,7 @@ def _phase(phase: PhaseResult) -> dict[str, Any]:
         "throughput": round(phase.throughput, 1),
         "errors": dict(phase.errors),
         "rows_missing": phase.missing,
+        "rows_scanned": phase.scanned,
         "verified": phase.verified,
         "wrong_answers": phase.examples,
         "generator_cpu_seconds": round(phase.cpu_s, 3),
@@ -141,6 +142,9 @@ def _title(outcome: Outcome, measured: PhaseResult) -> str:
 
 def _remarks(phase: PhaseResult) -> list[RenderableType]:
     remarks: list[RenderableType] = []
+    if phase.scanned:
+        per_s = phase.scanned / phase.elapsed_s
+        remarks.append(Text(f"{phase.name}: {phase.scanned:,} rows scanned, {per_s:,.0f} a second"))
     if phase.verified:
         remarks.append(Text(f"{phase.name}: {phase.verified:,} answers verified"))
     if phase.missing and "MissingRow" not in phase.errors:

@@ -54,6 +54,7 @@ class PhaseResult:
         latencies: by kind of operation.
         seconds: by number. Responses after the end count in the last one.
         started_ns, ended_ns: the phase's start, and the time of its last response.
+        scanned: rows in the pages of scans.
         cpu_s: processor time of all processes.
         failures: the distinct reasons why processes ended early.
     """
@@ -66,6 +67,7 @@ class PhaseResult:
         self.errors: Counter[str] = Counter()
         self.missing = 0
         self.verified = 0
+        self.scanned = 0
         self.examples: list[str] = []
         self.cpu_s = 0.0
         self.seconds: dict[int, Second] = {}
@@ -94,6 +96,7 @@ class PhaseResult:
         self.errors.update(interval.errors)
         self.missing += interval.missing
         self.verified += interval.verified
+        self.scanned += interval.scanned
         self.examples += interval.examples[: EXAMPLES_MAX - len(self.examples)]
         return second
 

@@ -1,4 +1,5 @@
-"""Workloads on accounts: ``transfer`` moves money in a transaction, ``condition`` sets a balance if it is positive.
+"""Workloads on accounts: ``transfer`` moves money in a transaction, ``condition`` sets a balance if it is positive,
+``counter`` adds 1 to a counter.
 
 Accounts are numbered like rows, and account n pays account n + ``apart``. In a keyspace that is sharded by key,
 neighbours usually share a range, while accounts half the table apart lie in two.
@@ -10,9 +11,8 @@ import struct
 from typing import Final
 
 from ourodb.bench.options import Options
-from ourodb.bench.workload import CONDITION, INSERT, READ, TRANSFER, Operation, Statements, Workload
+from ourodb.bench.workload import CONDITION, COUNT, INSERT, READ, TRANSFER, Operation, Statements, Workload
 
-WORKLOADS: Final = ("transfer", "condition")
 BALANCE: Final = 1_000_000_000
 CENTS: Final = 1
 
@@ -42,6 +42,18 @@ COMMIT TRANSACTION"""
             **({TRANSFER: transfer} if options.workload == "transfer" else {CONDITION: condition}),
         },
         f"DROP KEYSPACE IF EXISTS {options.keyspace}",
+    )
+
+
+def counter_statements(options: Options) -> Statements:
+    """Return the CQL statements of ``counter``."""
+    name = f"{options.keyspace}.counters"
+    return statements_of(options)._replace(
+        table=f"CREATE TABLE IF NOT EXISTS {name} (key bigint PRIMARY KEY, hits counter)",
+        by_kind={
+            COUNT: f"UPDATE {name} SET hits = hits + 1 WHERE key = ?",
+            READ: f"SELECT hits FROM {name} WHERE key = ?",
+        },
     )
 
 
@@ -76,3 +88,18 @@ class Transfers(Workload):
     def answer_bytes_min(self, kind: int) -> int:
         """See ``Workload.answer_bytes_min``."""
         return 8 if kind == READ else 0
+
+
+class Counters(Transfers):
+    """Generates one process's additions to counters, and reads."""
+
+    def draw(self, count: int) -> list[Operation]:
+        """The next operations of the measured load; see ``Source``."""
+        reads, chance = self._options.reads, self._chance
+        return [
+            (READ if chance() < reads else COUNT, key, _pack_key(8, key)) for key in self._keys.draw(count)
+        ]
+
+    def insert(self, key: int) -> Operation:
+        """Return the first addition to a counter."""
+        return COUNT, key, _pack_key(8, key)

@@ -8,7 +8,7 @@ workload    table                                             writes            
 ``range``   ``wide``                                          one row of a partition          a slice of N rows
 ==========  ================================================  ==============================  =======================
 
-The module ``transfers`` has two more workloads.
+The modules ``partitions``, ``literals`` and ``transfers`` have the other workloads.
 
 Rows are numbered 0 to ``keys`` - 1; row n of the wide table is row n % R of partition n // R. So a skewed key
 distribution makes hot partitions.
@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from random import Random
 from typing import Final, NamedTuple, Protocol
@@ -34,7 +35,9 @@ READ: Final = 1
 SLICE: Final = 2
 TRANSFER: Final = 3
 CONDITION: Final = 4
-KIND_NAMES: Final = ("insert", "read", "slice", "transfer", "condition")
+COUNT: Final = 5
+PAGE: Final = 6
+KIND_NAMES: Final = ("insert", "read", "slice", "transfer", "condition", "count", "page")
 
 _POOL_BYTES: Final = 1 << 16
 _POOL_MASK: Final = _POOL_BYTES - 1
@@ -48,7 +51,10 @@ _pack_stamp = struct.Struct(">qq").pack
 _unpack_stamp = struct.Struct(">qq").unpack_from
 
 Operation = tuple[int, int, bytes]
-"""(kind, number of the row or of a slice's first row, the encoded [value]s of the EXECUTE)"""
+"""(kind, number of the row or of a slice's first row, the encoded [value]s of the EXECUTE)
+
+For a statement without markers the bytes are the EXECUTE's parameters; for one that isn't prepared, the QUERY's body.
+"""
 
 
 class Source(Protocol):
@@ -99,11 +105,11 @@ class Statements(NamedTuple):
     drop: str
 
 
-def statements_of(options: Options) -> Statements:
-    """Return the run's CQL statements."""
+def statements_of(options: Options, table: str = "") -> Statements:
+    """Return the run's CQL statements; with ``table``, for a table of that name."""
     columns = [f"c{index}" for index in range(options.columns)]
     key_columns = ["key"] if options.workload == "kv" else ["partition", "row"]
-    name = f"{options.keyspace}.{'kv' if options.workload == 'kv' else 'wide'}"
+    name = f"{options.keyspace}.{table or ('kv' if options.workload == 'kv' else 'wide')}"
     defined = ", ".join([f"{key} bigint" for key in key_columns] + [f"{column} blob" for column in columns])
     values = ", ".join(columns)
     where = " AND ".join(f"{key} = ?" for key in key_columns)
@@ -150,6 +156,8 @@ class Workload:
         key_values, columns, make = self._key_values, self._columns, self.payloads.make
         ranged = self._options.workload == "range"
         read_kind = SLICE if ranged else READ
+        if reads == 1 and not ranged:
+            return [(READ, key, key_values(key)) for key in self._keys.draw(count)]
         version = self._version
         operations: list[Operation] = []
         append = operations.append
@@ -197,7 +205,7 @@ class Workload:
 
     def answer_bytes_min(self, kind: int) -> int:
         """Return the minimum body size of a response to a read that found its rows."""
-        if kind == INSERT:
+        if kind not in (READ, SLICE):
             return 0
         return self._options.row_bytes * (self._options.slice_rows if kind == SLICE else 1)
 
@@ -219,20 +227,21 @@ class _Preload:
 def _key_encoder(options: Options) -> Callable[[int], bytes]:
     """Return a function that encodes a row's number as the [value]s of its key columns."""
     if options.workload == "kv":
-        return lambda key: _pack_key(8, key)
+        return partial(_pack_key, 8)
     rows = options.rows_per_partition
     return lambda key: _pack_two_keys(8, key // rows, 8, key % rows)
 
 
-def _columns_encoder(options: Options) -> Callable[[bytes], bytes]:
-    """Return a function that splits a payload into the [value]s of the value columns, of nearly equal length."""
+def column_slices(options: Options) -> list[slice]:
+    """Return where each value column lies in a payload; they are of nearly equal length."""
     size, count = options.row_bytes, options.columns
-    if count == 1:
-        length = size.to_bytes(4, "big")
-        return lambda payload: length + payload
-    ends = [size * (index + 1) // count for index in range(count)]
-    starts = [0, *ends[:-1]]
-    pieces = [
-        ((end - start).to_bytes(4, "big"), slice(start, end)) for start, end in zip(starts, ends, strict=True)
-    ]
+    return [slice(size * index // count, size * (index + 1) // count) for index in range(count)]
+
+
+def _columns_encoder(options: Options) -> Callable[[bytes], bytes]:
+    """Return a function that splits a payload into the [value]s of the value columns."""
+    pieces = [((piece.stop - piece.start).to_bytes(4, "big"), piece) for piece in column_slices(options)]
+    if len(pieces) == 1:
+        length: bytes = pieces[0][0]
+        return length.__add__
     return lambda payload: b"".join([length + payload[piece] for length, piece in pieces])

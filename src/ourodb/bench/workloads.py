@@ -2,18 +2,31 @@
 
 from __future__ import annotations
 
-from ourodb.bench import transfers, workload
+from collections.abc import Callable
+from typing import Final
+
+from ourodb.bench import literals, partitions, transfers, workload
 from ourodb.bench.options import Options
 from ourodb.bench.workload import Statements, Workload
+
+_BY_NAME: Final[dict[str, tuple[Callable[[Options], Statements], type[Workload]]]] = {
+    "kv": (workload.statements_of, Workload),
+    "wide": (workload.statements_of, Workload),
+    "range": (workload.statements_of, Workload),
+    "transfer": (transfers.statements_of, transfers.Transfers),
+    "condition": (transfers.statements_of, transfers.Transfers),
+    "counter": (transfers.counter_statements, transfers.Counters),
+    "append": (partitions.append_statements, partitions.Appends),
+    "scan": (partitions.scan_statements, partitions.Scans),
+    "unprepared": (literals.statements_of, literals.Literals),
+}
 
 
 def statements_of(options: Options) -> Statements:
     """Return the run's CQL statements."""
-    if options.workload in transfers.WORKLOADS:
-        return transfers.statements_of(options)
-    return workload.statements_of(options)
+    return _BY_NAME[options.workload][0](options)
 
 
 def workload_of(options: Options, process: int) -> Workload:
     """Return the generator of one process's operations."""
-    return (transfers.Transfers if options.workload in transfers.WORKLOADS else Workload)(options, process)
+    return _BY_NAME[options.workload][1](options, process)

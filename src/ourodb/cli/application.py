@@ -618,6 +618,10 @@ class Workload(enum.StrEnum):
     RANGE = "range"
     TRANSFER = "transfer"
     CONDITION = "condition"
+    APPEND = "append"
+    SCAN = "scan"
+    COUNTER = "counter"
+    UNPREPARED = "unprepared"
 
 
 class Distribution(enum.StrEnum):
@@ -641,6 +645,8 @@ def bench(
         typer.Argument(
             help="kv: rows by key. wide: rows of wide partitions. range: slices of wide partitions."
             " transfer: money between two accounts, in transactions. condition: UPDATE ... IF."
+            " append: new rows at the end of partitions. scan: the whole table, in pages."
+            " counter: additions to counters. unprepared: kv with literals."
         ),
     ] = Workload.KV,
     hosts: Annotated[
@@ -656,6 +662,7 @@ def bench(
     zipf_exponent: Annotated[float, typer.Option(help="Skew of --distribution zipf.")] = 0.99,
     rows_per_partition: Annotated[int, typer.Option(help="Rows of a wide partition.")] = 1_000,
     slice_rows: Annotated[int, typer.Option("--slice", help="Rows that a range read returns.")] = 100,
+    page_size: Annotated[int, typer.Option(help="Rows in a page of a scan.")] = 5_000,
     apart: Annotated[int, typer.Option(help="Transfers go from account n to account n + this.")] = 1,
     row_size: Annotated[int, typer.Option(help="Bytes of a row's value columns together.")] = 128,
     columns: Annotated[int, typer.Option(help="Value columns of a row.")] = 1,
@@ -712,6 +719,7 @@ def bench(
             zipf_exponent=zipf_exponent,
             rows_per_partition=rows_per_partition,
             slice_rows=slice_rows,
+            page_rows=page_size,
             apart=apart,
             row_bytes=row_size,
             columns=columns,

@@ -132,7 +132,7 @@ class _Live:
 
     def _total(self, phase: str) -> float:
         if phase == PRELOAD:
-            return self._options.keys
+            return self._options.keys // self._options.preload_rows
         if phase == MEASURE:
             return self._options.duration_s or self._options.operations
         return self._options.warm_up_s
