@@ -33,7 +33,7 @@ help:
 	@echo "make soak    clusters in the simulator, by seeds that nobody had before, until stopped or one fails"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
-	@echo "make accept  measure speed and write a report"
+	@echo "make accept  measure speed, also beside Apache Cassandra, and write reports"
 	@echo "make compiled what a node spends its time in, compiled, in build/compiled"
 	@echo "make lock    resolve the dependencies anew, with versions and hashes"
 	@echo "make clean   remove all that was set up or built"

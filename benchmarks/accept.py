@@ -2,6 +2,10 @@
 
     make accept
     python benchmarks/accept.py --runs 5 --seconds 20 --cassandra 127.0.0.1:9042
+    python benchmarks/accept.py --only cassandra
+
+Last it compares OuroDB with Apache Cassandra 5, which it starts itself unless ``--cassandra`` names a server.
+``versus`` describes that part, which writes ``reports/cassandra.md``.
 
 All of it, load generator and servers, runs on two cores of this machine, so on a machine that does something else
 meanwhile the figures are low; the report says how busy it was at the start. A figure is the median of several runs,
@@ -25,7 +29,7 @@ import tempfile
 import threading
 import time
 import timeit
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -35,6 +39,8 @@ import etcd_cluster
 import indexes
 import joins
 import postgres_cluster
+import versus
+from loads import processor_s, replication, resident_mib
 from responder import respond
 from rocksdict import Options as EngineOptions
 from rocksdict import Rdict
@@ -198,12 +204,6 @@ def node(data: Path, durability: str) -> Iterator[tuple[int, int, float]]:
             process.wait()
 
 
-def resident_mib(pid: int) -> float:
-    """Memory of a process that is in use and in RAM."""
-    status = Path(f"/proc/{pid}/status").read_text()
-    return next(int(line.split()[1]) / 1024 for line in status.splitlines() if line.startswith("VmRSS:"))
-
-
 # --- Load ---
 
 
@@ -250,15 +250,6 @@ def measure_nodes(folder: Path, seconds: float) -> dict[str, float]:
         "restart_s": restart_s,
         "group_inserts": group_inserts,
     }
-
-
-def processor_s(pids: Sequence[int]) -> float:
-    """Processor time that these processes have used, in all."""
-    ticks = 0
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def measure_ring(seconds: float) -> dict[str, float]:
@@ -419,10 +410,6 @@ def ring_options(ring: Ring, copies: int, **changed: Any) -> Options:
     """A load on all nodes of a ring."""
     hosts = tuple((host, ring.port) for host in ring.contact_points)
     return replace(LOAD, hosts=hosts, replication=replication(copies), **changed)
-
-
-def replication(copies: int) -> str:
-    return f"{{'class': 'SimpleStrategy', 'replication_factor': {copies}}}"
 
 
 def measure_generator(seconds: float) -> dict[str, float]:
@@ -622,9 +609,10 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=8.0, help="length of each load")
     parser.add_argument("--no-ring", action="store_true", help="leave out what three nodes do")
-    parser.add_argument("--only", choices=list(ALONE), help="one part of it")
+    parser.add_argument("--only", choices=[*ALONE, "cassandra"], help="one part of it")
     parser.add_argument("--cassandra", metavar="HOST:PORT", help="measure this server too, for comparison")
     parser.add_argument("--reports", type=Path, default=ROOT / "reports", help="where the report goes")
+    versus.add_arguments(parser)
     arguments = parser.parse_args()
 
     two = sorted(os.sched_getaffinity(0))[:2]
@@ -636,6 +624,8 @@ def main() -> int:
         "runs": arguments.runs,
         "seconds": arguments.seconds,
     }
+    if arguments.only == "cassandra":
+        return 0 if versus.compare(arguments, facts) else 1
     try:
         gathered = measure(arguments)
     except BenchError as error:
@@ -646,6 +636,8 @@ def main() -> int:
     (arguments.reports / "accept.md").write_text(text)
     (arguments.reports / "accept.json").write_text(json.dumps(as_json, indent=1) + "\n")
     print(text)
+    if not arguments.only:
+        versus.compare(arguments, facts)
     return 0
 
 

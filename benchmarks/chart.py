@@ -1,4 +1,4 @@
-"""Lines in a plane as an SVG file, legible on light and on dark pages.
+"""Lines in a plane, or bars, as an SVG file, legible on light and on dark pages.
 
 Pages show a picture as it is, whatever colours they have. So the ground is left out, and all colours are of middle
 brightness: each stands out from white as well as from black.
@@ -6,7 +6,7 @@ brightness: each stands out from white as well as from black.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 from xml.sax.saxutils import escape
 
@@ -16,6 +16,10 @@ LEFT, RIGHT, TOP, BOTTOM = 64, 24, 24, 56
 """Margins."""
 INK: Final = "#7a828e"
 COLOURS: Final = ("#2f81f7", "#db6d28", "#2da44e")
+BAR: Final = 14
+"""Height of a bar, and of the gap between two groups of bars."""
+BARS_LEFT, BARS_RIGHT = 150, 60
+"""Margins for the names of the groups, and for the value of the longest bar."""
 
 Point = tuple[float, float]
 
@@ -53,13 +57,7 @@ def draw(title: str, x: Axis, y: Axis, lines: Sequence[Line]) -> str:
         up = (point[1] - y.ticks[0]) / (y.ticks[-1] - y.ticks[0])
         return LEFT + along * (WIDTH - LEFT - RIGHT), HEIGHT - BOTTOM - up * (HEIGHT - TOP - BOTTOM)
 
-    parts = [
-        (
-            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img"'
-            f' font-family="system-ui, sans-serif" font-size="14" fill="{INK}">'
-        ),
-        f"<title>{escape(title)}</title>",
-    ]
+    parts = _head(title, HEIGHT)
     for tick in y.ticks:
         left, height = place((x.ticks[0], tick))
         parts.append(
@@ -90,6 +88,61 @@ def draw(title: str, x: Axis, y: Axis, lines: Sequence[Line]) -> str:
         shift = 52 if line.is_measured else -10
         parts.append(_text(points[-1][0], points[-1][1] + shift, line.label, "end", colour))
     return "\n".join([*parts, "</svg>", ""])
+
+
+def bars(
+    title: str,
+    x: Axis,
+    groups: Sequence[str],
+    series: Mapping[str, Mapping[str, float | None]],
+    form: str,
+    mark: float,
+) -> str:
+    """A picture of horizontal bars from 0, with one bar of each series in each group.
+
+    Args:
+        series: values by the series' name and the group's; None stands for a measurement that failed.
+        form: makes the text beside a bar.
+        mark: the value at which a dashed line stands.
+    """
+
+    def place(value: float) -> float:
+        return BARS_LEFT + value / x.ticks[-1] * (WIDTH - BARS_LEFT - BARS_RIGHT)
+
+    top, step = TOP + 16, BAR * (len(series) + 1)
+    bottom = top + step * len(groups)
+    parts = _head(title, bottom + BOTTOM)
+    for tick in x.ticks:
+        parts.append(f'<path d="M{place(tick):.1f} {top}V{bottom}" stroke="{INK}" stroke-opacity="0.25"/>')
+        parts.append(_text(place(tick), bottom + 20, x.form.format(tick), "middle"))
+    parts.append(_text(place(x.ticks[-1] / 2), bottom + BOTTOM - 12, x.title, "middle"))
+    parts += [
+        _text(BARS_LEFT - 8, top + (at + 0.5) * step + 5, name, "end") for at, name in enumerate(groups)
+    ]
+    for number, ((name, values), colour) in enumerate(zip(series.items(), COLOURS, strict=False)):
+        parts.append(_text(place(x.ticks[-1] * number / len(series)), TOP, f"■ {name}", "start", colour))
+        for at, group in enumerate(groups):
+            if group in values:
+                value, height = values[group], top + at * step + (number + 0.5) * BAR
+                end = place(value or 0)
+                parts.append(
+                    f'<path d="M{BARS_LEFT} {height}H{end:.1f}v{BAR - 2}H{BARS_LEFT}z" fill="{colour}"/>'
+                )
+                said = "failed" if value is None else form.format(value)
+                parts.append(_text(end + 6, height + BAR - 3, said, "start", colour))
+    dashes = 'stroke-width="1.5" stroke-dasharray="6 5"'
+    parts.append(f'<path d="M{place(mark):.1f} {top}V{bottom}" stroke="{INK}" {dashes}/>')
+    return "\n".join([*parts, "</svg>", ""])
+
+
+def _head(title: str, height: int) -> list[str]:
+    return [
+        (
+            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" role="img"'
+            f' font-family="system-ui, sans-serif" font-size="14" fill="{INK}">'
+        ),
+        f"<title>{escape(title)}</title>",
+    ]
 
 
 def _text(along: float, height: float, text: str, anchor: str, colour: str = "") -> str:

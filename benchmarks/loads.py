@@ -1,0 +1,195 @@
+"""Short loads on servers that take turns, and what each load costs its server.
+
+The generator runs in this process, so a turn needs no time to start. A turn ends when the server is idle again: the
+flushes and compactions that a load leaves behind count as its processor time, and don't disturb the next turn.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+from unittest.mock import patch
+
+from ourodb.bench.client import connect
+from ourodb.bench.generator import SECOND_NS, Generator, Phase, clock
+from ourodb.bench.histogram import Histogram
+from ourodb.bench.options import BenchError, Options
+from ourodb.bench.run import PhaseResult, prepare_schema
+from ourodb.bench.worker import MEASURE, PRELOAD
+from ourodb.bench.workloads import statements_of
+from ourodb.errors import RequestError
+from ourodb.testing.ring import Ring
+
+FOR_TESTS: Final = ("--gossip-ms=", "--memtable-mb=", "--cache-mb=", "--faults=")
+"""Settings of test rings that a user's nodes don't have."""
+IDLE_SHARE: Final = 0.1
+"""Of a core, for each process."""
+LOOK_S: Final = 0.05
+SETTLE_S_MAX: Final = 15.0
+AGREE_S_MAX: Final = 60.0
+LOST_SHARE_MAX: Final = 0.01
+"""A load has failed if more of its requests fail, or miss their rows. Conditions that meet on a key may fail."""
+
+FAILURES: Final = (BenchError, RequestError, OSError)
+"""What a load raises."""
+
+_LIBC: Final = ctypes.CDLL(None)
+
+
+class Server(NamedTuple):
+    """The nodes under a load.
+
+    Attributes:
+        pids: empty if the nodes aren't processes of this machine.
+    """
+
+    hosts: tuple[tuple[str, int], ...]
+    pids: tuple[int, ...]
+
+    def aimed(self, options: Options) -> Options:
+        """The same load on these nodes, with each row on all of them."""
+        consistency = "QUORUM" if len(self.hosts) > 1 else "ONE"
+        copies = replication(len(self.hosts))
+        return replace(options, hosts=self.hosts, replication=copies, consistency=consistency)
+
+
+class Turn(NamedTuple):
+    """What one load measured.
+
+    Attributes:
+        done: requests that succeeded; of a scan, rows.
+        processor_s: of all nodes together, until they were idle again.
+        errors: requests that failed.
+    """
+
+    done: int
+    seconds: float
+    processor_s: float
+    generator_s: float
+    latencies: Histogram
+    errors: int
+
+
+@contextmanager
+def ouro(nodes: int, durability: str, build: Path | None = None, login: bool = False) -> Iterator[Server]:
+    """Run nodes with their default settings; with ``build``, from that folder.
+
+    Raises:
+        RingError: they don't start.
+    """
+    ring = Ring(nodes, options=[f"--durability={durability}"], login=login)
+    options = tuple(option for option in ring.plan.options if not option.startswith(FOR_TESTS))
+    ring.plan = replace(ring.plan, options=options)
+    try:
+        with patch.dict(os.environ, {} if build is None else {"PYTHONPATH": str(build)}):
+            ring.start()
+        hosts = tuple((host, ring.port) for host in ring.contact_points)
+        yield Server(hosts, tuple(node.pid for node in ring.nodes))
+    finally:
+        ring.close()
+
+
+def replication(copies: int) -> str:
+    return f"{{'class': 'SimpleStrategy', 'replication_factor': {copies}}}"
+
+
+def resident_mib(pid: int) -> float:
+    """Memory of a process that is in use and in RAM."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return sum(int(line.split()[1]) / 1024 for line in status.splitlines() if line.startswith("VmRSS:"))
+
+
+def processor_s(pids: Sequence[int]) -> float:
+    """Processor time that these processes have used, in all. Raises OSError if one is gone."""
+    total, clock_id = 0.0, ctypes.c_int()
+    for pid in pids:
+        if error := _LIBC.clock_getcpuclockid(pid, ctypes.byref(clock_id)):
+            raise OSError(error, f"process {pid} has ended")
+        total += time.clock_gettime(clock_id.value)
+    return total
+
+
+def settle(pids: Sequence[int]) -> None:
+    """Wait until these processes are idle, for ``SETTLE_S_MAX`` at most."""
+    until = time.monotonic() + SETTLE_S_MAX
+    while pids and time.monotonic() < until:
+        before = processor_s(pids)
+        time.sleep(LOOK_S)
+        if processor_s(pids) - before < IDLE_SHARE * LOOK_S * len(pids):
+            return
+
+
+def ask(options: Options, *statements: str, node: int = 0) -> list[list[bytes | None]]:
+    """Run statements on one node, and return the rows of the last."""
+    client = connect(options, options.hosts[node])
+    try:
+        return [client.query(statement) for statement in statements][-1]
+    finally:
+        client.close()
+
+
+def agree(options: Options) -> None:
+    """Wait until all nodes have the same schema."""
+    until = time.monotonic() + AGREE_S_MAX
+    version = "SELECT schema_version FROM system.local"
+    while len({ask(options, version, node=node)[0][0] for node in range(len(options.hosts))}) > 1:
+        if time.monotonic() > until:
+            raise BenchError(f"the nodes have different schemas after {AGREE_S_MAX:g} s")
+        time.sleep(LOOK_S)
+
+
+def create(options: Options) -> None:
+    """Create the load's keyspace and table, on all nodes."""
+    prepare_schema(options)
+    agree(options)
+
+
+def fill(server: Server, options: Options) -> None:
+    """Write each row of the load once."""
+    result = _run(server, replace(options, preload=True), Phase(PRELOAD, 0))
+    if result.errors:
+        raise BenchError(f"{result.errors:,} writes of the preload failed")
+
+
+def take_turn(
+    server: Server, options: Options, seconds: float = 0.0, requests: int = 0, is_whole: bool = True
+) -> Turn:
+    """Put load on a server at full speed, for so many seconds or requests.
+
+    Args:
+        is_whole: reads must find all their rows.
+    Raises:
+        FAILURES: the load failed.
+    """
+    phase = Phase(MEASURE, 0, int(seconds * SECOND_NS), requests)
+    return _run(server, replace(options, preload=False), phase, is_whole)
+
+
+def _run(server: Server, options: Options, phase: Phase, is_whole: bool = True) -> Turn:
+    result = PhaseResult(phase.name, 0)
+    generator = Generator(options, 0, statements_of(options), result.add)
+    try:
+        source = generator.workload.preload() if phase.name == PRELOAD else generator.workload
+        theirs_s, ours_s, result.started_ns = processor_s(server.pids), time.process_time(), clock()
+        generator.run(phase._replace(start_ns=result.started_ns), source)
+        result.ended_ns, ours_s = clock(), time.process_time() - ours_s
+    finally:
+        generator.close()
+    settle(server.pids)
+    theirs_s = processor_s(server.pids) - theirs_s
+    errors, lost_max = result.errors.total(), LOST_SHARE_MAX * result.operations
+    if generator.failure or errors > lost_max or not result.operations:
+        counts = ", ".join(f"{count:,} x {name}" for name, count in result.errors.most_common())
+        raise BenchError(generator.failure or f"{counts or 'no errors'} beside {result.operations:,} answers")
+    if is_whole and result.missing > (0 if result.scanned else lost_max):
+        raise BenchError(f"{result.missing:,} reads found fewer rows than were written")
+    latencies = Histogram()
+    for histogram in result.latencies.values():
+        latencies.add(histogram.sparse())
+    return Turn(result.scanned or result.operations, result.elapsed_s, theirs_s, ours_s, latencies, errors)
