@@ -43,7 +43,9 @@ def append_statements(options: Options) -> Statements:
 def scan_statements(options: Options) -> Statements:
     """Return the CQL statements of ``scan``."""
     statements = workload.statements_of(replace(options, workload="wide", reads=0.0))
-    by_kind = {PAGE: f"SELECT * FROM {options.keyspace}.wide"}
+    # With a star, the pages of protocols 3 and 4 would describe their columns each time.
+    columns = ", ".join(f"c{index}" for index in range(options.columns))
+    by_kind = {PAGE: f"SELECT partition, row, {columns} FROM {options.keyspace}.wide"}
     if options.preload:
         inserts = f"{statements.by_kind[INSERT]}; " * options.preload_rows
         by_kind[INSERT] = f"BEGIN UNLOGGED BATCH {inserts}APPLY BATCH"
