@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests tests-together tests-beside tests-apart tests-demo tests-compiled \
-  thorough sweep short-sweep soak check lint types layers format accept compiled lock clean
+  thorough sweep short-sweep soak check lint types layers format accept compiled lock clean quick-instructions instructions
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -35,6 +35,7 @@ help:
 	@echo "make format  let ruff put the code in form"
 	@echo "make accept  measure speed and write a report"
 	@echo "make compiled what a node spends its time in, compiled, in build/compiled"
+	@echo "make instructions keep the instructions that a request takes today, which make quick compares"
 	@echo "make lock    resolve the dependencies anew, with versions and hashes"
 	@echo "make clean   remove all that was set up or built"
 
@@ -48,7 +49,7 @@ demo: $(VENV)/.stamp-demo
 QUICK_SEEDS ?= 1..4
 
 quick: $(VENV)/.stamp-dev
-	@$(MAKE) --no-print-directory --keep-going --jobs 3 --output-sync=target check quick-tests quick-seeds && \
+	@$(MAKE) --no-print-directory --keep-going --jobs 3 --output-sync=target check quick-tests quick-seeds quick-instructions && \
 	  echo "make quick: nothing is broken" || { echo "make quick: something is broken; see above"; exit 1; }
 
 quick-tests: $(VENV)/.stamp-dev
@@ -57,6 +58,13 @@ quick-tests: $(VENV)/.stamp-dev
 
 quick-seeds: $(VENV)/.stamp-dev
 	$(BIN)/python -m ourodb.sim --seeds $(QUICK_SEEDS)
+
+# A hot path that has changed is a message, not a failure.
+quick-instructions: $(VENV)/.stamp-dev
+	@$(BIN)/python benchmarks/instructions.py
+
+instructions: $(VENV)/.stamp-dev
+	$(BIN)/python benchmarks/instructions.py --write
 
 PYTEST = $(BIN)/python -m pytest --durations 15 --durations-min 5 $(PYTEST_ARGS)
 
