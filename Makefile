@@ -5,11 +5,13 @@ PYTHON ?= python3
 VENV := .venv
 SCYLLA := .venv-scylla
 LOCK := .venv-lock
+ZIG := .venv-wheels
 BIN := $(VENV)/bin
 PYTEST_ARGS ?=
 WORKERS ?= 4
 SEEDS ?= 1..48
 SEEDS_THOROUGH ?= 49..148
+WHEELS ?= all
 
 PIP_INSTALL := -m pip install --quiet --disable-pip-version-check
 
@@ -22,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests tests-together tests-beside tests-apart tests-demo tests-compiled \
-  thorough sweep short-sweep soak check lint types layers format accept compiled lock clean quick-instructions instructions
+  thorough sweep short-sweep soak check lint types layers format accept compiled lock clean quick-instructions instructions wheels wheel-tried
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -34,7 +36,8 @@ help:
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
 	@echo "make accept  measure speed and write a report"
-	@echo "make compiled what a node spends its time in, compiled, in build/compiled"
+	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp312-aarch64"
+	@echo "make compiled the wheel for this Python, unpacked in build/compiled"
 	@echo "make instructions keep the instructions that a request takes today, which make quick compares"
 	@echo "make lock    resolve the dependencies anew, with versions and hashes"
 	@echo "make clean   remove all that was set up or built"
@@ -114,9 +117,9 @@ tests-compiled: build/unoptimized/.stamp
 # first failure ends it, so that it counts where there isn't time for all. All seeds here and in `make test` are fixed: what a
 # new one finds, which is for `make soak`, must not stop whoever changes something else.
 thorough: $(VENV)/.stamp-dev
+	$(MAKE) wheel-tried
 	$(PYTEST) --numprocesses 2 --dist worksteal --exitfirst -m thorough
 	$(MAKE) sweep
-	$(MAKE) compiled
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
 	@echo "make thorough: all is well"
 
@@ -155,19 +158,40 @@ format: $(VENV)/.stamp-dev
 accept: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python benchmarks/accept.py
 
+# --- compiled code ----------------------------------------------------------------------------------------------
+
+SOURCES := setup.py mypyc.ini pyproject.toml $(shell find src -name '*.py' -o -name '*.[ch]')
+# Of the wheels in dist, pip takes the one that fits its Python.
+THE_WHEEL := --no-index --find-links dist ourodb
+
+wheels: $(ZIG)/.stamp
+	nice $(ZIG)/bin/python deploy/wheels.py $(WHEELS)
+
 compiled: build/compiled/.stamp
 
-# As OURO_COMPILE=1 makes it of `pip install .`; PYTHONPATH=build/compiled runs it. Tests take the one that is built sooner.
-build/compiled/.stamp: HOW = 1
-build/unoptimized/.stamp: HOW = unoptimized
-build/compiled/.stamp build/unoptimized/.stamp: $(VENV)/.stamp-dev setup.py mypyc.ini $(shell find src -name '*.py' -o -name '*.[ch]')
+# PYTHONPATH=build/compiled runs it.
+build/compiled/.stamp: $(ZIG)/.stamp deploy/wheels.py $(SOURCES)
+	@$(MAKE) --no-print-directory wheels WHEELS=here
+	rm -rf $(@D)
+	$(ZIG)/bin/python $(PIP_INSTALL) --no-deps --target $(@D) $(THE_WHEEL)
+	@touch $@
+
+# As a user without a compiler gets it: a new environment, wheels only, and nothing else on the PATH.
+wheel-tried: build/compiled/.stamp
+	$(PYTHON) -m venv --clear build/installed
+	PATH="$(CURDIR)/build/installed/bin"; \
+	  { $(call install,build/installed,--only-binary :all: --require-hashes -r requirements/runtime.txt); } && \
+	  python $(PIP_INSTALL) --only-binary :all: $(THE_WHEEL) && python -I tests/deploy/installed.py
+
+# For `make test`: the same code by this machine's compiler, which takes less time without optimizing.
+build/unoptimized/.stamp: $(VENV)/.stamp-dev $(SOURCES)
 	rm -rf $(@D) build/bdist.* build/lib* build/ourodb build/ops.txt build/temp* build/*.c build/*.h
-	OURO_COMPILE=$(HOW) nice $(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation --target $(@D) .
+	OURO_COMPILE=unoptimized nice $(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation --target $(@D) .
 	@touch $@
 
 # --- environments -----------------------------------------------------------------------------------------------
 
-$(VENV)/.stamp-venv $(SCYLLA)/.stamp-venv $(LOCK)/.stamp-venv:
+$(VENV)/.stamp-venv $(SCYLLA)/.stamp-venv $(LOCK)/.stamp-venv $(ZIG)/.stamp-venv:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 	  { echo "OuroDB needs Python 3.11 or newer; name it with: make PYTHON=python3.12"; exit 1; }
 	$(PYTHON) -m venv $(@D)
@@ -197,6 +221,10 @@ $(SCYLLA)/.stamp: $(SCYLLA)/.stamp-venv $(VENV)/.stamp-uv requirements/scylla.tx
 	$(call install,$(SCYLLA),--require-hashes -r requirements/scylla.txt)
 	@touch $@
 
+$(ZIG)/.stamp: $(ZIG)/.stamp-venv $(VENV)/.stamp-uv requirements/runtime.txt requirements/wheels.txt
+	$(call install,$(ZIG),--require-hashes -r requirements/runtime.txt -r requirements/wheels.txt)
+	@touch $@
+
 $(LOCK)/.stamp: $(LOCK)/.stamp-venv requirements/lock.txt
 	$(LOCK)/bin/python $(PIP_INSTALL) --require-hashes -r requirements/lock.txt
 	@touch $@
@@ -215,8 +243,9 @@ lock: $(LOCK)/.stamp
 	$(RESOLVE) --group data --no-deps --output-file requirements/data.txt
 	$(RESOLVE) --group lock --output-file requirements/lock.txt
 	$(RESOLVE) --group scale --constraint requirements/dev.txt --output-file requirements/scale.txt
+	$(RESOLVE) --group wheels --constraint requirements/dev.txt --output-file requirements/wheels.txt
 
 clean:
-	rm -rf $(VENV) $(SCYLLA) $(LOCK) build dist reports .mypy_cache .ruff_cache .pytest_cache .hypothesis \
+	rm -rf $(VENV) $(SCYLLA) $(LOCK) $(ZIG) build dist reports .mypy_cache .ruff_cache .pytest_cache .hypothesis \
 	  .import_linter_cache src/*.egg-info
 	find src tests -name __pycache__ -type d -prune -exec rm -rf {} +

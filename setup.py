@@ -1,7 +1,8 @@
 """Compiles the modules in which nodes spend most of their time, if OURO_COMPILE=1 asks for it.
 
 Which ones is in pyproject.toml; everything else about the package is there, too. ``OURO_COMPILE=unoptimized`` is for
-tests: what they run is the same, a little slower, and is compiled in a quarter of the time.
+tests: what they run is the same, a little slower, and is compiled sooner. deploy/wheels.py runs this
+file with another compiler.
 """
 
 import os
@@ -17,7 +18,7 @@ from setuptools.command.build_ext import build_ext
 
 SETTINGS = tomllib.loads((Path(__file__).parent / "pyproject.toml").read_text())
 COMPILED = os.environ.get("OURO_COMPILE")
-LEVELS = {"1": {"opt_level": "2"}, "unoptimized": {"opt_level": "0", "debug_level": "0"}}
+LEVELS = {"1": "2", "unoptimized": "0"}
 # mypy reads the types of what is imported.
 COMPILER = ["mypy>=2.4,<2.5", *SETTINGS["project"]["dependencies"]]
 
@@ -29,7 +30,7 @@ class BuildSideBySide(build_ext):
         compile_one_by_one = self.compiler.compile
 
         def compile_side_by_side(sources: list[str], *args: Any, **options: Any) -> list[str]:
-            with ThreadPoolExecutor(os.cpu_count()) as pool:
+            with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
                 built = pool.map(lambda source: compile_one_by_one([source], *args, **options), sources)
             return [name for names in built for name in names]
 
@@ -49,7 +50,9 @@ def extensions() -> list[Any]:
         Extension(name, [f"src/{name.replace('.', '/')}.c"], include_dirs=["src/ourodb"])
         for name in SETTINGS["tool"]["ourodb"]["native"]
     ]
-    return native + mypycify([*options, *paths], **LEVELS[COMPILED], multi_file=True, group_name="ourodb")
+    return native + mypycify(
+        [*options, *paths], opt_level=LEVELS[COMPILED], debug_level="0", multi_file=True, group_name="ourodb"
+    )
 
 
 if COMPILED in LEVELS:

@@ -3,10 +3,10 @@
     python benchmarks/instructions.py            say which counts differ from instructions.json by more than 5 %
     python benchmarks/instructions.py --write    keep today's counts there, for this version of Python
 
-Unlike a time, a count is the same on every machine and under any load, so `make quick` can watch it. The nodes run on the
-simulator's ports, without jitter. A client sends prepared statements, 32 at a time, and the count is that of all nodes
-together. It has what the nodes run of OuroDB and of Python's library, but not the ports: sockets, RocksDB and the inside of
-C functions cost time that only benchmarks/processor.py shows. A module in C counts as its twin in Python.
+Unlike a time, a count is the same on every machine and under any load, so `make quick` can watch it. The nodes run on
+the simulator's ports, without jitter. A client sends prepared statements, 32 at a time, and the count is that of all
+nodes together. It has what the nodes run of OuroDB and of Python's library, but not the ports: sockets, RocksDB and the
+inside of C functions cost time that only benchmarks/processor.py shows. A module in C counts as its twin in Python.
 """
 
 from __future__ import annotations

@@ -1,10 +1,18 @@
 # In the folder of the sources: docker build -f deploy/Dockerfile -t ourodb .
+FROM python:3.13-slim AS wheel
+RUN apt-get update && apt-get install --yes --no-install-recommends make
+WORKDIR /tmp/ourodb
+COPY Makefile pyproject.toml setup.py mypyc.ini MANIFEST.in README.md LICENSE ./
+COPY deploy/wheels.py deploy/
+COPY requirements requirements
+COPY src src
+RUN make wheels WHEELS=here
+
 FROM python:3.13-slim
 COPY requirements/runtime.txt /tmp/
 RUN pip install --no-cache-dir --require-hashes -r /tmp/runtime.txt
-COPY pyproject.toml README.md LICENSE /tmp/ourodb/
-COPY src /tmp/ourodb/src
-RUN pip install --no-cache-dir '/tmp/ourodb[sql]'
+COPY --from=wheel /tmp/ourodb/dist /tmp/dist
+RUN pip install --no-cache-dir "$(echo /tmp/dist/*.whl)[sql]"
 RUN useradd --uid 7070 --home-dir /var/lib/ourodb --create-home ourodb
 USER 7070
 ENV OURO_DATA=/var/lib/ourodb/data

@@ -1,3 +1,17 @@
 """OuroDB: a distributed database that speaks CQL. ``node.py`` composes a node; read that first."""
 
+from importlib.util import find_spec
+
 __version__ = "0.2.0"
+
+NOT_COMPILED = (
+    "OuroDB isn't compiled here. From a wheel, a node needs less processor time for a request; docs/performance.md"
+    " says how much. Build one in the source folder with `make wheels WHEELS=here`, and install it with pip"
+)
+"""A node logs this at the first start of its data folder, and ``ouro up`` prints it for a new ring."""
+
+
+def is_compiled() -> bool:
+    """Whether nodes of this installation run compiled code."""
+    found = find_spec("ourodb.node")
+    return found is not None and str(found.origin).endswith(".so")

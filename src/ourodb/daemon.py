@@ -24,7 +24,7 @@ from uuid import UUID
 import structlog
 import uvloop
 
-from ourodb import __version__
+from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.admin import vitals
 from ourodb.admin.answers import OnAnswer
 from ourodb.admin.metrics import exposition
@@ -800,6 +800,9 @@ async def _serve(config: Config) -> int:
             f" data in {config.data_path.resolve()}\n"
         )
         sys.stdout.flush()
+        if daemon.node.identity.asked == "" and not is_compiled():
+            # The node has served no client before. Scripts may take the first line for the ready one.
+            log.info(NOT_COMPILED)
         daemon.admin.start()
         waiting = asyncio.ensure_future(stopped.wait())
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)

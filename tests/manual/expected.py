@@ -131,6 +131,7 @@ A_SHOP_IN_USE = cql(
 )
 
 INSTALLS = NotTyped("it takes a package registry", "make tests-compiled")
+WHEEL = NotTyped("it takes a package registry, and minutes", "make wheel-tried")
 AS_ROOT = NotTyped("it changes the machine", "tests/deploy/test_deploy.py::test_systemd_unit")
 DOCKER = NotTyped("it takes Docker and a registry of images", "tests/deploy/test_deploy.py::test_container")
 KUBERNETES = NotTyped(
@@ -162,7 +163,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro down": Does(after=(NO_NODE,)),
         "ouro up": Does(after=(ORDER, ELECTED)),
     },
-    "docs/installing.md": {"pip install .": INSTALLS},
+    "docs/installing.md": {"pip install .": INSTALLS, "make wheels": WHEEL, "--force-reinstall": WHEEL},
     "docs/cassandra.md": {
         "DESCRIBE KEYSPACE": Does(before=A_NODE_STANDS_IN_FOR_CASSANDRA),
         "items FROM": Does(after=(finds("SELECT name FROM store.items", "lamp"),)),

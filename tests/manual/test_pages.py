@@ -213,7 +213,9 @@ def test_options_that_are_named_alone_are_there() -> None:
 
 def test_targets_extras_and_files_are_there() -> None:
     targets = re.findall(r"^([\w-]+):", text_of("Makefile"), re.MULTILINE)
-    assert [str(one) for one, words in runs("make") if not set(words) <= set(targets)] == []
+    assert [
+        str(one) for one, words in runs("make") if any("=" not in word for word in set(words) - set(targets))
+    ] == []
     extras = tomllib.loads(text_of("pyproject.toml"))["project"]["optional-dependencies"]
     for command in everywhere():
         assert all(extra in extras for extra in re.findall(r"'\.\[(\w+)\]'", command.text)), command

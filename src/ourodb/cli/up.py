@@ -28,6 +28,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from ourodb import NOT_COMPILED, is_compiled
 from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.credentials import CA, current
@@ -96,6 +97,7 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
         with ring.held():
             ring = checked(folder, asked)
             running = [node for node in ring.nodes if ring.pid(node) is not None]
+            is_new = not ring.plan.is_formed
             with _certified(ring) if asked.tls else nullcontext():
                 bring_up(ring, force=asked.force)
             more = (asked.nodes or 0) - len(ring.nodes)
@@ -123,6 +125,8 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
     tell(ring, running, time.monotonic() - started_s)
     if asked.options and running:
         console().print("What stands after -- is for nodes that start from now on.")
+    if is_new and not is_compiled():
+        say(f"\n{NOT_COMPILED}.")
     return 0
 
 

@@ -1,0 +1,44 @@
+"""Tries an installed wheel: `make wheel-tried` runs this with the Python of a new environment, which has nothing else.
+
+If this fails, a user without a compiler gets no node from the wheel, or one that isn't compiled.
+"""
+
+from __future__ import annotations
+
+import importlib
+import shutil
+import sys
+import tomllib
+from contextlib import closing
+from pathlib import Path
+
+from ourodb import NOT_COMPILED
+from ourodb.bench.client import Client
+from ourodb.testing import cluster
+
+SETTINGS = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["tool"]["ourodb"]
+
+
+def main() -> None:
+    assert not any(map(shutil.which, ("cc", "gcc", "clang", "zig"))), "a compiler is on the PATH"
+    modules = [*SETTINGS["compiled"], *SETTINGS["native"]]
+    for name in modules:
+        file = Path(importlib.import_module(name).__file__ or "")
+        assert file.is_relative_to(sys.prefix), file
+        assert file.suffix == ".so", file
+    with cluster(nodes=1) as ring:
+        (node,) = ring.nodes
+        with closing(Client((node.address, node.port), timeout_s=120)) as client:
+            client.query(
+                "CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
+            )
+            client.query("CREATE TABLE ks.t (k int PRIMARY KEY, v text)")
+            client.query("INSERT INTO ks.t (k, v) VALUES (1, 'from a wheel')")
+            assert client.query("SELECT v FROM ks.t WHERE k = 1") == [[b"from a wheel"]]
+        assert node.stop() == 0
+        assert NOT_COMPILED not in node.log
+    print(f"the wheel has {len(modules)} compiled modules, and its node answers")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,48 @@
+"""Wheels, as far as that takes no compiling; `make wheel-tried` builds and tries one.
+
+If this fails, `make wheels` builds other wheels than it was asked for, or users of slower nodes never hear of wheels.
+"""
+
+from __future__ import annotations
+
+import platform
+import sys
+from pathlib import Path
+from zipfile import ZipFile
+
+import pytest
+from tests.harness.nodes import NodeProcess
+
+from deploy.wheels import Target, faults_of_wheel, targets
+from ourodb import NOT_COMPILED
+
+pytestmark = pytest.mark.slow
+
+
+def test_wheels_are_chosen_by_name() -> None:
+    every = [f"cp{python}-{machine}" for python in (311, 312, 313) for machine in ("x86_64", "aarch64")]
+    assert list(map(str, targets(["all", "cp312-aarch64"]))) == every
+    assert targets(["here"]) == [Target(sys.version_info.minor, platform.machine())]
+    with pytest.raises(SystemExit, match="there is no wheel 'cp310-x86_64'; WHEELS takes cp311-x86_64, "):
+        targets(["here", "cp310-x86_64"])
+
+
+def test_a_wheel_has_its_libraries_and_no_sources_of_them(tmp_path: Path) -> None:
+    foreign = "ourodb/node.cpython-311-x86_64-linux-gnu.so"
+    with ZipFile(tmp_path / "wheel", "w") as archive:
+        for name in ("ourodb/node.py", "ourodb/native.h", foreign):
+            archive.writestr(name, "")
+    faults = list(faults_of_wheel(tmp_path / "wheel", Target(11, "aarch64")))
+    assert "ourodb/node.cpython-311-aarch64-linux-gnu.so is missing" in faults
+    assert faults[-2:] == ["ourodb/native.h doesn't belong there", f"{foreign} doesn't belong there"]
+
+
+def test_a_node_that_is_not_compiled_says_so_once_after_it_is_ready(own_node: NodeProcess) -> None:
+    own_node.start()
+    assert own_node.stop() == 0
+    first, second = own_node.output.splitlines()[:2]
+    assert " ready: " in first
+    assert NOT_COMPILED in second
+    own_node.start()
+    assert own_node.stop() == 0
+    assert NOT_COMPILED not in own_node.output
