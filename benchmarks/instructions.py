@@ -260,7 +260,9 @@ def main() -> None:
         KEPT.write_text(json.dumps(kept | {PYTHON: counts}, indent=2) + "\n")
         for workload, counted in counts.items():
             print(f"{workload:30}", *(f"{count:7,} {name}" for name, count in counted.items()))
-    elif lines := changes(kept.get(PYTHON, {}), counts):
+    elif PYTHON not in kept:
+        print(f"instructions: no counts are kept for Python {PYTHON}; `make instructions` adds them")
+    elif lines := changes(kept[PYTHON], counts):
         print(f"instructions: the hot path has changed, with Python {PYTHON}", *lines, sep="\n  ")
         print(f"If that is meant, run `make instructions`, and commit benchmarks/{KEPT.name}.")
     else:

@@ -11,20 +11,22 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from tests.harness.native import ROOT, load
 from tests.harness.nodes import NodeProcess
 
-from deploy.wheels import Target, faults_of_wheel, targets
 from ourodb import NOT_COMPILED
 
 pytestmark = pytest.mark.slow
 
+wheels = load("wheels", ROOT / "deploy" / "wheels.py")
+
 
 def test_wheels_are_chosen_by_name() -> None:
     every = [f"cp{python}-{machine}" for python in (311, 312, 313) for machine in ("x86_64", "aarch64")]
-    assert list(map(str, targets(["all", "cp312-aarch64"]))) == every
-    assert targets(["here"]) == [Target(sys.version_info.minor, platform.machine())]
+    assert list(map(str, wheels.targets(["all", "cp312-aarch64"]))) == every
+    assert wheels.targets(["here"]) == [wheels.Target(sys.version_info.minor, platform.machine())]
     with pytest.raises(SystemExit, match="there is no wheel 'cp310-x86_64'; WHEELS takes cp311-x86_64, "):
-        targets(["here", "cp310-x86_64"])
+        wheels.targets(["here", "cp310-x86_64"])
 
 
 def test_a_wheel_has_its_libraries_and_no_sources_of_them(tmp_path: Path) -> None:
@@ -32,7 +34,7 @@ def test_a_wheel_has_its_libraries_and_no_sources_of_them(tmp_path: Path) -> Non
     with ZipFile(tmp_path / "wheel", "w") as archive:
         for name in ("ourodb/node.py", "ourodb/native.h", foreign):
             archive.writestr(name, "")
-    faults = list(faults_of_wheel(tmp_path / "wheel", Target(11, "aarch64")))
+    faults = list(wheels.faults_of_wheel(tmp_path / "wheel", wheels.Target(11, "aarch64")))
     assert "ourodb/node.cpython-311-aarch64-linux-gnu.so is missing" in faults
     assert faults[-2:] == ["ourodb/native.h doesn't belong there", f"{foreign} doesn't belong there"]
 
