@@ -35,7 +35,7 @@ help:
 	@echo "make soak    clusters in the simulator, by seeds that nobody had before, until stopped or one fails"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
-	@echo "make accept  measure speed and write a report"
+	@echo "make accept  measure speed, also beside Apache Cassandra, and write reports"
 	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp312-aarch64"
 	@echo "make compiled the wheel for this Python, unpacked in build/compiled"
 	@echo "make instructions keep the instructions that a request takes today, which make quick compares"
