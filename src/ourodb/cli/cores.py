@@ -24,7 +24,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ourodb import __version__
+from ourodb import NOT_COMPILED, __version__
 from ourodb.cli.comeback import program
 from ourodb.cli.credentials import Credentials
 from ourodb.cli.folding import say
@@ -261,6 +261,10 @@ class Cores:
             text = line.decode(errors="replace").rstrip()
             if READY in text and text.startswith("OuroDB "):
                 core.ready.set()
+            elif NOT_COMPILED in text:
+                # It is the same for all cores, and never the reason why one has ended.
+                if core is self.cores[0]:
+                    sys.stderr.write(f"{core.plan.name} | {text}\n")
             else:
                 core.last_line = text
                 sys.stderr.write(f"{core.plan.name} | {text}\n")
