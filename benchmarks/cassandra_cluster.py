@@ -39,7 +39,7 @@ JAVAS: Final = (11, 17)
 HEAP_MIB: Final = 2048
 TOKENS: Final = 16
 START_S_MAX: Final = 300.0
-COMPILER_NICENESS: Final = -10
+COMPILER_NICENESS: Final = -20
 
 PROJECT: Final = f"""\
 <project>
@@ -79,9 +79,9 @@ MACHINE: Final = (
     f"-Xms{HEAP_MIB}m -Xmx{HEAP_MIB}m -Xss256k -XX:+AlwaysPreTouch -XX:+PerfDisableSharedMem -XX:+UseG1GC"
     " -XX:+ParallelRefProcEnabled -XX:MaxTenuringThreshold=1 -XX:G1HeapRegionSize=16m -XX:MaxGCPauseMillis=300"
     " -XX:G1RSetUpdatingPauseTimePercent=5 -XX:InitiatingHeapOccupancyPercent=70"
-    " -XX:-UseDynamicNumberOfCompilerThreads -XX:CompileCommand=quiet"
+    " -XX:CICompilerCount=3 -XX:-UseDynamicNumberOfCompilerThreads -XX:CompileCommand=quiet"
 ).split()
-"""Options of the JVM. The JIT's threads stay, so that their processor time can be read."""
+"""Options of the JVM. The JIT may use both cores, and its threads stay, so that their processor time can be read."""
 
 _prctl: Final = ctypes.CDLL(None).prctl
 
@@ -172,6 +172,11 @@ def settings(addresses: Sequence[str], address: str, cql_port: int, peer_port: i
             "parameters": {"scaling_parameters": "T4"},
         },
         "paxos_variant": "v2",
+        # At full speed requests wait for a core, and a slow answer should still count.
+        **{
+            f"{kind}_timeout": "10s"
+            for kind in ("read_request", "write_request", "counter_write_request", "cas_contention")
+        },
     }
 
 

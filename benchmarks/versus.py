@@ -40,6 +40,8 @@ TARGET: Final = 2.0
 WARM_UP_STEP_S: Final = 1.0
 JIT_BUSY_MAX: Final = 0.15
 """A JVM is warm when its JIT wants a core for less than this share of a step."""
+JIT_SHARE_MAX: Final = 0.1
+"""Of Cassandra's processor time in the runs. Above it the report says that the warm-up was too short."""
 
 KV: Final = Options(connections=6, in_flight=43, reads=0.0, timeout_s=30.0)
 """Three nodes get two connections each."""
@@ -53,16 +55,18 @@ class Row(NamedTuple):
 
     Attributes:
         table: the load whose preload it needs; rows share it.
+        warm_up: a factor for the longest warm-up. With writes and reads the JIT compiles what all rows need.
     """
 
     title: str
     options: Options
     table: Options | None = None
+    warm_up: int = 1
 
 
 ROWS: Final = {
-    "writes": Row("writes", KV, KV),
-    "reads": Row("reads", replace(KV, reads=1.0), KV),
+    "writes": Row("writes", KV, KV, warm_up=4),
+    "reads": Row("reads", replace(KV, reads=1.0), KV, warm_up=3),
     "mixed": Row("half and half", replace(KV, reads=0.5), KV),
     "unprepared": Row("unprepared writes", replace(KV, workload="unprepared"), KV),
     "appends": Row("appends", replace(WIDE, workload="append")),
@@ -105,7 +109,7 @@ class Side:
     def warm_up(self, row: Row, seconds_max: float) -> float:
         """Put the row's load on the server until it is warm, and return how long that took.
 
-        A server of another machine gets all the time, since its JIT can't be seen.
+        A server that this script didn't start gets all the time, since its JIT can't be seen.
         """
         started, pids = time.monotonic(), self._server.pids
         unwatched = self._server._replace(pids=())
@@ -174,7 +178,7 @@ def measure_row(sides: dict[str, Side], row: Row, arguments: argparse.Namespace)
             started = time.monotonic()
             side.prepare(row)
             found[name]["preload_s"] = time.monotonic() - started
-            found[name]["warm_up_s"] = side.warm_up(row, arguments.warm_up)
+            found[name]["warm_up_s"] = side.warm_up(row, arguments.warm_up * row.warm_up)
     for run in range(arguments.runs):
         for name in list(sides)[:: -1 if run % 2 else 1]:
             if "failed" not in found[name]:
@@ -245,12 +249,16 @@ def line(row: Row, found: dict[str, Figures]) -> str:
 
 
 def remarks(row: Row, found: dict[str, Figures]) -> Iterator[str]:
-    """What the table can't show: failures, and where OuroDB falls short of its targets."""
+    """What the table can't show: failures, a cold Cassandra, and where OuroDB falls short of its targets."""
     for name, side in found.items():
         if "failed" in side:
             yield f"- {row.title}: {name} failed: {side['failed']}"
         elif errors := sum(run["errors"] for run in side["runs"]):
             yield f"- {row.title}: {name} answered {errors:,} requests with an error."
+    jit_us, other_us = (median(found[THEIRS], name) or 0.0 for name in ("jit_us", "processor_us"))
+    if jit_us > JIT_SHARE_MAX * (jit_us + other_us):
+        share = jit_us / (jit_us + other_us)
+        yield f"- {row.title}: Cassandra wasn't warm; its JIT took {share:.0%} of its processor time."
     if (times := ratio(found)) is not None:
         ours, theirs = (median(found[name], "p99_ms") or 0.0 for name in (OURS, THEIRS))
         short = [f"less than {TARGET:g} × the throughput"] * (times < TARGET) + ["no lower p99"] * (
@@ -319,7 +327,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("beside Cassandra")
     group.add_argument("--rows", nargs="+", choices=list(ROWS), default=list(ROWS))
     group.add_argument("--nodes", nargs="+", type=int, choices=list(NODES), default=list(NODES))
-    group.add_argument("--warm-up", type=float, default=30.0, help="most seconds for the JIT before a row")
+    group.add_argument(
+        "--warm-up",
+        type=float,
+        default=30.0,
+        help="most seconds for the JIT before a row; writes get 4 x, reads 3 x",
+    )
     group.add_argument("--size", type=float, default=1.0, help="factor for the rows of each table")
     group.add_argument("--keep", action="store_true", help="keep the other rows of the report that is there")
 

@@ -32,8 +32,8 @@ def versus() -> ModuleType:
     return importlib.import_module("versus")
 
 
-def runs(*speeds: float, p99_ms: float) -> dict[str, object]:
-    others = {"p99_ms": p99_ms, "processor_us": 12.5, "memory_mib": 2100.0, "errors": 0}
+def runs(*speeds: float, p99_ms: float, jit_us: float = 1.0) -> dict[str, object]:
+    others = {"p99_ms": p99_ms, "processor_us": 12.5, "memory_mib": 2100.0, "errors": 0, "jit_us": jit_us}
     return {"runs": [{"per_s": per_s, **others} for per_s in speeds]}
 
 
@@ -41,7 +41,7 @@ def test_the_table_has_medians_and_says_where_ourodb_falls_short(versus: ModuleT
     results = {
         "1": {
             "reads": {"OuroDB": runs(1e3, 9e4, 6e4, p99_ms=5), "Cassandra": runs(2e4, 2e4, 1e4, p99_ms=40)},
-            "slices": {"OuroDB": runs(3e3, p99_ms=50), "Cassandra": runs(2e3, p99_ms=40)},
+            "slices": {"OuroDB": runs(3e3, p99_ms=50), "Cassandra": runs(2e3, p99_ms=40, jit_us=12.5)},
         },
         "3": {"reads": {"OuroDB": runs(1e3, p99_ms=5), "Cassandra": {"failed": "it broke"}}},
     }
@@ -49,6 +49,7 @@ def test_the_table_has_medians_and_says_where_ourodb_falls_short(versus: ModuleT
     assert "| reads | 60,000 | 20,000 | 3.00 × | 5.0 / 40 | 12.5 / 12.5 | 2,100 / 2,100 |" in lines
     assert "| reads | 1,000 | failed | – | 5.0 / – | 12.5 / – | 2,100 / – |" in lines
     assert [line for line in lines if line.startswith("- ")] == [
+        "- slices of 100: Cassandra wasn't warm; its JIT took 50% of its processor time.",
         "- slices of 100: OuroDB has less than 2 × the throughput and no lower p99.",
         "- reads: Cassandra failed: it broke",
     ]
