@@ -49,6 +49,9 @@ _PREPARING: Final = -1
 """Kind of a slot whose statement is being prepared again."""
 _UNRECORDED_MAX: Final = 2_000
 """Latencies that wait in lists. They enter the histograms together, since many responses have the same."""
+_HEAP_BLOCK_BYTES: Final = 16 << 20
+"""Once a block of this size was freed, glibc reuses smaller ones instead of mapping each anew (mallopt(3),
+M_MMAP_THRESHOLD). Page faults would be most of what a page of a scan costs."""
 
 WOULD_BLOCK: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -218,6 +221,7 @@ class Generator:
         Raises:
             BenchError, RequestError: connecting or preparing failed.
         """
+        bytes(_HEAP_BLOCK_BYTES)
         self.workload = workload_of(options, process)
         self.stopped = False
         self.failure = ""
