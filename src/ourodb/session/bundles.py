@@ -33,6 +33,7 @@ from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.session.answer import Answer
 from ourodb.session.compiler import Compiler
 from ourodb.session.plans import outdated
+from ourodb.session.preparing import Preparing
 from ourodb.session.session import Session
 from ourodb.session.statements import PreparedStatement, PreparedStatements
 from ourodb.storage.chunk import rows_of
@@ -157,6 +158,7 @@ class Bundles:
         self,
         compiler: Compiler,
         prepared: PreparedStatements[Any],
+        preparing: Preparing,
         coordinator: Coordinator,
         signposts: Signposts,
         rows: Rows,
@@ -164,6 +166,7 @@ class Bundles:
     ) -> None:
         self._compiler = compiler
         self._prepared = prepared
+        self._preparing = preparing
         self._coordinator = coordinator
         self._signposts = signposts
         self._rows = rows
@@ -186,7 +189,7 @@ class Bundles:
             statement = self._prepared.get(id)
             assert statement is not None
             plan = statement.plan
-            if version < 5 and isinstance(plan, SelectPlan) and plan.may_change:
+            if version < 5 and isinstance(plan, SelectPlan) and (plan.may_change or statement.turn):
                 skips_metadata = False
             bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
             parts = self._parts(bundle, metadata_id)
@@ -203,7 +206,7 @@ class Bundles:
 
     def _find_recipe(self, id: bytes) -> Recipe | None:
         statement = self._prepared.get(id)
-        if statement is None or statement.epoch != self._compiler.epoch or statement.turn:
+        if statement is None or statement.epoch != self._compiler.epoch:
             return None
         plan = statement.plan
         if not isinstance(plan, (SelectPlan, ModificationPlan)) or plan.warnings:
@@ -216,6 +219,8 @@ class Bundles:
         session, plan = bundle.session, bundle.statement.plan
         connection = session.connection
         if bundle.level in _SERIAL_LEVELS or outdated(plan, connection.version, metadata_id):
+            return []
+        if not self._preparing.is_known(bundle.statement, session, metadata_id):
             return []
         try:
             if session.user is not None:

@@ -132,17 +132,23 @@ class Preparing:
         statement: PreparedStatement[Any] | None = self._prepared.get(id)
         if statement is not None and (statement.epoch == self._compiler.epoch or self._refresh(statement)):
             self._prepared.touch(id)
-            if not statement.turn:
-                return statement
-            version = session.connection.version
-            is_behind = version < 5 or outdated(statement.plan, version, metadata_id)
-            turn = statement.turn if is_behind else statement.markers_turn
-            if not turn or session.knowledge.has_learned(turn, self._now_ms()):
+            if self.is_known(statement, session, metadata_id):
                 return statement
         elif session.knowledge.is_outdated(id, self._compiler.epoch):
             raise InvalidRequest(OTHER_TYPES)
         session.knowledge.ask_for(id, self._now_ms())
         raise Unprepared(id)
+
+    def is_known(
+        self, statement: PreparedStatement[Any], session: Session, metadata_id: bytes | None
+    ) -> bool:
+        """Whether a client knows the statement's present markers and result columns."""
+        if not statement.turn:
+            return True
+        version = session.connection.version
+        is_behind = version < 5 or outdated(statement.plan, version, metadata_id)
+        turn = statement.turn if is_behind else statement.markers_turn
+        return not turn or session.knowledge.has_learned(turn, self._now_ms())
 
     def made_sure(self) -> None:
         """Note that this node has just caught up with all acknowledged schema changes."""

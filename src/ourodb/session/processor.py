@@ -175,7 +175,9 @@ class QueryProcessor:
         self._long = LongStatements(compiler, self.preparing, ports.aside)
         self._spreading = Spreading(coordinator, scheduler)
         self._signposts = Signposts(coordinator)
-        self.bundles = Bundles(compiler, self.prepared, coordinator, self._signposts, rows, clock)
+        self.bundles = Bundles(
+            compiler, self.prepared, self.preparing, coordinator, self._signposts, rows, clock
+        )
         self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)
         self.logins = roles.logins
