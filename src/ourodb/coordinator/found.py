@@ -32,6 +32,7 @@ from ourodb.storage.indexes.finding import Probe, names_of
 from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.keys import ALL_ROWS, LAST, Slice, intersect, is_in, next_position
 from ourodb.storage.row import PAUSE, LiveRow, Pause
+from ourodb.storage.runs import Copying
 from ourodb.storage.tombstones import TombstoneWatch
 
 SPAN_NODES_MAX: Final = 8
@@ -116,6 +117,7 @@ class FoundRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``; never in reverse."""
         assert not reverse
@@ -133,6 +135,7 @@ class FoundRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
         watch = watch or self.watch()

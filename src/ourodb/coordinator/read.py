@@ -8,6 +8,9 @@ stops at the page size, at LIMIT or at a limit in bytes. Pages end between resul
 the next page starts after the last row that went into this one. A full page carries a paging state even if no row
 follows, as in Cassandra: some programs take a full page as the sign to continue, and would start over without a state.
 
+If nothing is left to test, sort or group by, the stream copies plain rows in runs (``storage.runs``): a page takes the
+result rows as they are, and aggregates take their columns.
+
 The stream comes from this node's store (``TableRows``) or from the replicas (``ReplicatedRows``), and pauses while it
 waits for a chunk.
 
@@ -31,16 +34,18 @@ from ourodb.coordinator.found import FoundRows
 from ourodb.coordinator.paging import OF_ANOTHER_PARTITION, PagingSeal, PagingState
 from ourodb.coordinator.rows import Awaited, ReplicatedRows
 from ourodb.coordinator.views import ViewRows
-from ourodb.cql.analysis.selection.selectable import GroupState
+from ourodb.cql.analysis.selection.selectable import AggregateOverRows, GroupState
 from ourodb.cql.plan.options import ExecuteOptions
+from ourodb.cql.plan.row_encoding import split_columns
 from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan, encode_group
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.schema.model import Table
-from ourodb.storage.keys import after_row, next_position
+from ourodb.storage.keys import Slice, after_row, next_position
 from ourodb.storage.last import last_positions
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
 from ourodb.storage.rows import TableRows
+from ourodb.storage.runs import CopiedRows, Copying
 from ourodb.storage.tombstones import TooManyTombstones
 
 LOOPBACK: Final = b"\x7f\x00\x00\x01"
@@ -125,9 +130,11 @@ class Read:
         "_bytes_left",
         "_command",
         "_consistency",
+        "_copying",
         "_group",
         "_group_of",
         "_in_partition",
+        "_is_plain",
         "_last",
         "_limit_left",
         "_live_rows",
@@ -196,6 +203,18 @@ class Read:
         if command.paging_state is not None:
             state = seal.open(command.paging_state, plan.hash, plan.table_hash)
             self._limit_left = min(self._limit_left, state.remaining)
+        self._is_plain = (
+            command.test is None
+            and command.sort is None
+            and command.per_partition_limit == UNLIMITED
+            and not command.one_per_partition
+        )
+        self._copying: Copying | None = None
+        if self._is_plain and rows.keys.table is plan.table:
+            copier = plan.copier if command.groups is None else plan.copier_of_aggregates
+            if copier is not None:
+                wanted = min(self._page_left, self._limit_left) if command.groups is None else UNLIMITED
+                self._copying = Copying(copier.copy, wanted)
         self._stream = self._open(command, state)
 
     @property
@@ -239,14 +258,7 @@ class Read:
         try:
             if command.groups is not None:
                 return self._step_groups(command)
-            if (
-                command.test is None
-                and command.sort is None
-                and command.per_partition_limit == UNLIMITED
-                and not command.one_per_partition
-            ):
-                return self._step_plain(command)
-            return self._step_rows(command)
+            return self._step_plain(command) if self._is_plain else self._step_rows(command)
         except TooManyTombstones as error:
             raise tombstone_failure(self._plan.table, error, self._consistency, self._address) from None
 
@@ -279,6 +291,7 @@ class Read:
             static_alone=command.static_alone,
             pause_every=limits.ROWS_PER_STEP,
             watch=self._watch,
+            copying=self._copying,
         )
 
     def _open_partitions(
@@ -293,15 +306,7 @@ class Read:
             else:
                 return self._chained(self._resume(state), positions[index + 1 :])
         if len(positions) == 1:
-            return self._table_rows.read(
-                positions[0],
-                command.now_s,
-                command.slices,
-                reverse=command.reverse,
-                static_alone=command.static_alone,
-                pause_every=limits.ROWS_PER_STEP,
-                watch=self._watch,
-            )
+            return self._read(positions[0], command.slices, command.static_alone)
         return self._chained(iter(()), positions)
 
     def _resume(self, state: PagingState) -> Iterator[LiveRow | Pause]:
@@ -309,13 +314,20 @@ class Read:
         command, after = self._command, state.clustering_key
         assert after is not None
         self._resumed = state
+        return self._read(state.position, after_row(command.slices, after, command.reverse), False)
+
+    def _read(
+        self, position: bytes, slices: Sequence[Slice], static_alone: bool
+    ) -> Iterator[LiveRow | Pause]:
         return self._table_rows.read(
-            state.position,
-            command.now_s,
-            after_row(command.slices, after, command.reverse),
-            reverse=command.reverse,
+            position,
+            self._command.now_s,
+            slices,
+            reverse=self._command.reverse,
+            static_alone=static_alone,
             pause_every=limits.ROWS_PER_STEP,
             watch=self._watch,
+            copying=self._copying,
         )
 
     def _from_end(
@@ -349,15 +361,7 @@ class Read:
             if isinstance(rows, ReplicatedRows):
                 following = positions[index : index + limits.RANGES_AT_ONCE_MAX]
                 rows.expect(following, command.now_s, command.slices, command.reverse)
-            yield from self._table_rows.read(
-                position,
-                command.now_s,
-                command.slices,
-                reverse=command.reverse,
-                static_alone=command.static_alone,
-                pause_every=limits.ROWS_PER_STEP,
-                watch=self._watch,
-            )
+            yield from self._read(position, command.slices, command.static_alone)
             if not (index + 1) % PARTITIONS_PER_STEP:
                 yield PAUSE
 
@@ -370,20 +374,36 @@ class Read:
         append = self.rows.append
         bytes_left = self._bytes_left
         left = allowed = min(self._page_left, self._limit_left)
-        row: LiveRow | Pause | None = None
+        copying = self._copying
         answer: Pause | None = None
         last: LiveRow | None = self._last
+        is_cut = False
         for row in self._stream:
-            if row is PAUSE:
+            if isinstance(row, Pause):
                 answer = PAUSE
                 break
-            encoded = encode(row)  # type: ignore[arg-type]
-            append(encoded)
-            last = row  # type: ignore[assignment]
-            left -= 1
-            bytes_left -= len(encoded)
+            last = row
+            if isinstance(row, CopiedRows):
+                count = 0
+                for encoded in row.rows:
+                    count += 1
+                    bytes_left -= len(encoded)
+                    if count >= left or bytes_left <= 0:
+                        break
+                is_cut = count < len(row.rows)
+                self.rows.extend(row.rows[:count] if is_cut else row.rows)
+                if is_cut:
+                    last = row.place_of(count - 1)
+                left -= count
+            else:
+                encoded = encode(row)
+                append(encoded)
+                left -= 1
+                bytes_left -= len(encoded)
             if left <= 0 or bytes_left <= 0:
                 break
+            if copying is not None:
+                copying.wanted = left
         taken = allowed - left
         self._last = last
         self._live_rows += taken
@@ -391,7 +411,7 @@ class Read:
         self._page_left -= taken
         self._bytes_left = bytes_left
         if answer is None and (left <= 0 or bytes_left <= 0):
-            self._end_page()
+            self._end_page(is_cut)
         return answer
 
     def _step_rows(self, command: ReadCommand) -> Pause | None:
@@ -429,7 +449,7 @@ class Read:
             if self._limit_left <= 0 and sort is None:
                 return None
             if self._page_left <= 0:
-                self._end_page()
+                self._end_page(False)
                 return None
         self._sort_out(command.limit)
         return None
@@ -463,6 +483,9 @@ class Read:
         for row in self._stream:
             if isinstance(row, Pause):
                 return PAUSE
+            if isinstance(row, CopiedRows):
+                self._add_copied(row, command)
+                continue
             self._live_rows += 1
             partition = row.partition
             if test is not None and not test(row):
@@ -508,6 +531,20 @@ class Read:
         for state in group:
             state.add(row)
 
+    def _add_copied(self, copied: CopiedRows, command: ReadCommand) -> None:
+        """Add rows to the one group of all rows."""
+        if self._group is None:
+            assert command.groups is not None
+            self._group = [new_state() for new_state in command.groups]
+        clause, count = self._plan.checked.clause, len(copied.rows)
+        columns = split_columns(copied.rows, len(clause.columns))
+        for state, selectable in zip(self._group, clause.selectables, strict=True):
+            assert isinstance(state, AggregateOverRows)
+            arguments = selectable.aggregated or ()
+            state.add_columns([columns[clause.columns.index(column)] for column in arguments], count)
+        self._live_rows += count
+        self._last = copied
+
     def _end_group(self, command: ReadCommand) -> None:
         group = self._group
         assert group is not None
@@ -529,15 +566,19 @@ class Read:
     def _page_is_full(self) -> bool:
         return self._page_left <= 0 or self._bytes_left <= 0
 
-    def _end_page(self) -> None:
-        """End a full page, with a paging state if another row may follow."""
+    def _end_page(self, has_more: bool) -> None:
+        """End a full page, with a paging state if another row may follow.
+
+        Args:
+            has_more: the stream has already given a further row.
+        """
         if self._limit_left <= 0:
             return
         if self._page_left <= 0:
             if not self._has_given_last_partition():
                 self._more_pages()
             return
-        if next(self._stream, None) is None:
+        if not has_more and next(self._stream, None) is None:
             return
         if not self._pages_end():
             raise self._too_large()

@@ -28,6 +28,7 @@ from ourodb.storage.chunk import Chunk, beyond, covered, rows_of
 from ourodb.storage.keys import ALL_ROWS, RANGE_TOMBSTONE, ROW, Slice, after_row, next_position
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.rows import TableRows
+from ourodb.storage.runs import Copying, rows_in
 from ourodb.storage.tombstones import TombstoneWatch
 
 AnyFetch: TypeAlias = "ChunkFetch | SerialFetch"
@@ -147,9 +148,11 @@ class ReplicatedRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``."""
-        return self._read(position, now_s, slices, reverse, static_alone, watch or self.watch(), None, False)
+        watch = watch or self.watch()
+        return self._read(position, now_s, slices, reverse, static_alone, watch, copying, None, False)
 
     def _read(
         self,
@@ -159,6 +162,7 @@ class ReplicatedRows:
         reverse: bool,
         static_alone: bool,
         watch: TombstoneWatch,
+        copying: Copying | None,
         partition: LivePartition | None,
         any_row: bool,
     ) -> Iterator[LiveRow | Pause]:
@@ -187,6 +191,7 @@ class ReplicatedRows:
                 reverse=reverse,
                 static_alone=static_alone and not any_row and not rest,
                 watch=watch,
+                copying=copying,
             ):
                 assert isinstance(row, LiveRow)
                 if partition is None:
@@ -217,13 +222,14 @@ class ReplicatedRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
         watch = watch or self.watch()
         if resume_after is not None:
             rest = after_row(slices, resume_after)
             if rest:
-                yield from self._read(start, now_s, rest, False, False, watch, None, True)
+                yield from self._read(start, now_s, rest, False, False, watch, copying, None, True)
             start = next_position(start)
         routes = self._routes()
         ranges = routes.between(start, end)
@@ -239,7 +245,7 @@ class ReplicatedRows:
                 begun.append((low, high, route, self._start(command, route)))
             if not begun:
                 return
-            part = _Scan(now_s, slices, static_alone, watch, *begun.popleft())
+            part = _Scan(now_s, slices, static_alone, watch, copying, *begun.popleft())
             rows = yield from self._scan_range(part)
             if not part.is_over:
                 # Its rows, and maybe those of what comes after it, are elsewhere now.
@@ -299,15 +305,16 @@ class ReplicatedRows:
                 static_alone=scan.static_alone,
                 pause_every=0,
                 watch=scan.watch,
+                copying=scan.copying,
             ):
-                count += 1
+                count += rows_in(row)
                 yield row
             if end is None:
                 scan.is_over = True
                 return count
             if end[1] is not None:
                 for row in self._scan_partial(scan, chunk, found, end[0], end[1]):
-                    count += row is not PAUSE
+                    count += rows_in(row)
                     yield row
             scan.low = next_position(end[0])
             if scan.high is not None and scan.low >= scan.high:
@@ -324,7 +331,8 @@ class ReplicatedRows:
     ) -> Iterator[LiveRow | Pause]:
         """Yield the partition in which a chunk ended: first the chunk's part, then the rest."""
         partition: LivePartition | None = None
-        for row in found.read(position, scan.now_s, covered(scan.slices, bound), watch=scan.watch):
+        slices = covered(scan.slices, bound)
+        for row in found.read(position, scan.now_s, slices, watch=scan.watch, copying=scan.copying):
             assert isinstance(row, LiveRow)
             partition = row.partition
             yield row
@@ -338,6 +346,7 @@ class ReplicatedRows:
             False,
             scan.static_alone,
             scan.watch,
+            scan.copying,
             partition,
             partition is not None,
         )
@@ -409,7 +418,18 @@ class _Scan:
         watch: counts tombstones.
     """
 
-    __slots__ = ("fetch", "high", "is_over", "low", "now_s", "route", "slices", "static_alone", "watch")
+    __slots__ = (
+        "copying",
+        "fetch",
+        "high",
+        "is_over",
+        "low",
+        "now_s",
+        "route",
+        "slices",
+        "static_alone",
+        "watch",
+    )
 
     def __init__(
         self,
@@ -417,6 +437,7 @@ class _Scan:
         slices: Sequence[Slice],
         static_alone: bool,
         watch: TombstoneWatch,
+        copying: Copying | None,
         low: bytes,
         high: bytes | None,
         route: Route,
@@ -426,6 +447,7 @@ class _Scan:
         self.slices = slices
         self.static_alone = static_alone
         self.watch = watch
+        self.copying = copying
         self.low = low
         self.high = high
         self.route = route

@@ -35,6 +35,7 @@ from ourodb.storage.indexes.entries import ViewTerms
 from ourodb.storage.indexes.finding import Runs, after_prefix, cut_name
 from ourodb.storage.keys import ALL_ROWS, LAST, ROW_BYTE, Slice, intersect, is_in
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
+from ourodb.storage.runs import Copying
 from ourodb.storage.tombstones import TombstoneWatch
 
 AFTER_ALL: Final = b"\xff" * 9
@@ -87,6 +88,7 @@ class ViewRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``."""
         base = position + ROW_BYTE
@@ -104,6 +106,7 @@ class ViewRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
         if resume_after is not None:

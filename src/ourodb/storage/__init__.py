@@ -29,8 +29,8 @@ A *record* is a value in the form in which it is both stored and sent (``record`
 suffix, record) of one partition (``mutation``). Applying it is ``merge(stored record, record)`` for each, which is
 commutative, associative and idempotent (``apply``, ``merge``). All writes of one loop pass go to RocksDB as one batch
 (``rocks``). A read gathers the records of a slice and resolves deletions and expiry at a given ``now`` (``scan``,
-``resolve``); ``rows`` is the entry point for both. Replicas exchange unresolved records in chunks (``chunk``), and
-compare them by digest (``meaning``).
+``resolve``), or hands runs of plain rows to the reader's copier (``runs``); ``rows`` is the entry point for both.
+Replicas exchange unresolved records in chunks (``chunk``), and compare them by digest (``meaning``).
 
 Expired and deleted data is removed by ``purge``, which follows an index by hour (``expiry``). Keyspaces with leaders
 keep old values for reads as of a time (``past``).

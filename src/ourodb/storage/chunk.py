@@ -18,12 +18,14 @@ Source: Cassandra's ``ReadResponse``, ``DataResolver`` and short-read protection
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice, pairwise
-from typing import Final
+from operator import attrgetter
+from typing import Final, cast
 
 from ourodb import limits
-from ourodb.ports import LATER, Later
+from ourodb.ports import LATER, Later, Store
 from ourodb.storage.apply import TableUse
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import (
@@ -41,7 +43,6 @@ from ourodb.storage.keys import (
     intersect,
     next_position,
 )
-from ourodb.storage.memory import MemoryStore
 from ourodb.storage.merge import merge
 from ourodb.storage.mutation import KeyedRecord, Mutation, decode_mutation, decoding_mutation
 from ourodb.storage.ranges import Fragment, overlapping
@@ -62,6 +63,7 @@ from ourodb.time_slices import SlicedWork, finish
 
 _COUNT: Final = struct.Struct(">I")
 _ENDLESS: Final = 1 << 62
+_POSITION: Final = attrgetter("position")
 
 WHOLE_OF_ONE: Final = b"\x00\x00\x00\x00\x01"
 """The prefix of an encoded chunk that has one partition and doesn't end early."""
@@ -301,30 +303,54 @@ def reading_range(
     incarnation = rows.use.incarnation
     stop = rows.keys.end if end is None else incarnation + end
     room = _Room(rows_max, bytes_max, keys_max)
-    if (
-        tuple(slices) == ALL_ROWS
-        and resume_after is None
-        and not rows.use.has_headers
-        and not rows.is_multicell
-    ):
+    is_whole = tuple(slices) == ALL_ROWS and not rows.is_multicell
+    if is_whole and resume_after is None and not rows.use.has_headers:
         return _read_plain_range(rows, incarnation + start, stop, room)
     partitions: list[Mutation] = []
-    cursor = incarnation + start
-    while True:
-        first = next(store.scan(DATA, cursor, stop), None)
-        if first is None:
-            return Chunk(partitions, None, room.visited)
+    pairs = store.scan(DATA, incarnation + start, stop)
+    first = next(pairs, None)
+    while first is not None:
         room.keys -= 1
-        position = first[0][4 : rows.keys.position_end(first[0])]
-        wanted = slices
-        if resume_after is not None and position == start:
-            wanted = after_row(slices, resume_after)
-        writes, bound = yield from _reading_partition(rows, position, wanted, False, now_s, room)
+        size = rows.keys.position_end(first[0])
+        position = first[0][4:size]
+        is_resumed = resume_after is not None and position == start
+        is_bare = is_whole and not is_resumed and first[0][size] == ROW
+        if is_bare:
+            writes, bound, first = _bare_rows(first, pairs, size, room)
+        else:
+            wanted = after_row(slices, resume_after) if resume_after is not None and is_resumed else slices
+            writes, bound = yield from _reading_partition(rows, position, wanted, False, now_s, room)
         if writes:
             partitions.append(Mutation(rows.table.incarnation, position, writes))
         if bound is not None or room.is_used_up or room.is_used_up_above:
             return Chunk(partitions, (position, bound), room.visited)
-        cursor = incarnation + next_position(position)
+        if not is_bare:
+            pairs = store.scan(DATA, incarnation + next_position(position), stop)
+            first = next(pairs, None)
+    return Chunk(partitions, None, room.visited)
+
+
+def _bare_rows(
+    first: tuple[bytes, bytes], pairs: Iterator[tuple[bytes, bytes]], size: int, room: _Room
+) -> tuple[list[KeyedRecord], bytes | None, tuple[bytes, bytes] | None]:
+    """As ``_reading_partition`` of one that has nothing but rows, from a scan that is at it; also the next pair.
+
+    Args:
+        size: of the partition's prefix.
+    """
+    prefix = first[0][:size]
+    writes: list[KeyedRecord] = []
+    pair: tuple[bytes, bytes] | None = first
+    while pair is not None and pair[0].startswith(prefix):
+        if writes and room.is_used_up:
+            return writes, writes[-1][0][1:] + LAST, pair
+        key, record = pair
+        writes.append((key[size:], record))
+        room.rows -= 1
+        room.keys -= 1
+        room.bytes -= len(key) + len(record)
+        pair = next(pairs, None)
+    return writes, None, pair
 
 
 def reading_named(
@@ -674,27 +700,41 @@ def _cut_writes(writes: Sequence[KeyedRecord], low: bytes, high: bytes) -> list[
 # As a store
 
 
-def store_of(incarnation: bytes, partitions: Iterable[Mutation]) -> MemoryStore:
-    """The records as a store, in order of position, for ``TableRows`` to read.
+class _ChunkStore:
+    """Implements ``ports.FrozenStore`` for the family DATA, with the records of some partitions."""
 
-    Args:
-        partitions: each position once.
-    """
-    ordered = sorted(partitions, key=lambda partition: partition.position)
-    return MemoryStore.of(
-        DATA,
-        [
-            (b"%b%b%b" % (incarnation, partition.position, suffix), record)
-            for partition in ordered
-            for suffix, record in partition.writes
-        ],
-    )
+    __slots__ = ("_keys", "_records")
+
+    def __init__(self, incarnation: bytes, partitions: Sequence[Mutation]) -> None:
+        """
+        Args:
+            partitions: each position once.
+        """
+        self._keys: list[bytes] = []
+        self._records: list[bytes] = []
+        for partition in sorted(partitions, key=_POSITION):
+            prefix = incarnation + partition.position
+            for suffix, record in partition.writes:
+                self._keys.append(prefix + suffix)
+                self._records.append(record)
+
+    def get(self, family: int, key: bytes) -> bytes | None:
+        at = bisect_left(self._keys, key)
+        return self._records[at] if family == DATA and self._keys[at : at + 1] == [key] else None
+
+    def scan(
+        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        low = bisect_left(self._keys, start)
+        high = bisect_left(self._keys, end) if family == DATA else low
+        keys, records = self._keys[low:high], self._records[low:high]
+        return zip(keys[::-1], records[::-1], strict=True) if reverse else zip(keys, records, strict=True)
 
 
 def rows_of(rows: TableRows, partitions: Sequence[Mutation]) -> TableRows:
-    """The table's rows as they would be if nothing but these records were stored."""
-    store = store_of(rows.use.incarnation, partitions)
-    has_headers = any(suffix[0] != ROW for partition in partitions for suffix, _ in partition.writes[:1])
+    """The table's rows as they would be if nothing but these records were stored; read-only."""
+    store = cast("Store", _ChunkStore(rows.use.incarnation, partitions))
+    has_headers = any(partition.writes[0][0][0] != ROW for partition in partitions if partition.writes)
     return rows.over(store, TableUse(rows.use.incarnation, rows.use.gc_grace_s, has_headers=has_headers))
 
 

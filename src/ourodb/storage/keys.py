@@ -282,6 +282,10 @@ class TableKeys:
 
         Where ASC and DESC mix, the rows aren't one run; the slices are in storage order and don't overlap.
         """
+        if (lower is None or len(lower) == 1) and (upper is None or len(upper) == 1):
+            low, high = None if lower is None else lower[0], None if upper is None else upper[0]
+            start, end = self.slice(equal, low, lower_inclusive, high, upper_inclusive)
+            return [(start, end)] if start < end else []
         rows = [self.slice(equal)]
         if lower is not None:
             rows = intersect(rows, self._beyond(equal, lower, lower_inclusive, above=True))

@@ -56,7 +56,8 @@ from ourodb.storage.resolve import (
     resolving_group,
 )
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
-from ourodb.storage.scan import SKIP_KEYS_MAX, ScanView, scan_partitions
+from ourodb.storage.runs import Copying, copied_rows, scan_plain
+from ourodb.storage.scan import ScanView, scan_partitions
 from ourodb.storage.tombstones import UNWATCHED, TombstoneBounds, TombstoneWatch
 from ourodb.time_slices import SlicedWork, finish
 
@@ -609,6 +610,7 @@ class TableRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """The live rows of one partition in clustering order, or in reverse.
 
@@ -619,6 +621,7 @@ class TableRows:
                 and that has no cells, but ``row.partition.static``.
             pause_every: give PAUSE after so many stored keys, a slice counting as one; 0 never.
             watch: who counts tombstones; None: this stream by itself.
+            copying: lets the stream yield ``CopiedRows`` (``storage.runs``). The reader never sets ``partition.done``.
         Raises:
             TooManyTombstones: while iterating.
         """
@@ -626,8 +629,11 @@ class TableRows:
         if self.use.has_headers:
             self._header_in_stream(partition, now_s)
         any_row = False
-        stream = self._groups if self._multicell else self._plain_rows
-        for row in stream(partition, slices, reverse, now_s, pause_every):
+        if self._multicell:
+            stream = self._groups(partition, slices, reverse, now_s, pause_every)
+        else:
+            stream = self._plain_rows(partition, slices, reverse, now_s, pause_every, copying)
+        for row in stream:
             if row is not PAUSE:
                 any_row = True
             yield row
@@ -656,6 +662,7 @@ class TableRows:
         reverse: bool,
         now_s: int,
         pause_every: int,
+        copying: Copying | None,
     ) -> Iterator[LiveRow | Pause]:
         """The live rows of slices in a table without multicell columns."""
         base = self._incarnation + partition.position + ROW_BYTE
@@ -665,7 +672,12 @@ class TableRows:
         pause_in = pause_every
         for start, end in reversed(slices) if reverse else slices:
             ranges = self._ranges(partition, start, end, reverse)
-            for key, record in self.store.scan(DATA, base + start, base + end, reverse=reverse):
+            pairs = self.store.scan(DATA, base + start, base + end, reverse=reverse)
+            if copying is not None and ranges is None:
+                view = ScanView(self.keys, known, False, now_s, ALL_ROWS, False, UNWATCHED)
+                pause_in = yield from copied_rows(pairs, view, copying, partition, pause_every, pause_in)
+                pairs = iter(())
+            for key, record in pairs:
                 clustering_key = key[size:]
                 if ranges is not None:
                     shadowed = max(deleted, ranges.covering(clustering_key))
@@ -801,6 +813,7 @@ class TableRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch | None = None,
+        copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """The live rows of the partitions in [start, end), in order of position and then of clustering.
 
@@ -813,59 +826,31 @@ class TableRows:
             resume_after: go on after this clustering key in the partition whose position is ``start``.
             static_alone: as for ``read``, in each partition but the one that is resumed.
             pause_every: give PAUSE after so many stored keys; 0 never.
-            watch: as for ``read``.
+            watch, copying: as for ``read``.
         Raises:
             TooManyTombstones: while iterating.
         """
         watch = watch or self.watch()
         key = self._incarnation + start
         stop = self.keys.end if end is None else self._incarnation + end
-        plain = tuple(slices) == ALL_ROWS and resume_after is None and not self._multicell
+        view = ScanView(self.keys, self._known, self._multicell, now_s, slices, static_alone, watch)
+        plain = tuple(slices) == ALL_ROWS and not self._multicell
+        if plain and resume_after is not None:
+            if self.use.has_headers and next(self.store.scan(DATA, key, key + ROW_BYTE), None) is not None:
+                yield from scan_partitions(self.store, view, key, key + LAST, resume_after, pause_every)
+                key += LAST
+            else:
+                key += ROW_BYTE + resume_after + LAST
+            resume_after = None
+        if plain and copying is not None:
+            yield from copied_rows(
+                self.store.scan(DATA, key, stop), view, copying, None, pause_every, pause_every
+            )
+            return
         if plain:
-            key = yield from self._scan_plain(key, stop, now_s, pause_every, watch)
+            key = yield from scan_plain(self.store, self.use, view, key, stop, pause_every)
         if key < stop:
-            view = ScanView(self.keys, self._known, self._multicell, now_s, slices, static_alone, watch)
             yield from scan_partitions(self.store, view, key, stop, resume_after, pause_every)
-
-    def _scan_plain(
-        self, first: bytes, stop: bytes, now_s: int, pause_every: int, watch: TombstoneWatch
-    ) -> Generator[LiveRow | Pause, None, bytes]:
-        """Scan as long as every key is a row; return the key at which that ends."""
-        keys = self.keys
-        known = self._known
-        pause_in = pause_every
-        # Looked at again after each seek: a new pass over the keys may see headers.
-        while first < stop and not self.use.has_headers:
-            seek = stop
-            # No key of the scan has this prefix.
-            prefix = keys.end
-            size = skipped = 0
-            partition = LivePartition(keys, b"")
-            for key, record in self.store.scan(DATA, first, stop):
-                if not key.startswith(prefix):
-                    size = keys.position_end(key)
-                    prefix = key[:size]
-                    partition = LivePartition(keys, prefix[4:], watch)
-                    size += 1
-                    pause_in -= skipped
-                    skipped = 0
-                elif partition.done:
-                    skipped += 1
-                    if skipped > SKIP_KEYS_MAX:
-                        seek = prefix + b"\xff"
-                        break
-                    continue
-                row = resolve_record(partition, key[size:], record, NEVER, now_s, known)
-                if row is not None:
-                    yield row
-                if pause_every:
-                    pause_in -= 1
-                    if pause_in <= 0:
-                        pause_in = pause_every
-                        yield PAUSE
-            pause_in -= skipped
-            first = seek
-        return first
 
 
 def _met(partition: LivePartition, fragments: Iterator[Fragment]) -> Iterator[Fragment]:

@@ -28,7 +28,8 @@ from ourodb.storage.row import LiveRow
 EncodeRow: TypeAlias = Callable[[LiveRow], bytes]
 
 _INT: Final = struct.Struct(">i")
-_pack_int = _INT.pack
+_pack_int: Final = _INT.pack
+_int_at: Final = _INT.unpack_from
 
 _NO_KEY: Final = (b"",)
 
@@ -69,6 +70,20 @@ def _form(column: Column, decode: Decoder) -> tuple[str, int, bool, Decoder]:
 def encode_value(value: bytes | None) -> bytes:
     """``[bytes]``"""
     return NULL if value is None else _pack_int(len(value)) + value
+
+
+def split_columns(rows: list[bytes], count: int) -> list[list[bytes | None]]:
+    """Return the values of each of the ``count`` columns of result rows."""
+    if count == 1:
+        return [[None if row == NULL else row[4:] for row in rows]]
+    columns: list[list[bytes | None]] = [[] for _ in range(count)]
+    for row in rows if count else []:
+        at = 0
+        for column in columns:
+            size: int = _int_at(row, at)[0]
+            at += 4 + max(size, 0)
+            column.append(None if size < 0 else row[at - size : at])
+    return columns
 
 
 def compile_values(functions: Sequence[Callable[[LiveRow], bytes | None]]) -> EncodeRow:

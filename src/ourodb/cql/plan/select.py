@@ -280,9 +280,20 @@ class SelectPlan:
     @property
     def copier(self) -> RowCopier | None:
         """What copies stored rows to result rows; None if this selection or table needs them resolved."""
+        return None if self.checked.is_aggregate else self._copier_of(self.checked.clause.plain)
+
+    @property
+    def copier_of_aggregates(self) -> RowCopier | None:
+        """The copier of ``clause.columns``, if the result is one row of built-in aggregates of plain columns."""
+        checked, clause = self.checked, self.checked.clause
+        if checked.group_prefix >= 0 or self.called:
+            return None
+        is_plain = all(each.aggregated is not None for each in clause.selectables)
+        return self._copier_of(clause.columns) if is_plain else None
+
+    def _copier_of(self, columns: list[Column] | None) -> RowCopier | None:
         if self._is_copier_due:
             self._is_copier_due = False
-            columns = self.checked.clause.plain
             self._copier = None if columns is None else copier_of(columns, self.keys)
         return self._copier
 

@@ -29,7 +29,9 @@ from ourodb.errors import FunctionFailure
 _LONG = struct.Struct(">q")
 
 
-class _CountRows:
+class RowCount:
+    """The state of ``count(*)``."""
+
     __slots__ = ("count",)
 
     def __init__(self) -> None:
@@ -42,7 +44,7 @@ class _CountRows:
         return _LONG.pack(self.count)
 
 
-class _CountValues(_CountRows):
+class _CountValues(RowCount):
     __slots__ = ()
 
     def add(self, arguments: Sequence[bytes | None]) -> None:
@@ -169,7 +171,7 @@ class _FloatSum:
 def count_rows() -> Aggregate:
     """``count(*)`` and ``count(1)``."""
     return Aggregate(
-        "count", [], native.BIGINT, lambda environment: _CountRows(), column_name=lambda names: "count"
+        "count", [], native.BIGINT, lambda environment: RowCount(), column_name=lambda names: "count"
     )
 
 

@@ -42,7 +42,7 @@ def checked(value: Value, column: Column) -> bytes:
 
 
 def _checked_tuple(values: ValueTuple, columns: Sequence[Column]) -> tuple[bytes, ...]:
-    return tuple(checked(value, column) for value, column in zip(values, columns, strict=False))
+    return tuple([checked(value, column) for value, column in zip(values, columns, strict=False)])
 
 
 def tuples_of(
@@ -262,6 +262,8 @@ def slices(
     upper = _bound_values(last, last.upper, values, environment)
     lower_inclusive = last.lower is None or last.lower.inclusive
     upper_inclusive = last.upper is None or last.upper.inclusive
+    if len(restrictions) == 1:
+        return keys.tuple_slices((), lower, lower_inclusive, upper, upper_inclusive)
     found: list[Slice] = []
     for equal in combinations(restrictions[:-1], values, environment):
         found += keys.tuple_slices(equal, lower, lower_inclusive, upper, upper_inclusive)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol, TypeAlias
 
 from ourodb.cql.analysis.bound import BoundTerm
+from ourodb.cql.analysis.functions.aggregates import RowCount
 from ourodb.cql.analysis.functions.core import Aggregate, AggregateState, Environment, Function
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.wire.primitives import UnsetType, Value
@@ -44,12 +45,14 @@ class Selectable:
         columns: those that it reads.
         is_aggregate: an aggregate is inside.
         column: the column that it is, when it is nothing else.
+        aggregated: the arguments, when it is an aggregate of nothing but columns.
         is_monotonic: rows in the order of its one column are in its own order too.
     """
 
     __slots__ = (
         "_bind",
         "_group",
+        "aggregated",
         "column",
         "columns",
         "is_aggregate",
@@ -74,6 +77,7 @@ class Selectable:
         self.columns = tuple(columns)
         self.is_aggregate = group is not None
         self.column = column
+        self.aggregated: list[Column] | None = None
         self.is_monotonic = is_monotonic or column is not None
         self._bind = bind
         self._group = group
@@ -195,12 +199,17 @@ def aggregate(function: Aggregate, arguments: Sequence[Selectable]) -> Selectabl
 
     def group(values: Sequence[Value], environment: Environment) -> NewGroup:
         on_row = [argument.bind(values, environment) for argument in arguments]
-        return lambda: _AggregateOverRows(function.new_state(environment), on_row)
+        return lambda: AggregateOverRows(function.new_state(environment), on_row)
 
-    return Selectable(function.return_type, name, _columns_of(arguments), group=group)
+    made = Selectable(function.return_type, name, _columns_of(arguments), group=group)
+    columns = [argument.column for argument in arguments if argument.column is not None]
+    made.aggregated = columns if len(columns) == len(arguments) else None
+    return made
 
 
-class _AggregateOverRows:
+class AggregateOverRows:
+    """The ``GroupState`` of an aggregate."""
+
     __slots__ = ("_arguments", "_state")
 
     def __init__(self, state: AggregateState, arguments: list[RowFunction]) -> None:
@@ -209,6 +218,15 @@ class _AggregateOverRows:
 
     def add(self, row: LiveRow) -> None:
         self._state.add([argument(row) for argument in self._arguments])
+
+    def add_columns(self, arguments: list[list[bytes | None]], count: int) -> None:
+        """Add ``count`` rows, given the values of each argument in them."""
+        if not arguments and isinstance(self._state, RowCount):
+            self._state.count += count
+            return
+        add = self._state.add
+        for values in zip(*arguments, strict=True) if arguments else [()] * count:
+            add(values)
 
     def result(self) -> bytes | None:
         return self._state.result()

@@ -1,0 +1,113 @@
+"""Reads that copy rows in runs give the pages of reads that resolve each row. If these fail, rows, paging states,
+warnings about tombstones or pauses depend on the way of the read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+from tests.coordinator.test_replicated_read_model import small_chunks
+from tests.cql.plan.random_rows import random_columns, random_partition, random_table, random_writes
+from tests.cql.plan.selecting import NOW_S, SEAL, Bench, int_bytes, options
+from tests.harness.read_path import Net
+from tests.storage.tables import PLAIN
+from tests.storage.test_chunk_room import CountingStore
+
+from ourodb import limits
+from ourodb.coordinator.read import ChooseRows, Read, rows_wanted
+from ourodb.cql.plan.select import SelectPlan
+from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import ReadFailure
+from ourodb.ports import NodeId
+from ourodb.schema.model import Table
+from ourodb.storage.rows import Rows
+from ourodb.storage.tombstones import TombstoneBounds
+
+
+def pages(
+    plan: SelectPlan, values: list[bytes], size: int, choose: ChooseRows, paused: Callable[[], object]
+) -> list[object]:
+    found: list[object] = []
+    state = None
+    while True:
+        read = Read(plan, values, options(size, state), choose, SEAL)
+        pauses = 0
+        try:
+            while read.step() is not None:
+                pauses += 1
+                paused()
+        except ReadFailure as failure:
+            return [*found, str(failure)]
+        found.append((read.rows, read.paging_state, read.warnings, pauses))
+        if (state := read.paging_state) is None:
+            return found
+
+
+def random_select(draw: Random, table: Table, partitions: list[list[bytes]]) -> tuple[str, list[bytes]]:
+    columns = random_columns(draw, table)
+    aggregates = ["count(*)", "sum(u)", f"count({columns[0]}), avg(w), count(*), max({columns[-1]}), sum(u)"]
+    selection = draw.choice(aggregates) if draw.random() < 0.25 else ", ".join(columns)
+    text, values = f"SELECT {selection} FROM t", []
+    if draw.random() < 0.6:
+        relations = [f"{column.name} = ?" for column in table.partition_key]
+        values = [*draw.choice(partitions)]
+        is_several = draw.random() < 0.3
+        if is_several:
+            relations[0] = "p0 IN (?, ?)"
+            values.insert(0, draw.choice(partitions)[0])
+        text += f" WHERE {' AND '.join(relations)}"
+        if table.clustering and not is_several:
+            text += f" ORDER BY c0 {draw.choice(['ASC', 'DESC'])}"
+    return text + draw.choice(["", "", " LIMIT 4", " LIMIT 13"]), values
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_replicated", [False, True])
+def test_the_pages_are_those_of_resolved_rows(is_replicated: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    for seed in range(40 if is_replicated else 100):
+        draw = Random(seed)
+        table = random_table(draw)
+        while is_replicated and table.is_ordered:
+            table = random_table(draw)
+        bench, net = Bench(table), Net(table, 3)
+        bounds = TombstoneBounds(draw.randrange(4), draw.choice([4, 1_000]))
+        bench.rows = Rows(bench.rows.store, bounds).register(table)
+        partitions = [random_partition(draw, table) for _ in range(5 if table.clustering else 20)]
+        for partition in partitions:
+            for mutation in random_writes(draw, bench.rows.keys, partition, draw.choice([1, 2, 12])):
+                assert bench.rows.apply(mutation, NOW_S) is None
+                for node in net.nodes.values() if is_replicated else ():
+                    node.hold(mutation)
+
+        def choose(command, bench=bench, node=net.nodes[NodeId(1)]):
+            return node.replicated(Consistency.QUORUM, rows_wanted(command)) if is_replicated else bench.rows
+
+        for _ in range(5):
+            monkeypatch.setattr(limits, "ROWS_PER_STEP", draw.choice([1, 5, 256]))
+            monkeypatch.setattr(limits, "PAGE_BYTES_MAX", draw.choice([100, 1 << 20]))
+            text, values = random_select(draw, table, partitions)
+            size = draw.choice([0, 3, 10])
+            copying, resolving = bench.plan(text), bench.plan(text)
+            resolving._is_copier_due = False
+            with small_chunks(draw):
+                found = [pages(plan, values, size, choose, net.deliver_all) for plan in (copying, resolving)]
+            assert found[0] == found[1], (seed, text)
+            assert copying.copier or copying.copier_of_aggregates
+
+
+def test_a_page_reads_only_its_rows_wherever_it_begins() -> None:
+    bench, store = Bench(PLAIN), CountingStore()
+    bench.rows = Rows(store).register(PLAIN)
+    for c in range(300):
+        bench.put([int_bytes(1)], [int_bytes(c)], {"v": int_bytes(c)})
+    for rest in ("", "WHERE p = 1", "WHERE p = 1 ORDER BY c DESC"):
+        store.keys = 0
+        assert len(bench.select(f"SELECT v FROM t {rest}", page_size=70)) == store.keys == 300
+    store.keys = 0
+    assert bench.select("SELECT c FROM t WHERE p = 1 AND c >= 290 LIMIT 2") == [
+        [int_bytes(290)],
+        [int_bytes(291)],
+    ]
+    assert store.keys == 2
