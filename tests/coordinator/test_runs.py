@@ -81,7 +81,9 @@ def test_the_pages_are_those_of_resolved_rows(is_replicated: bool, monkeypatch: 
                 for node in net.nodes.values() if is_replicated else ():
                     node.hold(mutation)
 
-        def choose(command, bench=bench, node=net.nodes[NodeId(1)]):
+        node = net.nodes[NodeId(1)]
+
+        def choose(command, bench=bench, node=node):
             return node.replicated(Consistency.QUORUM, rows_wanted(command)) if is_replicated else bench.rows
 
         for _ in range(5):
