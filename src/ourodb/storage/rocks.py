@@ -36,7 +36,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakSet
 
 import structlog
-from rocksdict import Checkpoint, WriteBatch, WriteOptions
+from rocksdict import Checkpoint, ReadOptions, WriteBatch, WriteOptions
 
 from ourodb import limits
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
@@ -297,8 +297,13 @@ class RocksStore:
                 waiting = [
                     (key, changed[key]) for key in sorted(changed, reverse=reverse) if start <= key < end
                 ]
-        iterator = self._columns[family].iter()
-        stored = self._backward(iterator, start, end) if reverse else self._forward(iterator, start, end)
+        if reverse:
+            stored = self._backward(self._columns[family].iter(), start, end)
+        else:
+            # Only an upper bound: the binding's setter of the lower one has set the upper one in some versions.
+            options = ReadOptions()
+            options.set_iterate_upper_bound(end)
+            stored = self._forward(self._columns[family].iter(options), start, end)
         return overlaid(stored, waiting, reverse=reverse) if waiting else stored
 
     def frozen(self) -> FrozenEngine:
@@ -314,31 +319,32 @@ class RocksStore:
         return frozen
 
     def _forward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        valid, key_of, value_of, step = iterator.valid, iterator.key, iterator.value, iterator.next
+        """Yield the pairs of an iterator whose upper bound is ``end``. Past its last pair its key is None."""
+        key_of, value_of, step = iterator.key, iterator.value, iterator.next
         iterator.seek(start)
-        while valid():
-            key = key_of()
-            if key >= end:
-                return
+        while (key := key_of()) is not None:
             yield key, value_of()
             step()
-        self._check_status(iterator)
+        self._check_status(iterator, end)
 
     def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        valid, key_of, value_of, step = iterator.valid, iterator.key, iterator.value, iterator.prev
+        key_of, value_of, step = iterator.key, iterator.value, iterator.prev
         iterator.seek_for_prev(end)
-        if valid() and key_of() == end:
+        if key_of() == end:
             step()
-        while valid():
-            key = key_of()
+        while (key := key_of()) is not None:
             if key < start:
                 return
             yield key, value_of()
             step()
-        self._check_status(iterator)
+        self._check_status(iterator, end)
 
-    def _check_status(self, iterator: Any) -> None:
-        """Raise if an iterator ended because of damage."""
+    def _check_status(self, iterator: Any, end: bytes) -> None:
+        """Raise if an iterator ended because of damage.
+
+        Args:
+            end: its bound, which has to live until here: the engine has only a pointer into these bytes.
+        """
         try:
             iterator.status()
         except Exception as error:
