@@ -1,8 +1,8 @@
 """Transactions write increasing versions to pairs of rows, and clients read single rows outside of transactions.
 
-Each pair has one writer, and its rows usually lie in two ranges. Once a transaction is acknowledged, or a client has read
-one of its rows, no read of either row may return an older version. A writer switches to a new pair after a transaction
-with an unknown outcome.
+Each pair has one writer, and its rows usually lie in two ranges. Once a transaction is acknowledged, or a client has
+read one of its rows, no read of either row may return an older version. A writer switches to a new pair after a
+transaction with an unknown outcome.
 """
 
 from __future__ import annotations
