@@ -30,6 +30,14 @@ def encoded(values: Iterable[Any]) -> list[Any]:
     return [value.to_bytes(4, "big", signed=True) if isinstance(value, int) else value for value in values]
 
 
+def settled_ring(nodes: int, seed: int = 1) -> Ring:
+    """A ring whose nodes know that all of them take bundles."""
+    ring = Ring(nodes, seed=seed)
+    coordinators = [ring.node(index).coordinator for index in range(nodes)]
+    assert ring.world.run_until(lambda: all(each.takes_bundles for each in coordinators), PATIENCE_S)
+    return ring
+
+
 class Pipeline:
     """Collects requests until ``send``. Each has a stream of its own, which no later one takes.
 

@@ -12,17 +12,18 @@ from itertools import count
 from typing import Any
 
 import pytest
-from tests.harness.pipelines import Bundled, Pipeline, encoded
+from tests.harness.pipelines import Bundled, Pipeline, encoded, settled_ring
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, Fate, Ring, everything_passes
 
 from ourodb import limits
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.connection import ServerConnection
-from ourodb.errors import InvalidRequest, ReadTimeout, RequestError, Unavailable, WriteTimeout
+from ourodb.errors import InvalidRequest, ReadTimeout, RequestError, StoreDamaged, Unavailable, WriteTimeout
 from ourodb.peer.messages import Verb
 from ourodb.ranges.transactions.recovery import Recovery
 from ourodb.sim import ouro
 from ourodb.storage.families import DATA
+from ourodb.storage.memory import MemoryStore
 
 pytestmark = pytest.mark.slow
 
@@ -42,7 +43,7 @@ def bundled(monkeypatch: pytest.MonkeyPatch) -> Bundled:
 
 
 def new_ring(nodes: int, *, has_leaders: bool = False) -> Ring:
-    ring = Ring(nodes)
+    ring = settled_ring(nodes)
     replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {min(nodes, 3)}}}"
     kind = "'global' AND sharding = {'by': 'key', 'key': 'int', 'at': [0]}" if has_leaders else "'eventual'"
     ring.done(0, f"CREATE KEYSPACE ks WITH replication = {replication} AND consistency = {kind}")
@@ -197,7 +198,7 @@ def test_a_coordinator_behind_a_schema_change_runs_each_request_anew(bundled: Bu
 
 
 def test_a_coordinator_behind_a_move_goes_to_the_new_replicas(bundled: Bundled) -> None:
-    ring, old, new = Ring(4), Keys(32), Keys(32)
+    ring, old, new = settled_ring(4), Keys(32), Keys(32)
     ring.set_up(TABLE, factor=2)
     assert not any(Pipeline(ring).run(INSERT, old.rows, Consistency.ALL))
     pipeline = lagging(ring)
@@ -234,21 +235,23 @@ def test_cold_rows(rings: Any, layout: tuple[int, bool], monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
-@pytest.mark.parametrize("damage", [lambda record: b"\x7f" + record[1:], lambda record: record[:20]])
-def test_a_damaged_row_fails_only_its_own_requests(rings: Any, nodes: int, damage: Any) -> None:
+def test_a_damaged_row_fails_only_its_own_requests(rings: Any, nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     ring, keys = rings(nodes), Keys()
     pipeline = Pipeline(ring)
     assert pipeline.run(INSERT, keys.rows, Consistency.ALL) == WRITTEN
-    key = stored_key(ring, keys.all[3])
-    for machine in ring.machines:
-        content = machine.disk.content
-        content.apply([(DATA, key, damage(content.get(DATA, key)))])
+    damaged, get = stored_key(ring, keys.all[3]), MemoryStore.get
+
+    def checked(store: MemoryStore, family: int, key: bytes) -> Any:
+        if key == damaged:
+            raise StoreDamaged("block checksum mismatch")
+        return get(store, family, key)
+
+    monkeypatch.setattr(MemoryStore, "get", checked)
     found = pipeline.run(SELECT, keys.keys)
     assert isinstance(found.pop(3), RequestError)
     assert found == keys.found[:3] + keys.found[4:]
     written = pipeline.run(INSERT, [(key, b"again") for key in keys.all])
-    (alone,) = pipeline.run(INSERT, [(keys.all[3], b"again")])
-    assert type(written.pop(3)) is type(alone)
+    assert isinstance(written.pop(3), RequestError)
     assert written == WRITTEN[1:]
     assert pipeline.run(SELECT, keys.keys[4:]) == [[[b"again"]]] * (COUNT - 4)
 

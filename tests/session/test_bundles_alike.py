@@ -10,12 +10,13 @@ from random import Random
 from typing import Any
 
 import pytest
-from tests.harness.pipelines import Bundled, Pipeline
-from tests.harness.virtual_ring import Ring
+from tests.harness.pipelines import Bundled, Pipeline, settled_ring
 
 from ourodb.cql.plan import modification, select
 from ourodb.cql.wire.codes import ERROR, Consistency
 from ourodb.cql.wire.primitives import UNSET
+from ourodb.errors import RequestError
+from ourodb.session.access.users import Anybody
 from ourodb.sim.clock import EPOCH_US
 from ourodb.sim.ouro import copies
 from ourodb.sim.tasks import MS, S
@@ -108,13 +109,17 @@ class Player:
     def __init__(self, layout: Layout, seed: int) -> None:
         self.layout = layout
         self.draw = Random(seed)
-        self.ring = ring = Ring(layout.nodes, seed=seed)
+        self.ring = ring = settled_ring(layout.nodes, seed)
         replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {min(layout.nodes, 3)}}}"
         kind = "'global' AND sharding = {'by': 'key', 'key': 'int', 'at': [9]}"
         kind = kind if layout.has_leaders else "'eventual'"
         ring.done(0, f"CREATE KEYSPACE ks WITH replication = {replication} AND consistency = {kind}")
+        owner = Pipeline(ring)
+        owner.session.user = Anybody(ring.node(0).view.access)
         for statement in SCHEMA:
-            ring.done(0, statement)
+            stream = owner.query(statement, (), QUORUM)
+            owner.send()
+            assert not isinstance(*owner.results([stream]), RequestError), statement
         ways = ((3, ""), (4, "lz4"), (5, ""), (5, "lz4"), (4, ""))
         self.pipelines = [Pipeline(ring, at % layout.nodes, *way) for at, way in enumerate(ways)]
         self.pipelines[-1].session.user = ring.node(4 % layout.nodes).processor.user("guest")

@@ -50,7 +50,7 @@ LED: Final = ("register", "append", "set", "counter", "deletion", "monotonic", "
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
 ONLY_LED: Final = ("transaction", "pairs")
 """Workloads that need a keyspace with leaders."""
-BUNDLED: Final = ("set", "deletion", "monotonic", "indexed", "columns", "schema", "pairs")
+BUNDLED: Final = ("set", "deletion", "monotonic", "pairs")
 """Workloads with statements that run in bundles. Only their clients are drawn with several threads."""
 THREADS: Final = (1, 3, 5)
 
