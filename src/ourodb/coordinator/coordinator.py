@@ -47,7 +47,6 @@ class Coordinator:
         fetches, writing: what all reads and all writes share.
         slicer: runs large requests in time slices.
         reads_frozen: all members know what several questions of one read are to see.
-        takes_bundles: all members serve a bundle's rows without stalling on those that aren't in memory.
     """
 
     def __init__(
@@ -68,7 +67,7 @@ class Coordinator:
         )
         self.range_client: RangeClient
         self.range_writes: RangeWrites
-        self.reads_frozen = self.takes_bundles = False
+        self.reads_frozen = self._has_bundles = False
         self.slicer = writes.slicer
         peers.caught_up(view.epoch)
         self._follow_steps(view)
@@ -104,7 +103,7 @@ class Coordinator:
         """Enable the messages that all members now understand."""
         self.fetches.reads_named = view.feature_level >= RELEASE_2
         self.fetches.reads_ranges = view.feature_level >= RELEASE_3
-        self.reads_frozen = self.takes_bundles = view.feature_level >= RELEASE_3
+        self.reads_frozen = self._has_bundles = view.feature_level >= RELEASE_3
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""
@@ -146,6 +145,14 @@ class Coordinator:
         member, other = self._view.members[self.peers.me], self._view.members[node]
         latency = self._latencies.of_us(node)
         return latency if member.data_center == other.data_center else latency + 1e9
+
+    def takes_together(self, route: Route) -> bool:
+        """Whether unrelated rows on this route can share one operation.
+
+        A leader gives each write its own timestamp, and has its own way to share messages. An older release may stall
+        on many rows that aren't in memory.
+        """
+        return route.range is None and self._has_bundles
 
     # Writes
 

@@ -237,12 +237,8 @@ class Bundles:
     # Writes
 
     def _write(self, bundle: Bundle, route: Route) -> None:
-        # A leader gives each write its own timestamp, and at ANY each needs its own hint.
-        if (
-            route.range is not None
-            or bundle.level == codes.Consistency.ANY
-            or not self._coordinator.takes_bundles
-        ):
+        # At ANY each write needs its own hint.
+        if bundle.level == codes.Consistency.ANY or not self._coordinator.takes_together(route):
             self._write_each(bundle, None)
             return
         bundle.will_come()
@@ -300,7 +296,7 @@ class Bundles:
                     route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
                 )
                 return []
-            if route.range is None and len(bundle.requests) > 1 and coordinator.takes_bundles:
+            if len(bundle.requests) > 1 and coordinator.takes_together(route):
                 command = rows_command(rows, bundle.positions, bundle.items, bundle.now_s)
                 fetch = coordinator.fetch(command, route, level)
                 bundle.will_come()

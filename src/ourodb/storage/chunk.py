@@ -25,13 +25,8 @@ from operator import attrgetter
 from typing import Final, cast
 
 from ourodb import limits
-<<<<<<< HEAD
-from ourodb.ports import LATER, Later, get_each
+from ourodb.ports import LATER, Later, Store, get_each
 from ourodb.storage.apply import TableUse, wait_for
-=======
-from ourodb.ports import LATER, Later, Store
-from ourodb.storage.apply import TableUse
->>>>>>> main
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import (
     ALL_ROWS,

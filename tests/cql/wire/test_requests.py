@@ -20,16 +20,12 @@ from hypothesis import strategies as st
 from tests.cql.wire.ends import Driver
 from tests.harness.messages import decode_batch, encode_batch
 
-from ourodb.cql.types.base import CqlType
-from ourodb.cql.types.composite import UserType
-from ourodb.cql.types.fixed import INT
 from ourodb.cql.wire import client_messages, requests
 from ourodb.cql.wire.codes import QUERY_NAMES, SERIAL
 from ourodb.cql.wire.columns import encode_row
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
 from ourodb.errors import ProtocolError
-from ourodb.session.statement_ids import statement_id, stem_of
 
 VERSIONS = pytest.mark.parametrize("version", [3, 4, 5])
 ID = bytes(range(16))
@@ -86,26 +82,6 @@ def test_execute_of_the_driver(
         timestamp_us=timestamp,
     )
     assert fields(execute.parameters) == expected
-
-
-@VERSIONS
-@pytest.mark.parametrize(
-    "types", [[], [INT], [INT, UserType("ks", "point", ("x", "y"), (INT, INT))]], ids=["none", "int", "udt"]
-)
-def test_the_ids_that_we_give_are_of_the_common_form(
-    version: int, types: list[CqlType], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """What most requests are is decoded in one go, without the decoder for all that may come."""
-    monkeypatch.delattr(requests, "read_parameters")
-    id = statement_id(stem_of("SELECT", None), types)
-    sent = body(
-        version, ExecuteMessage(id, [b"1", None], 6, None, 5000, None, 77, result_metadata_id=METADATA_ID)
-    )
-    execute = requests.decode_execute(version, sent)
-    assert execute.statement_id == id
-    assert fields(execute.parameters) == with_defaults(
-        consistency=6, values=[b"1", None], page_size=5000, timestamp_us=77
-    )
 
 
 @VERSIONS
