@@ -67,6 +67,15 @@ FLAGS: Final = (
     "-ffp-contract=off",
 )  # fmt: skip
 
+BACKEND: Final = """
+import importlib.machinery, sys
+from setuptools.build_meta import build_wheel
+suffix, platform = sys.argv[1:]
+# mypyc makes each module's __file__ with the first of these.
+importlib.machinery.EXTENSION_SUFFIXES = [suffix, *importlib.machinery.EXTENSION_SUFFIXES]
+build_wheel("dist", {"--build-option": [f"--plat-name={platform}"]})
+"""
+
 
 class Target(NamedTuple):
     """A version of CPython 3, on a machine."""
@@ -194,8 +203,7 @@ def build(target: Target) -> Path:
     )
     for name in SOURCES:
         shutil.copy(ROOT / name, folder)
-    options = {"--build-option": [f"--plat-name={target.platform}"]}
-    command = (python, "-c", f"from setuptools.build_meta import build_wheel; build_wheel('dist', {options})")
+    command = (python, "-c", BACKEND, target.suffix, target.platform)
     log = folder / "log.txt"
     with log.open("w") as file:
         if not succeeds(*command, cwd=folder, env=given, stdout=file, stderr=file):
@@ -230,6 +238,8 @@ def faults_of_library(content: bytes, target: Target) -> Iterator[str]:
     library = ELFFile(io.BytesIO(content))
     if library["e_machine"] != MACHINES[target.machine].elf:
         yield f"is for {library['e_machine']}"
+    if set(re.findall(rb"\.cpython-[\w-]+\.so", content)) - {target.suffix.encode()}:
+        yield "names the files of another Python or machine"
     if library.get_section_by_name(".debug_info"):
         yield "has debug information"
     for tag in library.get_section_by_name(".dynamic").iter_tags():
