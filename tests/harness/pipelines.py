@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from tests.harness.virtual_ring import PATIENCE_S, Ring
 
+from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cql.wire.client import ClientConnection
 from ourodb.cql.wire.client_messages import (
     Prepared,
@@ -33,8 +34,10 @@ def encoded(values: Iterable[Any]) -> list[Any]:
 def settled_ring(nodes: int, seed: int = 1) -> Ring:
     """A ring whose nodes know that all of them take bundles."""
     ring = Ring(nodes, seed=seed)
-    coordinators = [ring.node(index).coordinator for index in range(nodes)]
-    assert ring.world.run_until(lambda: all(each.takes_bundles for each in coordinators), PATIENCE_S)
+    logs = [ring.node(index).metadata for index in range(nodes)]
+    assert ring.world.run_until(
+        lambda: all(each.view.feature_level >= RELEASE_3 for each in logs), PATIENCE_S
+    )
     return ring
 
 

@@ -235,7 +235,9 @@ def test_cold_rows(rings: Any, layout: tuple[int, bool], monkeypatch: pytest.Mon
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_a_damaged_row_fails_only_its_own_requests(rings: Any, nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_damaged_row_fails_only_its_own_requests(
+    rings: Any, nodes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ring, keys = rings(nodes), Keys()
     pipeline = Pipeline(ring)
     assert pipeline.run(INSERT, keys.rows, Consistency.ALL) == WRITTEN
