@@ -16,7 +16,7 @@ import structlog
 
 from ourodb.compat.release_1.respelling import Respelling
 from ourodb.errors import OuroError
-from ourodb.ports import Scheduler, Store, Timer, Write
+from ourodb.ports import Scheduler, Store, Timer, Write, value_of
 from ourodb.schema.model import Table
 from ourodb.schema.types import fields_in_keys
 from ourodb.storage.apply import TableUse, apply_all
@@ -216,4 +216,7 @@ class _Scanned:
         self.scan: Callable[..., Any] = store.scan
 
     def get(self, family: int, key: bytes) -> bytes | None:
-        return next((value for _, value in self._store.scan(family, key, key + b"\x00")), None)
+        return value_of(self._store, family, key)
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
+        return [self.get(family, key) for key in keys]

@@ -83,7 +83,7 @@ class Changes:
         self._ordered = ordered
         self._builders: dict[tuple[bytes, bytes], MutationBuilder] = {}
         self._made: dict[tuple[bytes, bytes], tuple[Mutation, dict[bytes, bytes]]] = {}
-        """What recipes made: for each partition a mutation, still empty, and its records."""
+        """What recipes made: for each partition its first mutation, and the merged records of all."""
         self._rows = self._bytes = 0
         """The rows that the statements' IN lists have multiplied to."""
         self.counters: list[CounterDelta] = []
@@ -154,8 +154,7 @@ class Changes:
                 found.append(mutation)
         units = 0
         for mutation, records in made.values():
-            if len(records) > 1:
-                mutation.writes = sorted(records.items())
+            mutation.writes = sorted(records.items())
             found.append(mutation)
             units += 1 + len(records) // 8
             if units >= limits.STEP_UNITS:
