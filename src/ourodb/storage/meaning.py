@@ -137,10 +137,19 @@ def digesting(
 ) -> SlicedWork[bytes]:
     """``digest``, in slices where a partition has many records."""
     parts: list[bytes] = []
+    lengths, suffix_size, meaning_size = b"", 0, 0
     for partition in partitions:
         before = len(parts)
-        for suffix, meaning in meanings(partition, now_s, now_s - gc_grace_s, dropped):
-            parts += (_LENGTHS.pack(len(suffix), len(meaning)), suffix, meaning)
+        pairs: Iterable[KeyedRecord] = partition.writes
+        if dropped is not None or not _are_plain_rows(partition.writes):
+            pairs = meanings(partition, now_s, now_s - gc_grace_s, dropped)
+        for suffix, meaning in pairs:
+            if len(suffix) != suffix_size or len(meaning) != meaning_size:
+                suffix_size, meaning_size = len(suffix), len(meaning)
+                lengths = _LENGTHS.pack(suffix_size, meaning_size)
+            parts.append(lengths)
+            parts.append(suffix)
+            parts.append(meaning)
             if not len(parts) % _PARTS_AT_ONCE:
                 yield limits.SLICE_UNITS_MAX
         if len(parts) > before:
@@ -150,6 +159,14 @@ def digesting(
         position, bound = end
         parts += (_END.pack(0, len(position), bound is not None), position, bound or b"")
     return hashlib.blake2b(b"".join(parts), digest_size=DIGEST_BYTES).digest()
+
+
+def _are_plain_rows(writes: list[KeyedRecord]) -> bool:
+    """Whether these are a few rows, each of which is its own meaning in a table without dropped columns."""
+    if len(writes) > limits.CHUNK_KEYS_PER_PASS:
+        return False
+    # Only NEVER and its like begin with 0x80.
+    return all(suffix[0] == ROW and is_plain(record) and record[10] != 0x80 for suffix, record in writes)
 
 
 def lacking(

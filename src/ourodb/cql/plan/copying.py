@@ -32,6 +32,7 @@ from ourodb.storage.record import (
 )
 
 _LAYOUTS_MAX: Final = 256
+_PLAIN_HEADS: Final = (bytes((ROW_FORMAT, UNIFORM | MARKER)), bytes((ROW_FORMAT, UNIFORM)))
 
 _pack_int: Final = struct.Struct(">i").pack
 _int_at: Final = struct.Struct(">i").unpack_from
@@ -51,6 +52,7 @@ class RowCopier:
         "_key_places",
         "_layouts",
         "_ordered",
+        "_own_ids",
         "_partition_columns",
     )
 
@@ -84,6 +86,9 @@ class RowCopier:
             if kind != ColumnKind.REGULAR
         ]
         self._layouts: dict[bytes, tuple[list[int], bool]] = {}
+        ids = [number for kind, number in columns if kind == ColumnKind.REGULAR]
+        self._own_ids = struct.pack(f">{len(ids) + 1}H", len(ids), *ids)
+        """The count and ids of a record that has exactly the selected regular columns, in their order."""
 
     def copy(
         self,
@@ -106,14 +111,27 @@ class RowCopier:
         floor = deleted_us if self._dropped_us is None else max(deleted_us, self._dropped_us)
         # Rows of one partition come together, so its cells are made once.
         prefix, of_partition = b"", [NULL]
-        for key, record in zip(keys, records, strict=True):
+        own_ids, key_places = self._own_ids, self._key_places
+        own_end = 18 + len(own_ids)
+        heads = _PLAIN_HEADS if deleted_us == NEVER and self._dropped_us is None else ()
+        for index, record in enumerate(records):
+            if record is None:
+                rows.append(None)
+                continue
+            found: tuple[bytes, int, int, Sequence[int]] | None
             try:
-                found = None if record is None else self._live(record, now_s, floor)
-                if record is None or found is None or (found[3] and met is None):
+                # Most records are as one INSERT wrote them. Only NEVER and its like begin with 0x80.
+                if record[18:own_end] == own_ids and record[:2] in heads and record[10] != 0x80:
+                    if not key_places:
+                        rows.append(record[own_end:])
+                        continue
+                    found = own_ids[2:], own_end, len(own_ids) // 2 - 1, ()
+                elif (found := self._live(record, now_s, floor)) is None or (found[3] and met is None):
                     rows.append(None)
                     continue
                 cells = []
-                if self._key_places:
+                if key_places:
+                    key = keys[index]
                     if not prefix or not key.startswith(prefix):
                         prefix, of_partition = self._partition_of(key)
                     cells = of_partition.copy()
@@ -124,12 +142,12 @@ class RowCopier:
                 ids, at, count, dead = found
                 places, is_tail = self._layouts.get(ids) or self._layout(ids)
                 if is_tail and not dead:
-                    row = b"".join([cells[place] for place in self._key_places]) if cells else b""
+                    row = b"".join([cells[place] for place in key_places]) if cells else b""
                     row += record[at:]
                 else:
-                    for index in range(count):
+                    for cell in range(count):
                         end = at + 4 + max(_int_at(record, at)[0], 0)
-                        cells.append(NULL if index in dead else record[at:end])
+                        cells.append(NULL if cell in dead else record[at:end])
                         at = end
                     cells.append(NULL)
                     row = b"".join([cells[place] for place in places])
@@ -137,7 +155,7 @@ class RowCopier:
                 rows.append(None)
                 continue
             if dead and met is not None:
-                met.append((len(rows), len(dead)))
+                met.append((index, len(dead)))
             rows.append(row)
         return rows
 
