@@ -43,9 +43,10 @@ PAYLOADS: Final = Payloads(LOAD.row_bytes, LOAD.seed)
 SHARES: Final = (0.1, 0.25, 0.5, 1.0)
 """The sizes at which the node is measured, as shares of all rows."""
 SMALL_PARTITION_ROWS: Final = 1_000
-AT_THE_END: Final = 2_000
+AT_THE_END: Final = 1_000
 """Appends, and slices, at the end of each partition."""
 FILLED_AT_ONCE: Final = 20_000
+WARM_UP_S: Final = 1.0
 PAUSE_S: Final = 0.005
 """Between the other client's reads."""
 FILLED: Final = "rows"
@@ -245,7 +246,7 @@ def measure_all(arguments: argparse.Namespace, within: list[str]) -> None:
         with node(store, within, arguments.durability) as (address, _):
             for workload in ("kv", "wide"):
                 one_row = replace(LOAD, hosts=(address,), workload=workload, keys=1, preload=True)
-                run(replace(one_row, duration_s=0.01), lambda phase, second: None)
+                run(replace(one_row, rows_per_partition=1, duration_s=0.01), lambda phase, second: None)
     for rows in [rows for share in SHARES if (rows := int(arguments.rows * share)) >= filled]:
         is_last = rows == arguments.rows
         if rows > filled:
@@ -259,6 +260,7 @@ def measure_all(arguments: argparse.Namespace, within: list[str]) -> None:
         print(f"  {'':<12}{'a second':>10}{'us each':>10}{'wait, ms':>10}{'net':>6}{'errors':>8}{'MiB':>6}")
         with node(store, within, arguments.durability) as (address, pid):
             load = replace(LOAD, hosts=(address,), keys=rows, duration_s=arguments.seconds)
+            run(replace(load, reads=1.0, duration_s=WARM_UP_S), lambda phase, second: None)
             measure("reads", replace(load, reads=1.0), pid)
             measure("overwrites", replace(load, reads=0.0), pid)
             measure("new rows", replace(load, reads=0.0, keys=1 << 50, seed=time.time_ns() % 1_000_000), pid)
