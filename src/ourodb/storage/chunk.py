@@ -554,10 +554,15 @@ def _reading_rows(
             break
         is_first = False
         known = len(found)
-        for key, record in rows.store.scan(DATA, base + low, base + high, reverse=reverse):
+        pairs = rows.store.scan(DATA, base + low, base + high, reverse=reverse)
+        if not multicell:
+            if _take_rows(pairs, size - 1, room, found):
+                bound = found[-1][0][1:] if reverse else found[-1][0][1:] + LAST
+            pairs = iter(())
+        for key, record in pairs:
             if (
                 prefix is None
-                or not (multicell and key.startswith(prefix))
+                or not key.startswith(prefix)
                 or key[len(prefix) : len(prefix) + 1] > ELEMENT_MARK_BYTE
             ):
                 if prefix is not None and room.is_used_up:
@@ -567,7 +572,7 @@ def _reading_rows(
                     assert prefix is not None
                     rows.get_row(position, prefix[size:], now_s)
                 begin = len(found)
-                prefix = key[: clustering_end(key, size)] if multicell else key
+                prefix = key[: clustering_end(key, size)]
                 room.rows -= 1
             elif not (len(found) - begin) % ELEMENTS_AT_ONCE:
                 # A row is never divided, however many elements it has.
@@ -585,6 +590,30 @@ def _reading_rows(
     if reverse:
         found.reverse()
     return found, bound
+
+
+def _take_rows(
+    pairs: Iterator[tuple[bytes, bytes]], size: int, room: _Room, found: list[KeyedRecord]
+) -> bool:
+    """Take rows without elements while there is room, and at least one; return whether another follows.
+
+    Args:
+        size: of the partition's prefix.
+    """
+    most, bytes_left = min(room.rows, room.keys), room.bytes
+    count = 0
+    has_more = False
+    for key, record in pairs:
+        if count and (count >= most or bytes_left <= 0):
+            has_more = True
+            break
+        found.append((key[size:], record))
+        count += 1
+        bytes_left -= len(key) + len(record)
+    room.rows -= count
+    room.keys -= count
+    room.bytes = bytes_left
+    return has_more
 
 
 def _size(records: Iterable[KeyedRecord]) -> int:
