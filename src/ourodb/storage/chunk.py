@@ -799,9 +799,8 @@ class _ChunkStore:
         at = bisect_left(self._keys, key)
         return self._records[at] if family == DATA and self._keys[at : at + 1] == [key] else None
 
-    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
-        """All of them, however large: they are in memory already."""
-        return [self.get(family, key) for key in keys]
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        return get_each(cast("Store", self), family, keys, bytes_max)
 
     def scan(
         self, family: int, start: bytes, end: bytes, *, reverse: bool = False
