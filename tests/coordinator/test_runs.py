@@ -22,6 +22,8 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure
 from ourodb.ports import NodeId
 from ourodb.schema.model import Table
+from ourodb.storage.chunk import read_range
+from ourodb.storage.meaning import Dropped, digest
 from ourodb.storage.rows import Rows
 from ourodb.storage.tombstones import TombstoneBounds
 
@@ -113,3 +115,14 @@ def test_a_page_reads_only_its_rows_wherever_it_begins() -> None:
         [int_bytes(291)],
     ]
     assert store.keys == 2
+
+
+def test_plain_rows_have_the_digest_that_their_decoded_cells_have() -> None:
+    """``Dropped`` makes the digest decode every record, even if it names no column."""
+    for seed in range(20):
+        draw, rows = Random(seed), Bench(PLAIN).rows
+        for _ in range(3):
+            for mutation in random_writes(draw, rows.keys, random_partition(draw, PLAIN), 4):
+                assert rows.apply(mutation, NOW_S) is None
+        found = read_range(rows, b"", None, rows_max=99, bytes_max=1 << 20, keys_max=99).partitions
+        assert digest(found, None, NOW_S, 5) == digest(found, None, NOW_S, 5, Dropped(rows.keys))
