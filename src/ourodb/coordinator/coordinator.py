@@ -31,7 +31,7 @@ from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.replica.writes import OnWritten, Writes
 from ourodb.replication.routes import KeyspaceRoutes, Route, Routing
 from ourodb.ring.hints import Hints
-from ourodb.ring.write import Over, Together, WriteContext, WriteOperation, writing_all
+from ourodb.ring.write import Over, Together, WriteContext, WriteOperation, write_together, writing_all
 from ourodb.schema.keyspaces import LOCAL
 from ourodb.storage.mutation import Mutation
 from ourodb.time_slices import SlicedWork
@@ -67,7 +67,7 @@ class Coordinator:
         )
         self.range_client: RangeClient
         self.range_writes: RangeWrites
-        self.reads_frozen = False
+        self.reads_frozen = self._has_bundles = False
         self.slicer = writes.slicer
         peers.caught_up(view.epoch)
         self._follow_steps(view)
@@ -103,7 +103,7 @@ class Coordinator:
         """Enable the messages that all members now understand."""
         self.fetches.reads_named = view.feature_level >= RELEASE_2
         self.fetches.reads_ranges = view.feature_level >= RELEASE_3
-        self.reads_frozen = view.feature_level >= RELEASE_3
+        self.reads_frozen = self._has_bundles = view.feature_level >= RELEASE_3
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""
@@ -146,6 +146,14 @@ class Coordinator:
         latency = self._latencies.of_us(node)
         return latency if member.data_center == other.data_center else latency + 1e9
 
+    def takes_together(self, route: Route) -> bool:
+        """Whether unrelated rows on this route can share one operation.
+
+        A leader gives each write its own timestamp, and has its own way to share messages. An older release may stall
+        on many rows that aren't in memory.
+        """
+        return route.range is None and self._has_bundles
+
     # Writes
 
     def write(self, keyspace: str, mutation: Mutation, level: int, now_s: int, done: OnWritten) -> None:
@@ -170,6 +178,15 @@ class Coordinator:
             return
         self.peers.check_room()
         WriteOperation(self.writing, mutation, route, need, "SIMPLE", done).start(now_s)
+
+    def write_together(
+        self, route: Route, mutations: list[Mutation], level: int, now_s: int, done: OnWritten
+    ) -> None:
+        """Write unrelated mutations of one table that have the same replicas on the ring. Raises as ``write``."""
+        if len(mutations) == 1:
+            self.write(route.keyspace.name, mutations[0], level, now_s, done)
+        else:
+            write_together(self.writing, mutations, route, level, now_s, done)
 
     def writing_all(
         self,
@@ -246,14 +263,14 @@ class Coordinator:
 
     # Reads
 
-    def is_answered_here(self, route: Route, level: int) -> bool:
-        """Whether this node alone answers a read of a partition at this level.
+    def is_answered_here(self, route: Route, level: int, count: int = 1) -> bool:
+        """Whether this node alone answers ``count`` reads of single partitions at this level.
 
         Raises:
             Unavailable, InvalidRequest: the level can't be met, or isn't allowed.
         """
         if isinstance(route, RangeRoute):
-            return self.fetches.ranges.reads_here(route, level)
+            return self.fetches.ranges.reads_here(route, level, count)
         return route.read_nodes(level) == (self.peers.me,)
 
     def fetch(self, command: ReadCommand, route: Route, level: int) -> AnyFetch:
@@ -268,12 +285,12 @@ class Coordinator:
         replica = self.range_client.range_store.replicas.get(route.range.id)
         return replica is not None and replica.leads
 
-    def confirm(self, route: Route, position: bytes, level: int, done: Certain) -> None:
-        """Tell ``done`` once the partition can be read from this node's store. Raises as ``fetch``."""
+    def confirm(self, route: Route, positions: list[bytes], level: int, done: Certain) -> None:
+        """Tell ``done`` once the partitions can be read from this node's store. Raises as ``fetch``."""
         assert isinstance(route, RangeRoute)
         self.range_client.check(route, level, write=False)
         self.peers.check_room()
-        Confirmation(self.range_client, route, level, done).start(position)
+        Confirmation(self.range_client, route, positions, level, done).start()
 
     def route_of(self, keyspace: str, position: bytes) -> Route:
         return self.routes(keyspace).find(position)
