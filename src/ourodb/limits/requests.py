@@ -147,7 +147,7 @@ PREPARED_BYTES_MAX: Final = 128 * MIB
 """Plans of all prepared statements of one node, about (``session.statements.plan_bytes``)."""
 
 CACHED_STATEMENTS_MAX: Final = 1_000
-"""Unprepared statements whose compiled form is kept."""
+"""Unprepared statements whose compiled form is kept; and as many shapes of them (``session.shapes``)."""
 
 CACHED_BYTES_MAX: Final = 32 * MIB
 """Plans of cached unprepared statements, estimated as for PREPARED_BYTES_MAX."""

@@ -78,6 +78,7 @@ from ourodb.session.plans import (
 from ourodb.session.preparing import Preparing
 from ourodb.session.reads import Reads
 from ourodb.session.session import Session
+from ourodb.session.shapes import Shapes
 from ourodb.session.sql import SqlStatements
 from ourodb.session.statements import PreparedStatements, StatementCache
 from ourodb.session.tracing import Traces
@@ -167,6 +168,7 @@ class QueryProcessor:
         self._keepers = keepers
         self._timestamps = peers.timestamps
         self._cache: StatementCache[Any] = StatementCache()
+        self._shapes = Shapes(compiler, self._cache)
         self.scheduler = scheduler
         self.listeners = Listeners()
         self.vigil = Vigil(clock, self.inquire)
@@ -191,23 +193,15 @@ class QueryProcessor:
     # Requests
 
     def query(self, session: Session, request: Query, answer: Answer) -> None:
-        """Run a QUERY, with the cached plan of its text if there is one."""
+        """Run a QUERY, with the cached plan of its text or its shape if there is one."""
         parameters = request.parameters
         answer.about = request.statement
         keyspace = parameters.keyspace or session.keyspace
         if answer.trace is not None:
             answer.trace.about(request.statement, parameters)
-        plan = self.plan_of(request.statement, keyspace)
+        plan = self._shapes.plan_of(request.statement, keyspace, parameters)
         answer.warnings = plan.warnings
         self._execute(session, plan, parameters, answer, None, prepared=False)
-
-    def plan_of(self, text: str, keyspace: str | None) -> Any:
-        """The plan of an unprepared statement, from the cache if possible. Raises as ``Compiler.compile``."""
-        plan = self._cache.get(text, keyspace, self.compiler.epoch)
-        if plan is None:
-            plan = self.compiler.compile(text, keyspace)
-            self._cache.offer(text, keyspace, self.compiler.epoch, plan)
-        return plan
 
     def compiling(self, text: str, keyspace: str | None) -> SlicedWork[Plan]:
         """As ``Compiler.compile``, while other requests have their turns."""

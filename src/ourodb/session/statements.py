@@ -126,14 +126,23 @@ class StatementCache(Generic[P]):
 
     def offer(self, text: str, keyspace: str | None, epoch: int, plan: P) -> None:
         """Keep the plan if its text has been seen before and isn't too long."""
+        if self.wants(text, epoch):
+            self.keep(text, keyspace, plan)
+
+    def wants(self, text: str, epoch: int) -> bool:
+        """The first half of ``offer``: note the text, and return whether to keep its plan."""
         if epoch != self._epoch or len(text) > self._text_max:
-            return
+            return False
         seen = hash(text)
-        if seen not in self._seen:
-            self._seen[seen] = None
-            if len(self._seen) > self._count_max:
-                self._seen.popitem(last=False)
-            return
+        if seen in self._seen:
+            return True
+        self._seen[seen] = None
+        if len(self._seen) > self._count_max:
+            self._seen.popitem(last=False)
+        return False
+
+    def keep(self, text: str, keyspace: str | None, plan: P) -> None:
+        """The second half of ``offer``."""
         if (text, keyspace) not in self._plans:
             self._bytes += plan_bytes(text)
         self._plans[text, keyspace] = plan
