@@ -104,9 +104,8 @@ class Twins:
         self._connections = [Connection(ring) for ring in self._rings]
         self._responses: list[tuple[Any, ...]] = []
         self.compiled: list[str] = []
-        compiler = self._rings[0].node(0).processor.compiler
-        # A compiled class takes no other methods, but its attributes can be followed.
-        self._rings[0].node(0).processor._shapes._compiler = _Counting(compiler, self.compiled)
+        shapes = self._rings[0].node(0).processor._shapes
+        shapes._compiler = _Counting(shapes._compiler, self.compiled)
 
         def decode(*response: Any) -> Any:
             self._responses.append(response)
@@ -140,7 +139,7 @@ class Twins:
 
 
 class _Counting:
-    """The compiler, which notes each text that gets a plan of its own."""
+    """Wraps the compiler, whose compiled class can't be patched. Notes each text that gets a plan of its own."""
 
     def __init__(self, compiler: Any, compiled: list[str]) -> None:
         self._compiler = compiler

@@ -160,7 +160,7 @@ def _ignores_text(plan: object) -> bool:
 
 
 def _count_whole_values(statement: object) -> int:
-    """How many markers are whole values; 0 if the statement has others, or its WHERE holds anything else."""
+    """How many markers are whole values; 0 if there are other or named ones, or WHERE holds another term."""
     if not isinstance(statement, ast.Insert | ast.Update | ast.Delete | ast.Select):
         return 0
     where = () if isinstance(statement, ast.Insert) else statement.where
