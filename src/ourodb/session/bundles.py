@@ -347,7 +347,7 @@ class Bundles:
             count = len(records)
             copier = plan.copier
             stored = [record if isinstance(record, bytes) else None for record in records]
-            found = [None] * count if copier is None else copier.copy(keys[:count], stored, now_s)
+            found = [None] * count if copier is None else copier.copy(keys[:count], stored, now_s, [])
             for at in rows.maybe_deleted(positions[:count]):
                 found[at] = None
         except Exception:

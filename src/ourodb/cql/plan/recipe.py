@@ -92,6 +92,8 @@ class Recipe:
             column_ids: of the cells, ascending.
             using: the TTL and the timestamp, where the statement has them.
         """
+        if any(each is not None and each[0] >= markers for each in (*partition, *clustering, *cells, *using)):
+            raise ValueError("a recipe names a marker that its statement lacks")
         self._kind = kind
         self._incarnation = incarnation
         self._markers = markers

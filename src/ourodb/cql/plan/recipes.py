@@ -52,7 +52,8 @@ def _recipe(
     using: tuple[BoundTerm | None, BoundTerm | None],
 ) -> Recipe | None:
     if not all(
-        term is None or _is_plain(term) for term in (*partition, *clustering, *cells.values(), *using)
+        term is None or _is_plain(term, markers)
+        for term in (*partition, *clustering, *cells.values(), *using)
     ):
         return None
     ttl, timestamp = [None if term is None else _source(term) for term in using]
@@ -72,11 +73,12 @@ def _recipe(
     )
 
 
-def _is_plain(term: BoundTerm) -> bool:
+def _is_plain(term: BoundTerm, markers: int) -> bool:
     """Whether the value is stored as it is given. Each request of a bundle copies a constant, so it has to be short."""
     if isinstance(term, Constant):
         return len(term.value or b"") <= limits.BUNDLE_BYTES_MAX // limits.BUNDLE_REQUESTS_MAX
-    return isinstance(term, Marker) and term.ordered is None
+    # A statement of a transaction is compiled before all markers are known.
+    return isinstance(term, Marker) and term.ordered is None and term.index < markers
 
 
 def _source(term: BoundTerm) -> Source:
