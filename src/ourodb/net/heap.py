@@ -3,9 +3,10 @@
 glibc maps large blocks separately, and unmaps them when they are freed. But each time it also raises the threshold for
 "large", up to 32 MiB. Messages and statements of megabytes then lie between long-lived small blocks, and their memory
 is never returned: after a few at once, the node holds more than it needs for everything else. Setting the threshold
-keeps it fixed.
+keeps it fixed. It also keeps glibc from raising the free space that it leaves at the top of the heap, so the node sets
+that, too.
 
-Source: mallopt(3), M_MMAP_THRESHOLD.
+Source: mallopt(3), M_MMAP_THRESHOLD and M_TRIM_THRESHOLD.
 """
 
 from __future__ import annotations
@@ -19,6 +20,10 @@ from typing import Final
 LARGE_BLOCK_BYTES: Final = 1 << 20
 """Above what small requests take, whose blocks would cost more to map than to fill."""
 
+SPARE_BYTES: Final = 8 << 20
+"""Above what the responses of one loop pass take. With less, each pass returns its pages and faults them in again."""
+
+M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
 
 SETTINGS: Final = ("MALLOC_MMAP_THRESHOLD_", "GLIBC_TUNABLES")
@@ -30,7 +35,9 @@ def keep_large_blocks_apart(environment: Mapping[str, str] = os.environ) -> bool
     if any(name in environment for name in SETTINGS):
         return False
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    return mallopt is not None and mallopt(M_MMAP_THRESHOLD, LARGE_BLOCK_BYTES) == 1
+    if mallopt is None:
+        return False
+    return bool(mallopt(M_MMAP_THRESHOLD, LARGE_BLOCK_BYTES) and mallopt(M_TRIM_THRESHOLD, SPARE_BYTES))
 
 
 def resident_bytes() -> int | None:

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+import structlog
+
 from ourodb import limits
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
@@ -24,7 +26,7 @@ from ourodb.cql.plan.recipe import Recipe, bind
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
-from ourodb.errors import UNDONE, Outdated, Overloaded, ReadTimeout, RequestError, WriteTimeout
+from ourodb.errors import UNDONE, OuroError, Outdated, Overloaded, ReadTimeout, RequestError, WriteTimeout
 from ourodb.observe.metrics import Tally
 from ourodb.ports import LATER, MICROS, Clock
 from ourodb.replication.replica.reads import rows_command
@@ -41,6 +43,8 @@ from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
+
+log = structlog.get_logger()
 
 _SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
 
@@ -182,8 +186,8 @@ class Bundles:
         version, now_s = session.connection.version, self._clock.wall_us() // MICROS
         try:
             end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
-        except Exception:
-            # Nothing has started, and the ordinary way meets the same error.
+        except Exception as error:
+            _log_if_bug(error)
             return at
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
             statement = self._prepared.get(id)
@@ -350,7 +354,8 @@ class Bundles:
             found = [None] * count if copier is None else copier.copy(keys[:count], stored, now_s, [])
             for at in rows.maybe_deleted(positions[:count]):
                 found[at] = None
-        except Exception:
+        except Exception as error:
+            _log_if_bug(error)
             bundle.decline(bundle.requests)
             return []
         connection, declined = session.connection, []
@@ -379,5 +384,12 @@ def _resolved(
     """The result row that isn't a plain copy of its record. ``Wait`` also stands for an error."""
     try:
         return encoded_row(plan, rows.get_row(position, rows.keys.clustering_of(key, position), now_s))
-    except Exception:
+    except Exception as error:
+        _log_if_bug(error)
         return Wait(key)
+
+
+def _log_if_bug(error: Exception) -> None:
+    """The ordinary way reports an error to the client. It would hide one that only bundles have."""
+    if not isinstance(error, OuroError):
+        log.error("internal error", exc_info=error)

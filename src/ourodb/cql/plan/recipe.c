@@ -449,7 +449,7 @@ typedef struct {
     long version;
     Stamp stamp;
     Taken *taken;
-    Py_ssize_t count;
+    Py_ssize_t count, values_max;
     Value *values;
 } Binding;
 
@@ -518,6 +518,14 @@ static Outcome add(Binding *binding, const Head *head, Taken *next, PyObject *re
     return DONE;
 }
 
+static Outcome make_room(Binding *binding, Py_ssize_t count) {
+    if (count <= binding->values_max) return DONE;
+    PyMem_Free(binding->values);
+    binding->values = PyMem_New(Value, count);
+    binding->values_max = count;
+    return binding->values ? DONE : (PyErr_NoMemory(), FAILED);
+}
+
 static Outcome bind_one(Binding *binding, PyObject *request, PyObject *body) {
     Reader reader = {bytes_of(body), PyBytes_GET_SIZE(body)};
     Taken *next = binding->taken + binding->count;
@@ -527,11 +535,11 @@ static Outcome bind_one(Binding *binding, PyObject *request, PyObject *body) {
     Outcome outcome = find_recipe(binding, &head, next);
     if (outcome != DONE) return outcome;
 
-    PyObject *suffix;
-    if ((Py_ssize_t)head.count != next->recipe->markers ||
-        !read_rest(&reader, binding->version, &head, binding->values, &stamp.timestamp))
+    PyObject *suffix = NULL;
+    outcome = (Py_ssize_t)head.count == next->recipe->markers ? make_room(binding, head.count) : NOT_MINE;
+    if (outcome == DONE && !read_rest(&reader, binding->version, &head, binding->values, &stamp.timestamp))
         outcome = NOT_MINE;
-    else outcome = find_row(next->recipe, binding->values, &next->position, &suffix);
+    if (outcome == DONE) outcome = find_row(next->recipe, binding->values, &next->position, &suffix);
     if (outcome == DONE) {
         PyObject *item = item_of(binding, next, suffix, stamp);
         outcome = !item ? FAILED : item == Py_None ? NOT_MINE : add(binding, &head, next, request, item);
@@ -557,10 +565,8 @@ static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t c
     };
     if (PyErr_Occurred()) return NULL;
     if (start < 0) return PyErr_Format(PyExc_ValueError, "start is below 0");
-    /* A value takes at least four bytes of a body. */
-    binding.values = PyMem_New(Value, request_bytes_max / 4);
     binding.taken = PyMem_New(Taken, requests_max);
-    binding.result = binding.values && binding.taken ? PyList_New(0) : PyErr_NoMemory();
+    binding.result = binding.taken ? PyList_New(0) : PyErr_NoMemory();
 
     Outcome outcome = binding.result ? DONE : FAILED;
     while (outcome == DONE && binding.count < requests_max && binding.count < PyList_GET_SIZE(requests) - start) {

@@ -3,7 +3,7 @@
 ``Reader`` is a cursor over one message's body for messages that are seldom: STARTUP, QUERY's tail, BATCH, everything
 that a client decodes. Each method checks what it reads against what is there and raises ``ProtocolError``, so a length
 in the message never allocates more than the message itself holds. Hot messages inline ``struct`` instead (see
-``requests.decode_execute``).
+``requests.read_values``).
 
 Writers return bytes, to be joined by their caller. A string longer than its [short] length allows is the caller's
 mistake, except where a client could have caused it: texts of errors are cut (``text``).
