@@ -49,6 +49,8 @@ FILLED_AT_ONCE: Final = 20_000
 WARM_UP_S: Final = 1.0
 PAUSE_S: Final = 0.005
 """Between the other client's reads."""
+NO_LOOP: Final[Any] = None
+"""The scheduler of a store that is never asked to sync or fetch."""
 FILLED: Final = "rows"
 """The file in ``--data`` that says how many rows were filled in."""
 
@@ -118,15 +120,19 @@ def peak_mib(pid: int) -> int:
 # --- Filling the store ---
 
 
-class NoLoop:
-    """The scheduler of a store that nothing waits for."""
-
-    def from_thread(self, callback: Callable[[], None]) -> None:
-        callback()
-
-
 def bigint(number: int) -> bytes:
     return number.to_bytes(8, "big")
+
+
+def compact(store: RocksStore) -> None:
+    """Close a store once its compactions are done, which would otherwise count as the cost of the node's requests."""
+    for _ in store.write_out():
+        time.sleep(0.05)
+    while True:
+        time.sleep(0.2)
+        if not store.compactions().running:
+            break
+    store.close()
 
 
 def fill(folder: Path, first: int, end: int, wide: dict[int, int]) -> float:
@@ -135,8 +141,7 @@ def fill(folder: Path, first: int, end: int, wide: dict[int, int]) -> float:
     Row 0 of each table, which the node has written, is the pattern of the others.
     """
     started = time.process_time()
-    loop: Any = NoLoop()
-    store = RocksStore(folder, loop)
+    store = RocksStore(folder, NO_LOOP)
     zero = single_position([bigint(0)]) + ROW_BYTE
     patterns = {}
     prefix = bytes(4)
@@ -164,7 +169,7 @@ def fill(folder: Path, first: int, end: int, wide: dict[int, int]) -> float:
     for partition, rows in wide.items():
         start = single_position([bigint(partition)]) + ROW_BYTE
         write("wide", range(rows), lambda row, start=start: start + BIGINT.encode_ordered(bigint(row)))
-    store.close()
+    compact(store)
     return time.process_time() - started
 
 
@@ -255,6 +260,8 @@ def measure_all(arguments: argparse.Namespace, within: list[str]) -> None:
             print(f"filled in: {used_s / (rows - filled + sum(wide.values())) * 1e6:.1f} us a row")
             filled = rows
             filled_file.write_text(str(rows))
+        else:
+            compact(RocksStore(store, NO_LOOP))
         size_mib = sum(file.stat().st_size for file in store.glob("*.sst")) >> 20
         print(f"{rows:,} rows, {size_mib:,} MiB of data files")
         print(f"  {'':<12}{'a second':>10}{'us each':>10}{'wait, ms':>10}{'net':>6}{'errors':>8}{'MiB':>6}")
