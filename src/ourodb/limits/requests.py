@@ -114,6 +114,12 @@ TURNS_MS: Final = 10
 REQUESTS_PER_TURN: Final = 16
 """Queued requests of one client that start before the next client's turn."""
 
+BUNDLE_REQUESTS_MAX: Final = 64
+BUNDLE_BYTES_MAX: Final = 128 * KIB
+"""Of the requests that recipes bind at once, and so of a bundle (``session.bundles``)."""
+
+TTL_SECONDS_MAX: Final = 20 * 365 * 24 * 60 * 60
+
 OVERDUE_MS: Final = 500
 """A request queued this long is overdue, and is refused if its client sends without waiting for responses."""
 
@@ -141,7 +147,7 @@ PREPARED_BYTES_MAX: Final = 128 * MIB
 """Plans of all prepared statements of one node, about (``session.statements.plan_bytes``)."""
 
 CACHED_STATEMENTS_MAX: Final = 1_000
-"""Unprepared statements whose compiled form is kept."""
+"""Unprepared statements whose compiled form is kept; and as many shapes of them (``session.shapes``)."""
 
 CACHED_BYTES_MAX: Final = 32 * MIB
 """Plans of cached unprepared statements, estimated as for PREPARED_BYTES_MAX."""

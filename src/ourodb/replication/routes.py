@@ -105,11 +105,13 @@ class Route:
         epoch: the metadata epoch of the route. Requests carry it, and a replica that knows better refuses them.
         replicas: the set that reads go to.
         other: the second set that writes go to; usually None.
+        node_sets: the nodes of both, without their order.
         other_keyspace: the keyspace's definition for the second set.
         keyspace: its definition for reads.
         local: this node is in one of the sets.
         reads_here: this node is in the set that reads go to, so it has the complete range.
         alone: this node is the only replica.
+        alike: the first route that was made to the same nodes, if that is another one.
         remote: the other live replicas of both sets with their links, nearest first.
         down: replicas of both sets that the failure detector considers down.
         data_centers: the data centre of each replica.
@@ -120,12 +122,14 @@ class Route:
         "_needs",
         "_reads",
         "_routes",
+        "alike",
         "alone",
         "data_centers",
         "down",
         "epoch",
         "keyspace",
         "local",
+        "node_sets",
         "other",
         "other_keyspace",
         "range",
@@ -138,12 +142,14 @@ class Route:
         peers, me = routes.peers, routes.peers.me
         self._routes = routes
         self.range: Range | None = None
+        self.alike: Route | None = None
         self.epoch = routes.epoch
         self.keyspace = routes.keyspace
         self.other_keyspace = routes.other_keyspace
         self.replicas = replicas
         self.other = other
         nodes = replicas.nodes
+        self.node_sets = frozenset(nodes), frozenset(() if other is None else other.nodes)
         self.data_centers = {node: name for name, held in replicas.by_dc.items() for node in held}
         if other is not None:
             nodes = (*nodes, *(node for node in other.nodes if node not in nodes))
@@ -162,9 +168,7 @@ class Route:
 
     def has_nodes_of(self, other: Route) -> bool:
         """Whether both routes lead to the same nodes."""
-        return self.replicas.nodes == other.replicas.nodes and (
-            None if self.other is None else self.other.nodes
-        ) == (None if other.other is None else other.other.nodes)
+        return self.node_sets == other.node_sets
 
     @property
     def alive(self) -> int:
@@ -330,6 +334,7 @@ class KeyspaceRoutes:
 
     __slots__ = (
         "_bounds",
+        "_first",
         "_made",
         "_others",
         "_routes",
@@ -378,6 +383,7 @@ class KeyspaceRoutes:
             self._overlay(placement, after, reads_after=reads_after)
         self._routes: list[Route | None] = [None] * len(self._sets)
         self._made: dict[tuple[ReplicaSet, ReplicaSet | None], Route] = {}
+        self._first: dict[tuple[frozenset[NodeId], frozenset[NodeId]], Route] = {}
 
     def _overlay(self, placement: Placement, after: Placement, *, reads_after: bool) -> None:
         self._bounds, self._sets, self._others = [], [], []
@@ -393,6 +399,18 @@ class KeyspaceRoutes:
         index = bisect_right(self._bounds, position)
         route = self._routes[index]
         return self._at(index) if route is None else route
+
+    def divide(self, positions: list[bytes]) -> dict[Route, list[int]]:
+        """Return the indexes of positions by route. Routes to the same nodes in another order count as one."""
+        found: dict[Route, list[int]] = {}
+        for index, position in enumerate(positions):
+            route = self.find(position)
+            route = route.alike or route
+            if route in found:
+                found[route].append(index)
+            else:
+                found[route] = [index]
+        return found
 
     def all(self) -> Iterator[Route]:
         """The routes of all ranges."""
@@ -430,6 +448,8 @@ class KeyspaceRoutes:
             route = self._made.get(key)
             if route is None:
                 route = self._made[key] = Route(self, *key)
+                route.alike = self._first.get(route.node_sets)
+                self._first.setdefault(route.node_sets, route)
             self._routes[index] = route
         return route
 

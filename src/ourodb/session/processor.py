@@ -1,8 +1,7 @@
 """Runs statements: from text and bound values to a response.
 
-Every statement is compiled into a plan (``compiler``), whose class says how it runs. EXECUTE of a plain INSERT or
-SELECT goes through ``execute_prepared`` straight to its plan's fast path. Everything else takes the general path, with
-one method for each kind of plan.
+Every statement is compiled into a plan (``compiler``), whose class says how it runs. There is one method for each kind
+of plan. Prepared reads and writes of single rows come here only if ``bundles`` declines them.
 
 A plan is compiled against one ``Schema``. After the epoch changes, the processor checks the plan before its next use,
 and compiles the text again unless its tables are still the same objects.
@@ -55,6 +54,7 @@ from ourodb.session.access.audit import ALWAYS, Deed, Journal, Several
 from ourodb.session.access.roles import RoleStatements
 from ourodb.session.access.users import User
 from ourodb.session.answer import Answer
+from ourodb.session.bundles import Bundles
 from ourodb.session.changes import as_all_know, level_of, put_off
 from ourodb.session.compiler import Compiler, against_schema, is_long
 from ourodb.session.events import Listeners
@@ -78,6 +78,7 @@ from ourodb.session.plans import (
 from ourodb.session.preparing import Preparing
 from ourodb.session.reads import Reads
 from ourodb.session.session import Session
+from ourodb.session.shapes import Shapes
 from ourodb.session.sql import SqlStatements
 from ourodb.session.statements import PreparedStatements, StatementCache
 from ourodb.session.tracing import Traces
@@ -109,6 +110,7 @@ class QueryProcessor:
         compiler: makes the plans, and has the view of the cluster that they are for.
         prepared: statements by id.
         preparing: finds and keeps them.
+        bundles: runs those that read or write one row.
         sql: carries out what CQL lacks.
         logins: looks at names and passwords.
         roles: carries out statements on roles.
@@ -166,6 +168,7 @@ class QueryProcessor:
         self._keepers = keepers
         self._timestamps = peers.timestamps
         self._cache: StatementCache[Any] = StatementCache()
+        self._shapes = Shapes(compiler, self._cache)
         self.scheduler = scheduler
         self.listeners = Listeners()
         self.vigil = Vigil(clock, self.inquire)
@@ -174,6 +177,9 @@ class QueryProcessor:
         self._long = LongStatements(compiler, self.preparing, ports.aside)
         self._spreading = Spreading(coordinator, scheduler)
         self._signposts = Signposts(coordinator)
+        self.bundles = Bundles(
+            compiler, self.prepared, self.preparing, coordinator, self._signposts, rows, clock
+        )
         self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)
         self.logins = roles.logins
@@ -189,23 +195,15 @@ class QueryProcessor:
     # Requests
 
     def query(self, session: Session, request: Query, answer: Answer) -> None:
-        """Run a QUERY, with the cached plan of its text if there is one."""
+        """Run a QUERY, with the cached plan of its text or its shape if there is one."""
         parameters = request.parameters
         answer.about = request.statement
         keyspace = parameters.keyspace or session.keyspace
         if answer.trace is not None:
             answer.trace.about(request.statement, parameters)
-        plan = self.plan_of(request.statement, keyspace)
+        plan = self._shapes.plan_of(request.statement, keyspace, parameters)
         answer.warnings = plan.warnings
         self._execute(session, plan, parameters, answer, None, prepared=False)
-
-    def plan_of(self, text: str, keyspace: str | None) -> Any:
-        """The plan of an unprepared statement, from the cache if possible. Raises as ``Compiler.compile``."""
-        plan = self._cache.get(text, keyspace, self.compiler.epoch)
-        if plan is None:
-            plan = self.compiler.compile(text, keyspace)
-            self._cache.offer(text, keyspace, self.compiler.epoch, plan)
-        return plan
 
     def compiling(self, text: str, keyspace: str | None) -> SlicedWork[Plan]:
         """As ``Compiler.compile``, while other requests have their turns."""
@@ -260,22 +258,6 @@ class QueryProcessor:
             answer.payload = self._signposts.to_leader(
                 plan.variables, plan.partition_key_indexes, parameters.values
             )
-        if plan.__class__ is ModificationPlan and plan.fast is not None and answer.trace is None:
-            values = parameters.values
-            if parameters.names is None and len(values) == len(plan.variables):
-                answer.tally = plan.tally
-                now_us = self.clock.wall_us()
-                now_s = parameters.now_s or now_us // MICROS
-                timestamp_us = parameters.timestamp_us
-                if timestamp_us is None:
-                    timestamp_us = self._timestamps.next_us()
-                mutation = plan.fast(values, timestamp_us, now_s)
-                if mutation is not None:
-                    answer.will_come()
-                    self._coordinator.write(
-                        plan.table.keyspace, mutation, parameters.consistency, now_us // MICROS, answer
-                    )
-                    return
         answer.warnings = plan.warnings
         if answer.trace is not None:
             answer.trace.about(statement.text, parameters)
