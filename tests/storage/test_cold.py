@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -139,6 +140,24 @@ def test_fetches_end_in_their_order_and_damage_fails_only_its_own(cold: ColdStor
     assert isinstance(heard.pop(KEYS.index(damaged)), StoreDamaged)
     assert heard == [values[key] for key in KEYS if key != damaged]
     assert cold.store.damaged == 1
+
+
+def test_a_large_store_reads_directly_until_that_is_slow_and_tries_again_later(cold: ColdStore) -> None:
+    draw = random.Random(10)
+    values = {key: draw.randbytes(9_000) for key in KEYS}
+    cold.put(values)
+    cold.restart()
+    store = cold.store
+    store.always_cold = False
+
+    def slow_get(key: bytes) -> bytes:
+        time.sleep(2 * limits.DIRECT_CREDIT_NS_MAX / 1e9)
+        return values[key]
+
+    store._gets[DATA] = slow_get
+    for key in KEYS[:2]:
+        assert store.get(DATA, key) == values[key]
+        assert all(store.get(DATA, KEYS[-1]) is LATER for _ in range(limits.WARY_GETS))
 
 
 def test_a_missing_key_is_missing(cold: ColdStore) -> None:

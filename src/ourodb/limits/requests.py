@@ -322,6 +322,15 @@ CACHED_RECORDS_MAX: Final = 1 << 18
 CACHED_RECORD_BYTES_MAX: Final = 16 * 1024
 """A longer record is cached only for a caller that has waited for it: copying it costs more than finding it."""
 
+DIRECT_GET_NS: Final = 30_000
+"""What a get may take on average in a store that outgrows memory: about what a reader thread adds to a request."""
+
+DIRECT_CREDIT_NS_MAX: Final = 2_000_000
+"""By how much a run of such gets may exceed that average."""
+
+WARY_GETS: Final = 512
+"""Gets that leave the disk to the reader threads, once direct ones were too slow."""
+
 READER_THREADS: Final = 4
 """Reads of cold keys that are at the disk at once."""
 

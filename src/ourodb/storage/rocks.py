@@ -17,9 +17,10 @@ read-only until a probe write succeeds. It refuses fsyncs meanwhile, because the
 sync a log with a cut-off write.
 
 **Cold reads.** While the data files are smaller than half of the machine's memory, they are assumed to be in the page
-cache and are read at once. Beyond that, a key of DATA that isn't in memory returns LATER, and a thread reads it
-(``readers``). The value goes into the cache of records (``row_cache``), so the retried request finds it even if it is
-too large for the engine's cache, or if many other keys are fetched too.
+cache and are read at once. Beyond that the store times its gets, since many still hit the page cache. Once they are
+slow, a key of DATA that isn't in the engine's memory returns LATER, and a thread reads it (``readers``); after some
+hundred gets the store tries a direct one again. A fetched value goes into the cache of records (``row_cache``), so the
+retried request finds it even if it is too large for the engine's cache, or if many other keys are fetched too.
 """
 
 from __future__ import annotations
@@ -188,6 +189,10 @@ class RocksStore:
         self._dirty = False
         self._batch_followers: list[Callable[[OuroError | None], None]] = []
         self._may_be_cold = False
+        self._credit_ns = 0
+        """What direct gets of keys that may be cold have saved, and the next ones may spend."""
+        self._wary_gets = 0
+        """So many more gets don't touch the disk."""
         self._cache = RowCache(row_cache_bytes)
         self._cached = self._cache.records
         self._fetching: dict[bytes, int] = {}
@@ -253,7 +258,14 @@ class RocksStore:
         """Ask the engine for a key of DATA, and offer its answer to the cache."""
         value: bytes | None
         try:
-            if self._may_be_cold:
+            if not self._may_be_cold:
+                value = self._gets[DATA](key)
+            elif self._wary_gets == 0 and not self.always_cold:
+                started_ns = time.perf_counter_ns()
+                value = self._gets[DATA](key)
+                self._count_wait(time.perf_counter_ns() - started_ns)
+            else:
+                self._wary_gets = max(self._wary_gets - 1, 0)
                 may_exist, value = self._columns[DATA].key_may_exist(key, True)
                 if may_exist and not value:
                     # The engine also returns an empty value if not even a data file's index is in memory.
@@ -261,12 +273,17 @@ class RocksStore:
                     return LATER
                 if not may_exist:
                     value = None
-            else:
-                value = self._gets[DATA](key)
         except Exception as error:
             raise self._told(error) from error
         self._cache.offer(key, value)
         return value
+
+    def _count_wait(self, waited_ns: int) -> None:
+        """Turn to the reader threads for a while if direct gets have lately cost the loop more than those would."""
+        credit_ns = self._credit_ns + limits.DIRECT_GET_NS - waited_ns
+        self._credit_ns = min(max(credit_ns, 0), limits.DIRECT_CREDIT_NS_MAX)
+        if credit_ns < 0:
+            self._wary_gets = limits.WARY_GETS
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         assert family == DATA, "no other family answers LATER"
