@@ -25,3 +25,13 @@ def ring():
 def test_every_statement_counts(ring, key, second, expected):
     ring.done(0, f"BEGIN UNLOGGED BATCH UPDATE ks.t SET a = 1 WHERE k = {key}; {second} APPLY BATCH")
     assert [list(row) for row in ring.done(0, f"SELECT a, b FROM ks.t WHERE k = {key}").rows] == expected
+
+
+def test_an_index_sees_only_what_is_left_of_the_row(ring):
+    ring.done(0, "CREATE TABLE ks.i (k int, c int, v blob, PRIMARY KEY (k, c))")
+    ring.done(0, "CREATE INDEX ON ks.i (v)")
+    insert = "INSERT INTO ks.i (k, c, v) VALUES (1, 1, ?)"
+    batch = f"BEGIN BATCH {insert}; DELETE FROM ks.i WHERE k = 1 AND c = {{}} APPLY BATCH"
+    errors = [ring.reply(ring.ask(0, batch.format(c), values=[bytes(70_000)])).error for c in (1, 2)]
+    assert errors[0] is None
+    assert "Cannot index value of size 70000" in str(errors[1])

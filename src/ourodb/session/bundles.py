@@ -362,6 +362,9 @@ class Bundles:
         metadata = plan.metadata(connection.version)
         one, none = metadata.rows(1, (), bundle.skips_metadata), metadata.rows(0, (), bundle.skips_metadata)
         for at in range(count):
+            if at and connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+                count = at
+                break
             request, row, record = bundle.requests[at], found[at], records[at]
             if record is LATER or (until is not None and positions[at] >= until):
                 declined.append(request)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from ourodb import limits
-from ourodb.ports import Store
+from ourodb.ports import LATER, Store
 from ourodb.storage.apply import Merged, TableUse
 from ourodb.storage.families import DATA
 from ourodb.storage.mutation import KeyedRecord, Mutation
@@ -30,6 +30,8 @@ class Gathering:
         self._changes = changes
         self._merged = Merged(store, now_s)
         self._batch = store.batch()
+        self._next = 0
+        """The index of the first mutation whose merge hasn't begun."""
         self._touched: dict[tuple[bytes, bytes], tuple[TableUse, dict[bytes, None]]] = {}
 
     def writing(self, is_void: Callable[[], bool]) -> SlicedWork[bool]:
@@ -49,7 +51,8 @@ class Gathering:
                 self._touched[use.incarnation, mutation.position] = use, told
         try:
             units = 0
-            for use, mutation in self._changes:
+            for at, (use, mutation) in enumerate(self._changes):
+                self._next = at + 1
                 for start in range(0, len(mutation.writes), limits.STEP_UNITS):
                     step = mutation.writes[start : start + limits.STEP_UNITS]
                     yield from self._merge(use, mutation, step)
@@ -76,7 +79,8 @@ class Gathering:
         merged.add(use, mutation, writes, keeps_all=again)
         while merged.cold:
             # Writes to these keys during the fetch are recorded, and merged again.
-            merged.fetched = yield from _fetching(self._store, list(merged.cold))
+            wanted = merged.cold | self._cold_ahead(limits.FETCHES_AT_ONCE_MAX - len(merged.cold))
+            merged.fetched.update((yield from _fetching(self._store, list(wanted))))
             merged.cold.clear()
             merged.add(use, mutation, writes, keeps_all=again)
         merged.fetched = {}
@@ -84,6 +88,12 @@ class Gathering:
         pending = merged.pending
         keys = [base + suffix for suffix, _ in writes]
         self._batch.add([(DATA, key, pending[key]) for key in keys if key in pending])
+
+    def _cold_ahead(self, count: int) -> dict[bytes, None]:
+        """Return the first keys of the next mutations that aren't in memory, so that one wait serves them, too."""
+        following = self._changes[self._next : self._next + max(count, 0)]
+        keys = [use.incarnation + each.position + each.writes[0][0] for use, each in following if each.writes]
+        return {key: None for key in keys if self._store.get(DATA, key) is LATER}
 
     def _merge_again(self) -> SlicedWork[None]:
         """Merge the keys again that other writes have changed since their merge."""

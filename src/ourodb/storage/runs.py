@@ -149,7 +149,7 @@ def _take(pairs: Iterator[tuple[bytes, bytes]], most: int, keys: list[bytes], re
         keys.append(key)
         records.append(record)
         most -= 1
-        size += len(record)
+        size += len(key) + len(record)
         if most <= 0 or size >= RUN_BYTES_MAX:
             return False
     return True

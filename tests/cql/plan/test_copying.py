@@ -112,3 +112,10 @@ def test_which_selections_have_a_copier() -> None:
         assert has_copier(PLAIN, selection) == (False, False)
     assert has_copier(PLAIN, "v", "GROUP BY p") == has_copier(PLAIN, "sum(v)", "GROUP BY p") == (False, False)
     assert has_copier(WIDE, "v") == has_copier(COUNTERS, "n") == (False, False)
+
+
+def test_a_column_that_is_selected_many_times_is_not_copied() -> None:
+    """Thousands of repeats would make gigabytes of one run, before the page's limit is looked at."""
+    keys, column = Bench(PLAIN).rows.keys, PLAIN.columns["v"]
+    assert row_encoding.copier_of([column], keys) is not None
+    assert row_encoding.copier_of([column] * 100, keys) is None

@@ -82,8 +82,8 @@ class Changes:
         self._in_order = in_order
         self._ordered = ordered
         self._builders: dict[tuple[bytes, bytes], MutationBuilder] = {}
-        self._made: dict[tuple[bytes, bytes], tuple[Mutation, dict[bytes, bytes]]] = {}
-        """What recipes made: for each partition its first mutation, and the merged records of all."""
+        self._made: dict[tuple[bytes, bytes], tuple[Mutation, dict[bytes, bytes], TableKeys]] = {}
+        """What recipes made: for each partition its first mutation, the merged records of all, and its table."""
         self._rows = self._bytes = 0
         """The rows that the statements' IN lists have multiplied to."""
         self.counters: list[CounterDelta] = []
@@ -123,12 +123,10 @@ class Changes:
 
     def add(self, keys: TableKeys, mutation: Mutation) -> None:
         """Add what a recipe made of a statement: one record."""
-        if keys.table.indexes:
-            check_indexed_values(keys, mutation)
         ((suffix, record),) = mutation.writes
         made = self._made.get((keys.incarnation, mutation.position))
         if made is None:
-            self._made[keys.incarnation, mutation.position] = mutation, {suffix: record}
+            self._made[keys.incarnation, mutation.position] = mutation, {suffix: record}, keys
             return
         records = made[1]
         known = records.get(suffix)
@@ -145,16 +143,18 @@ class Changes:
         for named, builder in self._builders.items():
             mutation = yield from builder.building()
             if mutation is not None:
-                if builder.keys.table.indexes:
-                    check_indexed_values(builder.keys, mutation)
                 if named in made:
-                    other, records = made.pop(named)
+                    other, records, _ = made.pop(named)
                     other.writes = sorted(records.items())
                     mutation = merge_partitions((mutation, other))
+                if builder.keys.table.indexes:
+                    check_indexed_values(builder.keys, mutation)
                 found.append(mutation)
         units = 0
-        for mutation, records in made.values():
+        for mutation, records, keys in made.values():
             mutation.writes = sorted(records.items())
+            if keys.table.indexes:
+                check_indexed_values(keys, mutation)
             found.append(mutation)
             units += 1 + len(records) // 8
             if units >= limits.STEP_UNITS:

@@ -43,6 +43,7 @@ def copier_of(columns: Sequence[Column], keys: TableKeys) -> RowCopier | None:
         or may_have_elements(table)
         or any(column.type.is_counter for column in table.by_id.values())
         or any(column.kind is ColumnKind.STATIC for column in columns)
+        or len(columns) - len({column.name for column in columns}) > REPEATS_MAX
     ):
         return None
     ordered = [_form(column, column.type.decode_ordered) for column in table.partition_key]
@@ -65,6 +66,10 @@ def _form(column: Column, decode: Decoder) -> tuple[str, int, bool, Decoder]:
     elif isinstance(kind, UuidType):
         shape = "timeuuid" if isinstance(kind, TimeUuidType) else "uuid"
     return shape, kind.fixed_length or 0, column.descending, decode
+
+
+REPEATS_MAX: Final = 8
+"""Of columns in a selection that is copied. A run is bounded by its stored bytes, which repeats multiply."""
 
 
 def encode_value(value: bytes | None) -> bytes:

@@ -91,8 +91,8 @@ class Writes:
         Args:
             again: restarts the request after a wait, instead of retrying this call; may raise.
         """
-        if len(mutation.writes) > limits.LARGE_WRITE_RECORDS:
-            self._write_large((mutation,), now_s, done, again)
+        if len(mutation.writes) > 1:
+            self.write_all((mutation,), now_s, done, again)
             return
         try:
             wait = self.rows.apply(mutation, now_s)
@@ -148,7 +148,10 @@ class Writes:
 
         def work() -> SlicedWork[None]:
             if (yield from self.rows.gathering(mutations, now_s, is_void)):
-                self.run(lambda: None, done)
+                # The store has it from here on. A batch that is lost later in this pass doesn't undo it.
+                self._store.settle()
+                self._applied(done)
+                self._batch_ended(None)
             else:
                 attempt(again or (lambda: self._write_large(mutations, now_s, done)), done)
 
