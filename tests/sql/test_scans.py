@@ -13,11 +13,12 @@ import pytest
 from tests.harness.nodes import NodeProcess
 
 from ourodb.bench.client import Client
+from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
 from ourodb.sql import fetching
 from ourodb.sql.client import NodeClient
 from ourodb.sql.engine import Engine, Task
-from ourodb.sql.messages import Ask, Question
+from ourodb.sql.messages import Ask, NotUnderstood, Question
 
 pytestmark = pytest.mark.slow
 
@@ -32,9 +33,10 @@ class Watched:
         self.engine = engine
         self.sent: list[str] = []
 
-    def number(self, text: str) -> int:
+    def number(self, text: str, consistency: int = Consistency.ONE) -> int:
         self.sent.clear()
-        (row,) = self.engine.run(Question(Ask.RUN, text, "scans", 1), Task(60)).rows
+        question = Question(Ask.RUN, text, "scans", 1, consistency=consistency)
+        (row,) = self.engine.run(question, Task(60)).rows
         return int.from_bytes(row[4:], "big")
 
 
@@ -120,3 +122,33 @@ def test_rows_that_the_nodes_left_out_are_not_missed_by_another_source(watched: 
     assert len(watched.sent) == 2
     assert watched.number(text.format(3, 1)) == ROWS // 3 - 1
     assert len(watched.sent) == 1
+
+
+@pytest.mark.parametrize("level", [Consistency.SERIAL, Consistency.LOCAL_SERIAL])
+def test_no_scan_replaces_a_read_through_paxos(
+    watched: Watched, monkeypatch: pytest.MonkeyPatch, level: int
+) -> None:
+    """Neither a scan that the other source has left, nor a new one."""
+    assert watched.number("SELECT count(*) FROM t a JOIN t b ON b.k = a.up", level) == 3 * ROWS
+    assert sum("k = ?" in each for each in watched.sent) == 10
+    monkeypatch.setattr(fetching, "TRIED_ROWS_MIN", 50)
+    assert watched.number(f"SELECT count(v) FROM t WHERE k IN {tuple(range(40))}", level) == 3 * 40
+    assert sum("k = ?" in each for each in watched.sent) == 40
+
+
+def test_a_scan_with_conditions_at_the_nodes_takes_no_columns_of_another_source(watched: Watched) -> None:
+    text = "SELECT count(b.big) FROM t a JOIN t b ON b.k = a.up WHERE a.c = 1 AND b.c = 1"
+    assert watched.number(text) == ROWS // 3
+    assert ["k = ?" in each for each in watched.sent if "big" in each] == [True] * 10
+
+
+@pytest.mark.parametrize("call", ["sum(count(*)) OVER ()", "rank() OVER (ORDER BY count(*))"])
+def test_an_unused_column_beside_an_aggregate_in_a_window_is_refused(watched: Watched, call: str) -> None:
+    with pytest.raises(NotUnderstood, match="GROUP BY"):
+        watched.number(f"SELECT n FROM (SELECT k, {call} n FROM t) s")
+
+
+@pytest.mark.parametrize("call", ["count(v)", "count(*) FILTER (WHERE v >= 0)"])
+def test_an_unused_column_beside_a_window_is_not_read(watched: Watched, call: str) -> None:
+    assert watched.number(f"SELECT max(n) FROM (SELECT big, {call} OVER () n FROM t) s") == ROWS
+    assert watched.sent == ["SELECT v FROM scans.t"]

@@ -5,9 +5,9 @@ rows that an index finds for values from those tables; a full scan. Each way als
 at the nodes, or for a scan of small rows here (``batches``). A table may get more rows than it needs. It gets fewer
 only where a part may satisfy LIMIT (``limit``), and the engine fetches more if it didn't.
 
-If the statement names a table again, a scan takes the columns of all its sources, and is kept while memory is to spare.
-The other sources are planned as ever, and then find their rows in it. So does a source with many keys, if its table
-turns out to be small.
+If the statement names a table again, a scan of all rows takes the columns of all its sources. A scan is kept while
+memory is to spare. The other sources are planned as ever, and then find their rows in it. So does a source with many
+keys, if its table turns out to be small.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ import numpy as np
 from ourodb.bench.options import BenchError
 from ourodb.cql.types import ListType
 from ourodb.cql.types.identifiers import quote_identifier
+from ourodb.cql.wire.codes import LOCAL_SERIAL, SERIAL
 from ourodb.cql.wire.primitives import Value
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, Overloaded, ReadFailure, ReadTimeout, Unavailable
@@ -426,7 +427,7 @@ class Fetching:
         source = query.source
         others = [Query(each, (), self._conditions(each, Way(""))) for each in self._unread(source)]
         asked, whole = query if query.limit is not None else _widened(query, others), None
-        if asked != query and not asked.conditions:
+        if asked != query:
             sample = self._page(asked, SAMPLE_ROWS)
             if sample.state is None:
                 whole = [sample]
@@ -444,6 +445,9 @@ class Fetching:
 
     def _kept_for(self, query: Query, keys: Sequence[Key]) -> Kept | None:
         """Return a scan that has the query's rows: an earlier one, or a new one that costs less than these keys."""
+        if keys and self._question.consistency in (SERIAL, LOCAL_SERIAL):
+            # Only a read by key goes through Paxos.
+            return None
         for each in self._kept:
             if each.serves(query):
                 return each
@@ -719,8 +723,9 @@ def _widened(query: Query, others: Sequence[Query]) -> Query:
     table = query.source.table
     # A node skips rows by these columns. For conditions on the rest it would test each row.
     skipping = {*table.partition_key, *table.clustering[:1], *table.indexed, *table.analysed}
-    conditions = query.conditions if any(each.column in skipping for each in query.conditions) else []
-    served = [each for each in others if set(conditions) <= set(each.conditions)]
-    wanted = {column for each in (query, *served) for column in each.source.columns}
+    if any(each.column in skipping for each in query.conditions):
+        # Further columns may be large, and a sample that meets the conditions may cost as much as the scan.
+        return query
+    wanted = {column for each in (query, *others) for column in each.source.columns}
     columns = [column for column in table.columns if column in wanted]
-    return Query(replace(query.source, columns=columns), query.named, conditions)
+    return Query(replace(query.source, columns=columns), query.named, [])

@@ -114,8 +114,17 @@ def _is_read_by_names(select: exp.Select) -> bool:
     return (
         (isinstance(around, exp.CTE) or (in_from and around.arg_key == "this"))
         and not any(select.args.get(name) for name in ("distinct", "group", "having", "order"))
-        and all(each.find_ancestor(exp.Window) for each in select.find_all(exp.AggFunc))
+        and all(map(_is_window_function, select.find_all(exp.AggFunc)))
     )
+
+
+def _is_window_function(call: exp.Expression) -> bool:
+    """Whether OVER belongs to this call. An aggregate among a window's arguments or keys groups the rows."""
+    if call.arg_key != "this":
+        return False
+    if isinstance(call.parent, exp.Filter | exp.IgnoreNulls | exp.RespectNulls):
+        return _is_window_function(call.parent)
+    return isinstance(call.parent, exp.Window)
 
 
 def find_sources(tree: exp.Expression, catalog: Catalog) -> list[Found]:
