@@ -54,7 +54,7 @@ def test_what_a_split_range_brings_back_is_found() -> None:
         "deletion",
         ("kill", "power", "lead"),
         circumstances=what_is_deleted_is_soon_purged,
-        first=52,
+        first=11,
         consistency=GLOBAL,
         gap_ms_max=300,
         seconds=8,
