@@ -3,6 +3,9 @@
 A note in the store records each range that the node holds, from before its first row until its last is deleted. The
 node may restart with a view from before it was given a range, and must not take that range for lost: so the note has
 the epoch in which it was written.
+
+A note names its keyspace, and a new keyspace may have taken that name. If the new one has leaders, what lies outside
+this node's ranges is left over just the same. If it is on the ring, its rows have nothing to do with the note.
 """
 
 from __future__ import annotations
@@ -68,6 +71,8 @@ class Leftovers:
         }
         self._is_armed = False
         self._epoch = 0
+        self._led: set[str] = set()
+        """The keyspaces with leaders."""
 
     def hold(self, range_: Range, epoch: int) -> None:
         """Write the note of a new replica, or of new bounds. A refused write is retried with the next view."""
@@ -81,6 +86,7 @@ class Leftovers:
     def view_changed(self, view: ClusterView, held: Mapping[int, Range]) -> None:
         """Schedule a cleanup if the new view takes a range away."""
         self._epoch = view.epoch
+        self._led = {each.keyspace for each in view.ranges.values()}
         if not self._is_armed and self._lost({*held}):
             self._is_armed = True
             self._scheduler.after(limits.MOVE_CLEAN_MS, self._clean)
@@ -94,11 +100,14 @@ class Leftovers:
         self._is_armed = False
         held = self._held()
         lost = self._lost({one.id for one in held})
+        kept: list[Range | Held] = [
+            *held,
+            *(note for note in self._notes.values() if note.epoch > self._epoch),
+        ]
         clearing = Clearing(self._store)
         try:
-            for number in lost:
-                note = self._notes[number]
-                ours = [(one.start, one.end) for one in held if one.keyspace == note.keyspace]
+            for note in [self._notes[number] for number in lost if self._notes[number].keyspace in self._led]:
+                ours = [(one.start, one.end) for one in kept if one.keyspace == note.keyspace]
                 for start, end in uncovered(note.start, note.end, ours):
                     for table, _ in list(self._rows.registered()):
                         if table.keyspace == note.keyspace:
