@@ -4,8 +4,8 @@ The batch also holds the marks that reads and the purge rely on: that the table 
 (``TableUse.has_headers``), and the entries of the purge index. Each is written once and then assumed to be there, until
 the store loses a batch.
 
-``apply_plain`` handles nearly all writes, one row without TTL or tombstones: a get, a merge if the row exists, a put.
-``apply_all`` handles the rest, and takes mutations of any tables.
+Nearly all writes are rows without TTL or tombstones: a get, a merge if the row exists, a put. ``apply_plain`` handles
+one of them, and ``apply_all_plain`` a bundle. ``apply_all`` takes any mutations, of any tables.
 """
 
 from __future__ import annotations
@@ -270,9 +270,6 @@ class Merged:
         """
         store, now_s, pending, cold = self._store, self._now_s, self.pending, self.cold
         prefix = use.incarnation + mutation.position
-        if len(writes) == 1 and writes[0][0][0] == ROW and is_plain(writes[0][1]):
-            self._add_plain(use, prefix + writes[0][0], writes[0][1], keeps_all=keeps_all)
-            return
         past = use.past if self._keeps_past else None
         at_us = 0 if past is None else latest_of(mutation)
         arrived_s = max(now_s, use.stamped_from_s)
@@ -317,30 +314,6 @@ class Merged:
                 self._before.append(past.before(key, stored, at_us))
         if due_s != FAR:
             self._entries[entry(due_s, now_s, use.incarnation, mutation.position)] = use
-
-    def _add_plain(self, use: TableUse, key: bytes, record: bytes, *, keeps_all: bool) -> None:
-        """The fast path of ``add``: one row with neither a TTL nor a tombstone."""
-        stored = self.pending.get(key)
-        if stored is None:
-            found = self._store.get(DATA, key)
-            if found is LATER:
-                if key not in self.fetched:
-                    self.cold[key] = None
-                    return
-                found = self.fetched[key]
-            assert not isinstance(found, Later)
-            stored = found
-            if use.indexes is not None:
-                self._stored[key] = found
-        if stored is None:
-            self.pending[key] = record
-        else:
-            merged = merge(stored, record)
-            if merged == stored and not keeps_all:
-                return
-            self.pending[key] = merged
-        if self._keeps_past and use.past is not None:
-            self._before.append(use.past.before(key, stored, greatest_timestamp(record)))
 
     def others(self, changes: Iterable[tuple[TableUse, Mutation]]) -> list[Write]:
         """Return the writes that accompany the records: index entries, range tombstones, marks, the purge index.
