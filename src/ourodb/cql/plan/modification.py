@@ -18,7 +18,7 @@ from ourodb import limits
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
 from ourodb.cql.analysis.modifications import Modification, ModificationKind, RowKey
 from ourodb.cql.analysis.operations import CellIds, UpdateParameters
-from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key
+from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key, checked
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipes import recipe_of_write
@@ -181,8 +181,6 @@ class ModificationPlan:
     """
 
     __slots__ = (
-        "_clustering_terms",
-        "_partition_terms",
         "called",
         "changes_lists",
         "keys",
@@ -297,10 +295,9 @@ class ModificationPlan:
         list_cell_ids: CellIds,
         read_row: ReadRow,
         timestamp: int | None = None,
-        ttl: int | None = None,
     ) -> None:
         """Add what the statement changes, at once; see ``adding_to``."""
-        finish(self.adding_to(changes, values, options, list_cell_ids, read_row, timestamp, ttl))
+        finish(self.adding_to(changes, values, options, list_cell_ids, read_row, timestamp))
 
     def adding_to(
         self,
@@ -310,12 +307,11 @@ class ModificationPlan:
         list_cell_ids: CellIds,
         read_row: ReadRow,
         timestamp: int | None = None,
-        ttl: int | None = None,
     ) -> SlicedWork[None]:
         """Add what the statement changes, in slices.
 
         Args:
-            timestamp, ttl: instead of the statement's own (a batch's, a ballot's).
+            timestamp: instead of the statement's own (a batch's, a ballot's).
         Raises:
             InvalidRequest: a value is missing, or wrong.
         """
@@ -324,9 +320,7 @@ class ModificationPlan:
         if self.wishes and timestamp is None:
             # A leader keeps the distances between the timestamps of a mutation, and they would reach into the past.
             at = options.timestamp_us
-        parameters = UpdateParameters(
-            values, options, self.ttl(values, options) if ttl is None else ttl, list_cell_ids
-        )
+        parameters = UpdateParameters(values, options, self.ttl(values, options), list_cell_ids)
         positions, rows = self.positions(values, options), self.rows(values, options)
         slices: Sequence[Slice] | None = None
         if rows is None:
@@ -453,12 +447,5 @@ def clustering_values(
 def _key_values(
     columns: Sequence[Column], terms: Sequence[BoundTerm], values: Sequence[Value], options: ExecuteOptions
 ) -> tuple[bytes, ...]:
-    found = []
-    for column, term in zip(columns, terms, strict=True):
-        value = term.evaluate(values, options)
-        if value is None:
-            raise InvalidRequest(f"Invalid null value in condition for column {column.name}")
-        if value is UNSET:
-            raise InvalidRequest(f"Invalid unset value for column {column.name}")
-        found.append(value)
-    return tuple(found)  # type: ignore[arg-type]
+    pairs = zip(columns, terms, strict=True)
+    return tuple([checked(term.evaluate(values, options), column) for column, term in pairs])

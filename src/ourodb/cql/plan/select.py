@@ -4,8 +4,8 @@
 rows, what each row must pass, and how rows become result rows. It knows nothing of stores or replicas; the
 coordinator carries it out, page by page.
 
-The usual SELECT of one row by its whole key has a way of its own that makes no command at all: ``point.key`` gives the
-position and the clustering key, ``point.encode`` the result row.
+A SELECT of one row by its whole key makes no command at all: its recipe, or else ``point.key``, gives the position and
+the clustering key, and ``point.encode`` the result row.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context, Marker
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context
 from ourodb.cql.analysis.restrictions.filters import RowTest
 from ourodb.cql.analysis.restrictions.keys import PositionRange, checked
 from ourodb.cql.analysis.select import CheckedSelect, NearestTo
@@ -484,18 +484,6 @@ def _row_key(
     clustering = keys.clustering
     if not terms:
         return lambda values, options: (position(values, options), b"")
-    if len(terms) == 1 and isinstance(terms[0], Marker) and terms[0].ordered is None:
-        index, validator, column = terms[0].index, terms[0].validator, columns[0]
-
-        def of_one_marker(values: Sequence[Value], options: ExecuteOptions) -> tuple[bytes, bytes]:
-            value = values[index]
-            if value is None or isinstance(value, UnsetType):
-                value = checked(value, column)
-            if validator is not None:
-                validator(value)
-            return position(values, options), clustering((value,))
-
-        return of_one_marker
     evaluators = [term.evaluate for term in terms]
 
     def of_terms(values: Sequence[Value], options: ExecuteOptions) -> tuple[bytes, bytes]:
