@@ -13,7 +13,8 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Overloaded, RequestError
 from ourodb.ports import BULK, DATA, URGENT, NodeId
 from ourodb.replication.peers import MASK, STEP, TIMEOUTS_MS, RequestClass
-from ourodb.ring.write import write_all
+from ourodb.ring.write import writing_all
+from ourodb.time_slices import finish
 
 
 class Waiting:
@@ -173,7 +174,11 @@ def test_what_is_under_way_when_a_node_stops_is_left_to_others_as_hints() -> Non
     bench = Bench()
     route = bench.route({1: "dc1", 2: "dc1", 3: "dc1"})
     answers: list[RequestError | None] = []
-    write_all(bench.context, [bench.mutation()], [route], Consistency.QUORUM, "SIMPLE", 0, answers.append)
+    finish(
+        writing_all(
+            bench.context, [bench.mutation()], [route], Consistency.QUORUM, "SIMPLE", 0, answers.append
+        )
+    )
     bench.settle()
     bench.answer(2, bench.links[NodeId(2)].messages[0][2])
     assert answers == [None]

@@ -29,7 +29,8 @@ from ourodb.peer.messages import Verb
 from ourodb.ports import NodeId
 from ourodb.replication.messages import Reason
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.ring.write import Together, WriteOperation, write_all
+from ourodb.ring.write import Together, WriteOperation, writing_all
+from ourodb.time_slices import finish
 
 LEVELS = [
     Consistency.ANY,
@@ -207,8 +208,10 @@ def test_each_quorum_counts_only_what_it_asks_for() -> None:
     centers = {1: "dc1", 2: "dc1", 3: "dc1", 4: "dc2", 5: "dc2", 6: "dc2"}
     route = bench.route(centers, factors={"dc1": 3, "dc2": 3})
     answers: list[RequestError | None] = []
-    write_all(
-        bench.context, [bench.mutation()], [route], Consistency.EACH_QUORUM, "SIMPLE", 0, answers.append
+    finish(
+        writing_all(
+            bench.context, [bench.mutation()], [route], Consistency.EACH_QUORUM, "SIMPLE", 0, answers.append
+        )
     )
     request = bench.links[NodeId(2)].messages[0][2]
     bench.settle()
@@ -264,7 +267,11 @@ def test_any_is_content_with_a_hint_that_is_on_disk_and_not_with_less() -> None:
             bench.peers.up[NodeId(node)] = False
         answers: list[RequestError | None] = []
         route = bench.route({2: "dc1", 3: "dc1"})
-        write_all(bench.context, [bench.mutation()], [route], Consistency.ANY, "SIMPLE", 0, answers.append)
+        finish(
+            writing_all(
+                bench.context, [bench.mutation()], [route], Consistency.ANY, "SIMPLE", 0, answers.append
+            )
+        )
         bench.store.refuses_settle = refuses
         bench.settle()
         assert len(answers) == 1

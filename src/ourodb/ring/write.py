@@ -549,22 +549,8 @@ def _write_again(
     done: OnWritten,
 ) -> None:
     """Route mutations anew that have waited for this node's disk."""
-    write_all(
-        context, mutations, context.routing.all_present(routes, mutations), level, write_type, now_s, done
-    )
-
-
-def write_all(
-    context: WriteContext,
-    mutations: Sequence[Mutation],
-    routes: Sequence[Route],
-    level: int,
-    write_type: str,
-    now_s: int,
-    done: OnWritten,
-) -> None:
-    """Write several partitions, at once; see ``writing_all``."""
-    finish(writing_all(context, mutations, routes, level, write_type, now_s, done))
+    present = context.routing.all_present(routes, mutations)
+    finish(writing_all(context, mutations, present, level, write_type, now_s, done))
 
 
 def writing_all(

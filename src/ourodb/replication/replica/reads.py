@@ -8,7 +8,7 @@ return a ``Chunk``; that of a row is complete and has at most one partition.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
 from ourodb import limits
@@ -109,6 +109,8 @@ class RowCommand:
 
     verb = Verb.READ_ROW
     kind = RequestClass.READ
+    is_of_names = False
+    is_long = False
 
     def __init__(self, rows: TableRows, position: bytes, clustering_key: bytes, now_s: int) -> None:
         self.rows = rows
@@ -120,14 +122,6 @@ class RowCommand:
     @property
     def is_sliced(self) -> bool:
         return self.rows.is_multicell
-
-    @property
-    def is_of_names(self) -> bool:
-        return False
-
-    @property
-    def is_long(self) -> bool:
-        return False
 
     def body(self, *, digest: bool) -> bytes:
         return encode_row_read(
@@ -152,6 +146,7 @@ class SlicesCommand:
 
     verb = Verb.READ_SLICES
     kind = RequestClass.READ
+    is_of_names = False
 
     def __init__(
         self,
@@ -175,10 +170,6 @@ class SlicesCommand:
     @property
     def is_sliced(self) -> bool:
         return self.rows.is_multicell
-
-    @property
-    def is_of_names(self) -> bool:
-        return False
 
     @property
     def is_long(self) -> bool:
@@ -382,14 +373,20 @@ class RangeCommand:
         )
 
 
-def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:
-    """Return the command for the rows of a bundle, given by position and whole key. It times out as one row does."""
+def named_command(rows: TableRows, names: Iterable[tuple[bytes, bytes]], now_s: int) -> RangeCommand:
+    """Return the command for rows that are given by position and clustering key, in any order and with repeats."""
     by_position: dict[bytes, list[bytes]] = {}
-    for key, position in sorted(dict(zip(keys, positions, strict=True)).items()):
-        by_position.setdefault(position, []).append(rows.keys.clustering_of(key, position))
+    for position, clustering_key in sorted(set(names)):
+        by_position.setdefault(position, []).append(clustering_key)
     named: list[Named] = list(by_position.items())
     start, end = named[0][0], next_position(named[-1][0])
-    command = RangeCommand(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES, named=named)
+    return RangeCommand(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES, named=named)
+
+
+def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:
+    """Return the command for the rows of a bundle, given by position and whole key. It times out as one row does."""
+    names = [(position, rows.keys.clustering_of(keys[at], position)) for at, position in enumerate(positions)]
+    command = named_command(rows, names, now_s)
     command.kind = RequestClass.READ
     return command
 
