@@ -28,6 +28,7 @@ from ourodb.cql.types import (
     parse_class_name,
     parse_type,
 )
+from ourodb.cql.wire.columns import type_option_for
 from ourodb.errors import InvalidRequest
 
 
@@ -71,7 +72,7 @@ def test_drivers_read_our_classes_and_we_read_them_back(type_: CqlType) -> None:
 @given(types())
 def test_drivers_read_our_options(type_: CqlType) -> None:
     for version in (3, 4, 5):
-        buf = io.BytesIO(type_.option_for(version))
+        buf = io.BytesIO(type_option_for(version, type_.option))
         driver_type = ResultMessage.read_type(buf, {})
         assert buf.read() == b""
         assert driver_type is not None
@@ -89,11 +90,11 @@ def test_options() -> None:
         (UserType("ks", "t", ["f"], [INT]), 5, "003000026b7300017400010001660009"),
     ]
     for type_, version, option in cases:
-        assert type_.option_for(version).hex() == option
-    assert DURATION.option_for(4) == b"\0\0\0\x2corg.apache.cassandra.db.marshal.DurationType"
+        assert type_option_for(version, type_.option).hex() == option
+    assert type_option_for(4, DURATION.option) == b"\0\0\0\x2corg.apache.cassandra.db.marshal.DurationType"
     for name, since in (("date", 4), ("time", 4), ("smallint", 4), ("tinyint", 4), ("duration", 5)):
         for version in (3, 4, 5):
-            assert (NATIVE_TYPES[name].option_for(version)[:2] == b"\0\0") == (version < since)
+            assert (type_option_for(version, NATIVE_TYPES[name].option)[:2] == b"\0\0") == (version < since)
     assert VectorType(FLOAT, 3).option[:2] == b"\0\0"
     # gocql 2 reads no type that is said to be frozen.
     of_lists = VectorType(VectorType(ListType(INT, frozen=True), 2), 3)

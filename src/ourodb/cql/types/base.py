@@ -37,9 +37,6 @@ _SHORT = struct.Struct(">H")
 
 Validator = Callable[[bytes], None]
 
-Options = tuple[bytes, bytes, bytes]
-"""The ``[option]`` of a type in native protocol v3, v4 and v5."""
-
 
 class CqlType(ABC):
     """One CQL type.
@@ -48,7 +45,8 @@ class CqlType(ABC):
         cql_name: as it reads in CQL and in ``system_schema``: ``map<text, frozen<list<int>>>``.
         class_name: Cassandra's marshal class, as in ``org.apache.cassandra.db.marshal.ListType(...)``.
         bare_class_name: ``class_name`` without the ``FrozenType(...)`` around what is frozen.
-        option: the ``[option]`` of native protocol v5 (4.2.5.2): id and parameters. See ``option_for``.
+        option: the ``[option]`` of native protocol v5 (4.2.5.2): id and parameters. ``cql.wire.columns`` makes those
+            of older versions from it.
         fixed_length: bytes of every non-empty value, or None.
         is_multicell: a non-frozen collection or user type, whose elements are cells of their own.
         is_collection: a list, set or map.
@@ -67,7 +65,6 @@ class CqlType(ABC):
 
     __slots__ = (
         "_hash",
-        "_options",
         "_structure",
         "allows_empty",
         "bare_class_name",
@@ -94,7 +91,7 @@ class CqlType(ABC):
         *,
         cql_name: str,
         class_name: str,
-        options: Options,
+        option: bytes,
         bare_class_name: str | None = None,
         fixed_length: int | None = None,
         is_multicell: bool = False,
@@ -123,11 +120,10 @@ class CqlType(ABC):
             raise InvalidRequest(f"Type is too large: its class name has {len(class_name)} bytes")
         self._structure = structure
         self._hash = hash((type(self), structure))
-        self._options = options
         self.cql_name = cql_name
         self.class_name = class_name
         self.bare_class_name = bare_class_name or class_name
-        self.option = options[2]
+        self.option = option
         self.parts = parts
         self.fixed_length = fixed_length
         self.is_multicell = is_multicell
@@ -160,12 +156,6 @@ class CqlType(ABC):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.cql_name}>"
-
-    def option_for(self, version: int) -> bytes:
-        """The ``[option]`` in native protocol ``version``, 3 to 5. v3 has no ids for date, time, smallint and tinyint,
-        nor v4 for duration, and names their classes instead.
-        """
-        return self._options[version - 3]
 
     def frozen(self) -> CqlType:
         """This type with itself and everything inside frozen."""
@@ -262,22 +252,14 @@ class SimpleType(CqlType):
 
     __slots__ = ()
 
-    def __init__(
-        self, cql_name: str, class_name: str, code: int | None, since: int = 3, **traits: Any
-    ) -> None:
+    def __init__(self, cql_name: str, class_name: str, code: int | None, **traits: Any) -> None:
         """
         Args:
             code: id of the type in the native protocol; None: the protocol names its class.
-            since: the version in which the protocol got that id; before, it names the class.
             traits: the other keywords of ``CqlType``.
         """
-        v3, v4, v5 = (
-            custom_option(class_name) if code is None or version < since else short(code)
-            for version in (3, 4, 5)
-        )
-        super().__init__(
-            (cql_name,), cql_name=cql_name, class_name=class_name, options=(v3, v4, v5), **traits
-        )
+        option = custom_option(class_name) if code is None else short(code)
+        super().__init__((cql_name,), cql_name=cql_name, class_name=class_name, option=option, **traits)
 
 
 def short(number: int) -> bytes:
@@ -294,12 +276,6 @@ def string(text: str) -> bytes:
 def custom_option(class_name: str) -> bytes:
     """The ``[option]`` of a custom type: id 0 and the name of its class."""
     return short(0) + string(class_name)
-
-
-def options_of(prefix: bytes, parts: tuple[CqlType, ...]) -> Options:
-    """``[option]``s of a parameterised type: its id (and what follows), then the options of the types inside it."""
-    v3, v4, v5 = (prefix + b"".join(part.option_for(version) for part in parts) for version in (3, 4, 5))
-    return v3, v4, v5
 
 
 def quote_string(text: str) -> str:

@@ -18,7 +18,7 @@ from itertools import islice
 from operator import lt
 from typing import Any, Final
 
-from ourodb.cql.types.base import MARSHAL, CqlType, Options, not_a_value, options_of, short
+from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short
 from ourodb.cql.types.ordered import (
     EMPTY,
     EMPTY_BYTES,
@@ -49,7 +49,7 @@ class CollectionType(CqlType):
     __slots__ = ("element",)
 
     def __init__(
-        self, kind: str, marshal_class: str, parts: tuple[CqlType, ...], options: Options, frozen: bool
+        self, kind: str, marshal_class: str, code: int, parts: tuple[CqlType, ...], frozen: bool
     ) -> None:
         if frozen:
             parts = tuple(part.frozen() for part in parts)
@@ -61,7 +61,7 @@ class CollectionType(CqlType):
             cql_name=f"frozen<{kind}<{names}>>" if frozen else f"{kind}<{names}>",
             class_name=f"{MARSHAL}FrozenType({bare})" if frozen else full,
             bare_class_name=bare,
-            options=options,
+            option=short(code) + b"".join(part.option for part in parts),
             is_multicell=not frozen,
             is_collection=True,
             allows_empty=False,
@@ -150,7 +150,7 @@ class ListType(_SequenceType):
     _brackets = "[]"
 
     def __init__(self, element: CqlType, *, frozen: bool = False) -> None:
-        super().__init__("list", "ListType", (element,), options_of(short(0x20), (element,)), frozen)
+        super().__init__("list", "ListType", 0x20, (element,), frozen)
 
     def frozen(self) -> ListType:
         return ListType(self.element, frozen=True) if self.is_multicell else self
@@ -173,7 +173,7 @@ class SetType(_SequenceType):
     _brackets = "{}"
 
     def __init__(self, element: CqlType, *, frozen: bool = False) -> None:
-        super().__init__("set", "SetType", (element,), options_of(short(0x22), (element,)), frozen)
+        super().__init__("set", "SetType", 0x22, (element,), frozen)
 
     def frozen(self) -> SetType:
         return SetType(self.element, frozen=True) if self.is_multicell else self
@@ -210,7 +210,7 @@ class MapType(CollectionType):
     __slots__ = ("key",)
 
     def __init__(self, key: CqlType, value: CqlType, *, frozen: bool = False) -> None:
-        super().__init__("map", "MapType", (key, value), options_of(short(0x21), (key, value)), frozen)
+        super().__init__("map", "MapType", 0x21, (key, value), frozen)
         self.key: CqlType = key.frozen() if frozen else key
 
     def frozen(self) -> MapType:

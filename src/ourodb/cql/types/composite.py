@@ -13,7 +13,7 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from ourodb.cql.types.base import MARSHAL, CqlType, Options, not_a_value, options_of, short, string
+from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short, string
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.types.native import NATIVE_TYPES
 from ourodb.cql.types.ordered import EMPTY, EMPTY_BYTES, NULL, NULL_BYTES, VALUE, VALUE_BYTES, bad_marker
@@ -147,11 +147,12 @@ class TupleType(_ComponentsType):
             raise InvalidRequest("A tuple type needs at least one component")
         names = ", ".join(component.cql_name for component in self.components)
         bare_names = ",".join(component.bare_class_name for component in self.components)
+        options = b"".join(component.option for component in self.components)
         super().__init__(
             self.components,
             cql_name=f"frozen<tuple<{names}>>",
             class_name=f"{MARSHAL}TupleType({bare_names})",
-            options=options_of(short(0x31) + short(len(self.components)), self.components),
+            option=short(0x31) + short(len(self.components)) + options,
             normalizes=True,
             parts=self.components,
         )
@@ -212,7 +213,7 @@ class UserType(_ComponentsType):
             cql_name=f"frozen<{quoted_name}>" if frozen else quoted_name,
             class_name=f"{MARSHAL}FrozenType({bare})" if frozen else full,
             bare_class_name=bare,
-            options=_user_options(keyspace, name, self.field_names, parts),
+            option=_user_option(keyspace, name, self.field_names, parts),
             is_multicell=not frozen,
             normalizes=True,
             parts=parts,
@@ -276,11 +277,7 @@ def _class_name(keyspace: str, name: str, field_names: Sequence[str], class_name
     return f"{MARSHAL}UserType({','.join([keyspace, name.encode().hex(), *fields])})"
 
 
-def _user_options(keyspace: str, name: str, field_names: Sequence[str], types: Sequence[CqlType]) -> Options:
+def _user_option(keyspace: str, name: str, field_names: Sequence[str], types: Sequence[CqlType]) -> bytes:
     head = short(0x30) + string(keyspace) + string(name) + short(len(field_names))
-    fields = list(zip(field_names, types, strict=True))
-    v3, v4, v5 = (
-        head + b"".join(string(field) + type_.option_for(version) for field, type_ in fields)
-        for version in (3, 4, 5)
-    )
-    return v3, v4, v5
+    fields = zip(field_names, types, strict=True)
+    return head + b"".join(string(field) + type_.option for field, type_ in fields)

@@ -199,5 +199,5 @@ def _same_sign(months: int, days: int, nanoseconds: int) -> bool:
 
 
 DURATION: Final = DurationType(
-    "duration", MARSHAL + "DurationType", 0x15, since=5, allows_empty=False, is_duration=True
+    "duration", MARSHAL + "DurationType", 0x15, allows_empty=False, is_duration=True
 )

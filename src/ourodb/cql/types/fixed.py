@@ -271,11 +271,11 @@ def _hint(text: str) -> str:
     return f": {name} stands for several time zones; name a place, as in Europe/London, or the offset, as in +01:00"
 
 
-TINYINT: Final = TinyIntType("tinyint", "ByteType", 0x14, 1, since=4, allows_empty=False)
-SMALLINT: Final = SmallIntType("smallint", "ShortType", 0x13, 2, since=4, allows_empty=False)
+TINYINT: Final = TinyIntType("tinyint", "ByteType", 0x14, 1, allows_empty=False)
+SMALLINT: Final = SmallIntType("smallint", "ShortType", 0x13, 2, allows_empty=False)
 INT: Final = FixedIntegerType("int", "Int32Type", 0x09, 4)
 BIGINT: Final = BigIntType("bigint", "LongType", 0x02, 8)
 COUNTER: Final = BigIntType("counter", "CounterColumnType", 0x05, 8, is_counter=True)
 TIMESTAMP: Final = TimestampType("timestamp", "TimestampType", 0x0B, 8)
-DATE: Final = DateType("date", "SimpleDateType", 0x11, 4, signed=False, since=4, allows_empty=False)
-TIME: Final = TimeType("time", "TimeType", 0x12, 8, signed=False, since=4, allows_empty=False)
+DATE: Final = DateType("date", "SimpleDateType", 0x11, 4, signed=False, allows_empty=False)
+TIME: Final = TimeType("time", "TimeType", 0x12, 8, signed=False, allows_empty=False)

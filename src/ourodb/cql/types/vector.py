@@ -47,13 +47,12 @@ class VectorType(CqlType):
         self._element_length = element.fixed_length if element.cql_name not in _VARIABLE_IN_VECTORS else None
         class_name = f"{MARSHAL}VectorType({element.class_name} , {dimension})"
         bare = f"{MARSHAL}VectorType({element.bare_class_name} , {dimension})"
-        option = custom_option(bare)
         super().__init__(
             (element, dimension),
             cql_name=f"vector<{element.cql_name}, {dimension}>",
             class_name=class_name,
             bare_class_name=bare,
-            options=(option, option, option),
+            option=custom_option(bare),
             fixed_length=None if self._element_length is None else self._element_length * dimension,
             allows_empty=False,
             normalizes=element.needs_ordering,
