@@ -20,13 +20,12 @@ from typing import Any, Final
 
 from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short
 from ourodb.cql.types.ordered import (
-    EMPTY,
     EMPTY_BYTES,
     END,
     END_BYTES,
     VALUE,
     VALUE_BYTES,
-    bad_marker,
+    decode_empty,
 )
 from ourodb.errors import InvalidRequest
 from ourodb.limits import SLICE_UNITS_MAX
@@ -122,18 +121,15 @@ class _SequenceType(CollectionType):
         return VALUE_BYTES + b"".join(elements) + END_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            decode = self.element.decode_ordered
-            elements = []
-            offset += 1
-            while buf[offset] != END:
-                element, offset = decode(buf, offset)
-                elements.append(element)
-            return join_collection(elements), offset + 1
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        decode = self.element.decode_ordered
+        elements = []
+        offset += 1
+        while buf[offset] != END:
+            element, offset = decode(buf, offset)
+            elements.append(element)
+        return join_collection(elements), offset + 1
 
     def _encode_elements(self, obj: Any) -> list[bytes]:
         if isinstance(obj, (str, bytes, Mapping)) or not isinstance(obj, Iterable):
@@ -286,19 +282,16 @@ class MapType(CollectionType):
         return VALUE_BYTES + b"".join(entries) + END_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            decode_key, decode_value = self.key.decode_ordered, self.element.decode_ordered
-            entries = []
-            offset += 1
-            while buf[offset] != END:
-                key, offset = decode_key(buf, offset)
-                element, offset = decode_value(buf, offset)
-                entries.append((key, element))
-            return join_map(entries), offset + 1
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        decode_key, decode_value = self.key.decode_ordered, self.element.decode_ordered
+        entries = []
+        offset += 1
+        while buf[offset] != END:
+            key, offset = decode_key(buf, offset)
+            element, offset = decode_value(buf, offset)
+            entries.append((key, element))
+        return join_map(entries), offset + 1
 
 
 def split_collection(value: bytes, kind: str = "list") -> list[bytes]:

@@ -16,7 +16,14 @@ from typing import Any, Final
 from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short, string
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.types.native import NATIVE_TYPES
-from ourodb.cql.types.ordered import EMPTY, EMPTY_BYTES, NULL, NULL_BYTES, VALUE, VALUE_BYTES, bad_marker
+from ourodb.cql.types.ordered import (
+    EMPTY_BYTES,
+    NULL,
+    NULL_BYTES,
+    VALUE,
+    VALUE_BYTES,
+    decode_empty,
+)
 from ourodb.errors import InvalidRequest
 
 _INT: Final = struct.Struct(">i")
@@ -95,21 +102,18 @@ class _ComponentsType(CqlType):
         return b"".join(encoded)
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            offset += 1
-            parts: list[bytes | None] = []
-            for component in self.components:
-                if buf[offset] == NULL:
-                    parts.append(None)
-                    offset += 1
-                else:
-                    part, offset = component.decode_ordered(buf, offset)
-                    parts.append(part)
-            return join_components(parts), offset
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        offset += 1
+        parts: list[bytes | None] = []
+        for component in self.components:
+            if buf[offset] == NULL:
+                parts.append(None)
+                offset += 1
+            else:
+                part, offset = component.decode_ordered(buf, offset)
+                parts.append(part)
+        return join_components(parts), offset
 
     def _decode_components(self, value: bytes) -> list[Any]:
         parts = self.split(value)

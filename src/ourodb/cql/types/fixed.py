@@ -13,14 +13,13 @@ from ourodb.cql.types import civil
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value, quote_string
 from ourodb.cql.types.ordered import (
     COMPLEMENT,
-    EMPTY,
     EMPTY_BYTES,
     EMPTY_DESC,
     EMPTY_DESC_BYTES,
     VALUE,
     VALUE_DESC,
-    bad_marker,
     cut_short,
+    decode_empty,
 )
 from ourodb.cql.types.zones import AMBIGUOUS
 from ourodb.errors import InvalidRequest
@@ -100,15 +99,12 @@ class FixedIntegerType(SimpleType):
         return EMPTY_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            end = offset + self._size
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            return self._firsts[buf[offset + 1]] + buf[offset + 2 : end], end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        end = offset + self._size
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        return self._firsts[buf[offset + 1]] + buf[offset + 2 : end], end
 
     def encode_ordered_desc(self, value: bytes) -> bytes:
         if value:
@@ -116,15 +112,12 @@ class FixedIntegerType(SimpleType):
         return EMPTY_DESC_BYTES
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE_DESC:
-            end = offset + self._size
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            return self._firsts_desc[buf[offset + 1]] + buf[offset + 2 : end].translate(COMPLEMENT), end
-        if marker == EMPTY_DESC:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE_DESC:
+            return decode_empty(buf, offset, EMPTY_DESC)
+        end = offset + self._size
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        return self._firsts_desc[buf[offset + 1]] + buf[offset + 2 : end].translate(COMPLEMENT), end
 
     def compare(self, left: bytes, right: bytes) -> int:
         if left == right:

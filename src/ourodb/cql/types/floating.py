@@ -12,7 +12,14 @@ import struct
 from typing import Any, Final
 
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value
-from ourodb.cql.types.ordered import COMPLEMENT, EMPTY, EMPTY_BYTES, VALUE, bad_marker, cut_short
+from ourodb.cql.types.ordered import (
+    COMPLEMENT,
+    EMPTY_BYTES,
+    VALUE,
+    bad_marker,
+    cut_short,
+    decode_empty,
+)
 from ourodb.errors import InvalidRequest
 
 _NUMBER: Final = re.compile(
@@ -107,19 +114,16 @@ class FloatingType(SimpleType):
         return _POSITIVE_HEADS[first] + value[1:]
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            start = offset + 1
-            end = start + self._length
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            first = buf[start]
-            if first & 0x80:
-                return _POSITIVE_FIRSTS[first & 0x7F] + buf[start + 1 : end], end
-            return buf[start:end].translate(COMPLEMENT), end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        start = offset + 1
+        end = start + self._length
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        first = buf[start]
+        if first & 0x80:
+            return _POSITIVE_FIRSTS[first & 0x7F] + buf[start + 1 : end], end
+        return buf[start:end].translate(COMPLEMENT), end
 
 
 class BooleanType(SimpleType):
@@ -156,15 +160,12 @@ class BooleanType(SimpleType):
         return b"\x20\x00" if value == b"\x00" else b"\x20\x01"
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            truth = buf[offset + 1]
-            if truth > 1:
-                raise bad_marker(buf, offset + 1)
-            return (b"\x01" if truth else b"\x00"), offset + 2
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        truth = buf[offset + 1]
+        if truth > 1:
+            raise bad_marker(buf, offset + 1)
+        return (b"\x01" if truth else b"\x00"), offset + 2
 
 
 def java_notation(text: str) -> str:

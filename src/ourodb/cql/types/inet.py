@@ -10,7 +10,14 @@ import re
 from typing import Any, Final
 
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value, quote_string
-from ourodb.cql.types.ordered import EMPTY, EMPTY_BYTES, VALUE, VALUE_BYTES, bad_marker, cut_short
+from ourodb.cql.types.ordered import (
+    EMPTY_BYTES,
+    VALUE,
+    VALUE_BYTES,
+    bad_marker,
+    cut_short,
+    decode_empty,
+)
 from ourodb.errors import InvalidRequest
 
 _IPV4: Final = re.compile(r"\d{1,10}(?:\.\d{1,10}){0,3}", re.ASCII)
@@ -70,21 +77,18 @@ class InetType(SimpleType):
         return VALUE_BYTES + value[:4] + b"\x02" + value[4:]
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            start = offset + 1
-            kind = buf[offset + 5]
-            if kind == _IPV4_END:
-                return buf[start : start + 4], offset + 6
-            end = offset + 18
-            if kind != _IPV6_REST:
-                raise bad_marker(buf, offset + 5)
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            return buf[start : start + 4] + buf[start + 5 : end], end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        start = offset + 1
+        kind = buf[offset + 5]
+        if kind == _IPV4_END:
+            return buf[start : start + 4], offset + 6
+        end = offset + 18
+        if kind != _IPV6_REST:
+            raise bad_marker(buf, offset + 5)
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        return buf[start : start + 4] + buf[start + 5 : end], end
 
 
 def _packed_ipv4(text: str, parts: list[int]) -> bytes:

@@ -23,12 +23,12 @@ from ourodb import limits
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value
 from ourodb.cql.types.ordered import (
     COMPLEMENT,
-    EMPTY,
     EMPTY_BYTES,
     VALUE,
     VALUE_BYTES,
     bad_marker,
     cut_short,
+    decode_empty,
 )
 from ourodb.errors import InvalidRequest
 
@@ -105,13 +105,10 @@ class VarintType(SimpleType):
         return VALUE_BYTES + _encode_ordered_integer(int.from_bytes(value, "big", signed=True))
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            number, end = _decode_ordered_integer(buf, offset + 1)
-            return encode_varint(number), end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        number, end = _decode_ordered_integer(buf, offset + 1)
+        return encode_varint(number), end
 
 
 class DecimalType(SimpleType):
@@ -189,11 +186,8 @@ class DecimalType(SimpleType):
         return bytes((VALUE, _POSITIVE)) + magnitude
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == EMPTY:
-            return b"", offset + 1
-        if marker != VALUE:
-            raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
         sign = buf[offset + 1]
         start = offset + 2
         if sign == _ZERO:

@@ -51,6 +51,13 @@ def cut_short(buf: bytes, offset: int) -> ValueError:
     return ValueError(f"the ordered form at offset {offset} is longer than the {len(buf)} bytes")
 
 
+def decode_empty(buf: bytes, offset: int, marker: int = EMPTY) -> tuple[bytes, int]:
+    """Decode an ordered form that doesn't begin as a value does: it has to be the empty value's."""
+    if buf[offset] != marker:
+        raise bad_marker(buf, offset)
+    return b"", offset + 1
+
+
 def encode_bytes(value: bytes) -> bytes:
     """Ordered form of bytes of variable length under unsigned comparison."""
     if not value:
@@ -62,17 +69,14 @@ def encode_bytes(value: bytes) -> bytes:
 
 def decode_bytes(buf: bytes, offset: int) -> tuple[bytes, int]:
     """Inverse of ``encode_bytes``: the value, and the offset after it."""
-    marker = buf[offset]
-    if marker == VALUE:
-        # Every 0x00 of the value is followed by 0xFF, so the first 0x00 0x01 is the end.
-        end = buf.index(b"\x00\x01", offset + 1)
-        value = buf[offset + 1 : end]
-        if 0 in value:
-            value = value.replace(b"\x00\xff", b"\x00")
-        return value, end + 2
-    if marker == EMPTY:
-        return b"", offset + 1
-    raise bad_marker(buf, offset)
+    if buf[offset] != VALUE:
+        return decode_empty(buf, offset)
+    # Every 0x00 of the value is followed by 0xFF, so the first 0x00 0x01 is the end.
+    end = buf.index(b"\x00\x01", offset + 1)
+    value = buf[offset + 1 : end]
+    if 0 in value:
+        value = value.replace(b"\x00\xff", b"\x00")
+    return value, end + 2
 
 
 def encode_bytes_desc(value: bytes) -> bytes:
@@ -86,13 +90,10 @@ def encode_bytes_desc(value: bytes) -> bytes:
 
 def decode_bytes_desc(buf: bytes, offset: int) -> tuple[bytes, int]:
     """Inverse of ``encode_bytes_desc``."""
-    marker = buf[offset]
-    if marker == VALUE_DESC:
-        end = buf.index(b"\xff\xfe", offset + 1)
-        value = buf[offset + 1 : end].translate(COMPLEMENT)
-        if 0 in value:
-            value = value.replace(b"\x00\xff", b"\x00")
-        return value, end + 2
-    if marker == EMPTY_DESC:
-        return b"", offset + 1
-    raise bad_marker(buf, offset)
+    if buf[offset] != VALUE_DESC:
+        return decode_empty(buf, offset, EMPTY_DESC)
+    end = buf.index(b"\xff\xfe", offset + 1)
+    value = buf[offset + 1 : end].translate(COMPLEMENT)
+    if 0 in value:
+        value = value.replace(b"\x00\xff", b"\x00")
+    return value, end + 2

@@ -15,14 +15,13 @@ from typing import Any, Final
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value
 from ourodb.cql.types.ordered import (
     COMPLEMENT,
-    EMPTY,
     EMPTY_BYTES,
     EMPTY_DESC,
     EMPTY_DESC_BYTES,
     VALUE,
     VALUE_DESC,
-    bad_marker,
     cut_short,
+    decode_empty,
 )
 from ourodb.errors import InvalidRequest
 
@@ -96,9 +95,7 @@ class UuidType(SimpleType):
                 _, high, middle, low, rest = _split_ordered(buf, offset)
                 return _joined(low, middle, high, rest), end
             return buf[offset + 1 : end], end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        return decode_empty(buf, offset)
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
         value, length = self.decode_ordered(buf[offset : offset + _SIZE].translate(COMPLEMENT), 0)
@@ -139,16 +136,13 @@ class TimeUuidType(UuidType):
         return _ordered(VALUE, high, middle, low, rest ^ _SIGNS)
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            end = offset + _SIZE
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            _, high, middle, low, rest = _split_ordered(buf, offset)
-            return _joined(low, middle, high, rest ^ _SIGNS), end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        end = offset + _SIZE
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        _, high, middle, low, rest = _split_ordered(buf, offset)
+        return _joined(low, middle, high, rest ^ _SIGNS), end
 
     def encode_ordered_desc(self, value: bytes) -> bytes:
         if not value:
@@ -157,16 +151,13 @@ class TimeUuidType(UuidType):
         return _ordered(VALUE_DESC, high ^ 0xFFFF, middle ^ 0xFFFF, low ^ 0xFFFF_FFFF, rest ^ _SIGNS_DESC)
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE_DESC:
-            end = offset + _SIZE
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            _, high, middle, low, rest = _split_ordered(buf, offset)
-            return _joined(low ^ 0xFFFF_FFFF, middle ^ 0xFFFF, high ^ 0xFFFF, rest ^ _SIGNS_DESC), end
-        if marker == EMPTY_DESC:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE_DESC:
+            return decode_empty(buf, offset, EMPTY_DESC)
+        end = offset + _SIZE
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        _, high, middle, low, rest = _split_ordered(buf, offset)
+        return _joined(low ^ 0xFFFF_FFFF, middle ^ 0xFFFF, high ^ 0xFFFF, rest ^ _SIGNS_DESC), end
 
 
 UUID: Final = UuidType("uuid", MARSHAL + "UUIDType", 0x0C, fixed_length=_LENGTH, valid_by_length=True)

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from ourodb.cql.types.base import MARSHAL, CqlType, custom_option, not_a_value
-from ourodb.cql.types.ordered import EMPTY, EMPTY_BYTES, VALUE, VALUE_BYTES, bad_marker
+from ourodb.cql.types.ordered import EMPTY_BYTES, VALUE, VALUE_BYTES, decode_empty
 from ourodb.cql.types.vint import decode_unsigned_vint, encode_unsigned_vint
 from ourodb.errors import InvalidRequest
 
@@ -149,18 +149,15 @@ class VectorType(CqlType):
         return VALUE_BYTES + b"".join([encode(element) for element in self.split(self.in_type_order(value))])
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            decode = self.element.decode_ordered
-            elements = []
-            offset += 1
-            for _ in range(self.dimension):
-                element, offset = decode(buf, offset)
-                elements.append(element)
-            return self.join(elements), offset
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        decode = self.element.decode_ordered
+        elements = []
+        offset += 1
+        for _ in range(self.dimension):
+            element, offset = decode(buf, offset)
+            elements.append(element)
+        return self.join(elements), offset
 
     def _extraneous(self, count: int) -> InvalidRequest:
         return InvalidRequest(f"Unexpected {count} extraneous bytes after {self.cql_name} value")
