@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 
@@ -74,7 +74,3 @@ class Access:
             for each in with_parents(resource)
             for role in roles
         )
-
-    def members(self, name: str) -> Iterator[str]:
-        """Yield the names of a role's direct members."""
-        return (role.name for role in self.roles.values() if name in role.member_of)

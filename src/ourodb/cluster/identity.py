@@ -29,9 +29,7 @@ class Identity:
     """A node's identity, as read at its start.
 
     Attributes:
-        tokens: the start of the node's ranges, decimal, ascending.
         counter_incarnation: of this run of the node.
-        paging_key: 32 bytes.
         was_clean: the node's last run ended with a clean stop (or this is its first run).
         had_former_peers: nodes of release 1 may have been members when the node last ran.
         asked: the security that it required of its clients (``auth.demands``) when it last served them. Empty: it
@@ -40,9 +38,7 @@ class Identity:
     """
 
     host_id: UUID
-    tokens: tuple[str, ...]
     counter_incarnation: int
-    paging_key: bytes
     was_clean: bool
     had_former_peers: bool
     asked: str | None = None
@@ -54,6 +50,7 @@ class _Stored(msgspec.Struct):
     tokens: list[int]
     counter_incarnation: int
     paging_key: bytes
+    """This release reads neither it nor ``tokens``; both belong to the format."""
     has_former_peers: bool = True
     """Release 1 doesn't write this field."""
     asked: str | None = None
@@ -86,9 +83,7 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
     store.settle()
     return Identity(
         UUID(bytes=stored.host_id),
-        tuple(map(str, stored.tokens)),
         stored.counter_incarnation,
-        stored.paging_key,
         was_clean,
         stored.has_former_peers,
         stored.asked,

@@ -289,8 +289,6 @@ CLOCK_PING_MS: Final = 5_000
 CLOCK_PINGS_PER_ROUND: Final = 8
 """Peers whose clocks are sampled in one round."""
 
-ROUND_TRIPS_MAX: Final = 64
-"""Round trips to a peer that percentiles are taken from."""
 
 assert GOSSIP_DIGEST_NODES_MAX * 2 * 32 + GOSSIP_DELTA_BYTES_MAX < GOSSIP_BODY_BYTES_MAX
 assert 2 * GOSSIP_STATE_BYTES_MAX <= GOSSIP_DELTA_BYTES_MAX

@@ -55,11 +55,6 @@ class SimClock:
             return self._wall_ahead_us + self._local_ns // 1000
         return self._wall_ahead_us + self.monotonic_ns() // 1000
 
-    @property
-    def offset_us(self) -> int:
-        """The wall clock's current error."""
-        return self.wall_us() - EPOCH_US - self._loop.now_ns // 1000
-
     def real_ns(self, local_ns: int) -> int:
         """Return the virtual time in which this clock advances by ``local_ns``."""
         return -(-local_ns * MILLION // (MILLION + self.drift_ppm))

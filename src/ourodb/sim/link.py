@@ -283,7 +283,6 @@ class Lane:
             return
         was_steady = self._age_ns() > STEADY_NS
         self._reset()
-        self._network.resets += 1
         if was_steady:
             self.link.lost(self.number)
         else:

@@ -123,7 +123,6 @@ class Network:
         loop, trace, chance: the world's.
         machines: by address.
         between_data_centers: the latency between machines in different data centres.
-        resets: connections lost so far.
         is_whole: no path is cut, and all machines have power.
         is_impaired: some path is impaired.
         impaired: packets that an ``Impairment`` has lost or queued.
@@ -135,7 +134,6 @@ class Network:
         self.chance = chance
         self.machines: dict[Address, Host] = {}
         self.between_data_centers = WAN
-        self.resets = 0
         self.is_whole = True
         self.is_impaired = False
         self.impaired = 0

@@ -126,18 +126,6 @@ def test_everybody_is_asked_in_turn_and_often_at_first() -> None:
     assert skews.due(3_000 + CLOCK_PING_MS, [PEER]) == [PEER]
 
 
-def test_percentiles() -> None:
-    skews = Skews()
-    assert skews.percentile_us(99) is None
-    for time_us in range(10, 510, 10):
-        ping(skews, 0, time_us, 0)
-    ping(skews, 0, 10_000, 0, node=OTHER)
-    assert skews.percentile_us(50, PEER) == 250
-    assert skews.percentile_us(100, PEER) == 500
-    assert skews.percentile_us(100) == 10_000
-    assert skews.percentile_us(50, NodeId(9)) is None
-
-
 def test_who_left_is_forgotten() -> None:
     skews = Skews()
     ping(skews, 0, 100, 100)

@@ -16,6 +16,9 @@ from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
+from ourodb.cluster.raft.leadership import Timing
+from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import (
     Append,
     AppendReply,
@@ -33,19 +36,7 @@ from ourodb.cluster.raft.messages import (
     encode_message,
     encode_voters,
 )
-from ourodb.cluster.raft.raft import (
-    Apply,
-    Confirmed,
-    Effect,
-    Output,
-    Persist,
-    Raft,
-    Restore,
-    Role,
-    Send,
-    Stored,
-    Timing,
-)
+from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.ports import NodeId, Random
 
 TIMING = Timing(election_ms=1_000, heartbeat_ms=200)

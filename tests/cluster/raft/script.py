@@ -40,6 +40,8 @@ from tests.cluster.raft.group import Group, Letter, Machine, bootstrap
 
 from ourodb import limits
 from ourodb.cluster.raft import messages
+from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
+from ourodb.cluster.raft.log import Stored, force_voters
 from ourodb.cluster.raft.messages import (
     Append,
     AppendReply,
@@ -57,17 +59,6 @@ from ourodb.cluster.raft.messages import (
     decode_message,
     decode_voters,
     encode_message,
-)
-from ourodb.cluster.raft.raft import (
-    Apply,
-    Confirmed,
-    Effect,
-    Output,
-    Persist,
-    Restore,
-    Send,
-    Stored,
-    force_voters,
 )
 from ourodb.ports import NodeId
 

@@ -23,8 +23,9 @@ from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import Submissions
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft import leadership, raft
+from ourodb.cluster.raft.effects import Output
 from ourodb.cluster.raft.messages import Entry, EntryKind, Message, PreVote, PreVoteReply, Vote
-from ourodb.cluster.raft.raft import Output, Raft
+from ourodb.cluster.raft.raft import Raft
 from ourodb.cluster.topology import placement
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.strategies import Zone

@@ -9,5 +9,5 @@ probed directly. Gossip decides nothing: the metadata log says which nodes are m
     messages, columns       SYN, ACK and ACK2 as bytes
     liveness, phi           UP and DOWN; the failure detector
     features                the feature levels of the releases, and which members lack one
-    skew, common_time       clock offsets and round trips; the median clock
+    skew, common_time       clock offsets; the median clock
 """

@@ -8,14 +8,11 @@ the shortest and errs least, so of the last few measurements the one with the sh
 When a clock was stepped, ours or the peer's, measurements before and after contradict each other by more than
 both can err; then the old ones are forgotten, so that a step shows at once.
 
-The times of round trips are also kept as such: they tell which peers are near.
-
 Source: RFC 5905 (NTP version 4), sections 8 and 10.
 """
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -26,7 +23,6 @@ from ourodb.limits import (
     CLOCK_SAMPLE_MS_MAX,
     CLOCK_SAMPLES_MAX,
     CLOCK_SKEW_WARNING_MS,
-    ROUND_TRIPS_MAX,
 )
 from ourodb.ports import NodeId
 
@@ -65,13 +61,12 @@ class Measured:
     """
 
     offsets: deque[Offset] = field(default_factory=lambda: deque(maxlen=CLOCK_SAMPLES_MAX))
-    round_trips_us: deque[int] = field(default_factory=lambda: deque(maxlen=ROUND_TRIPS_MAX))
     asked_ms: int = NEVER_MS
     is_warned: bool = False
 
 
 class Skews:
-    """The clock offsets and round trips of one node's peers."""
+    """The clock offsets of one node's peers."""
 
     __slots__ = ("_measured",)
 
@@ -117,7 +112,6 @@ class Skews:
         if any(offset.contradicts(earlier) for earlier in known.offsets):
             known.offsets.clear()
         known.offsets.append(offset)
-        known.round_trips_us.append(round_trip_us)
         was_warned = known.is_warned
         best = min(known.offsets, key=lambda offset: offset.error_us)
         known.is_warned = best.is_beyond(CLOCK_SKEW_WARNING_MS)
@@ -138,15 +132,6 @@ class Skews:
             if offset is not None and offset.is_beyond(limit_ms):
                 found.append((node, offset))
         return found
-
-    def percentile_us(self, percent: float, node: NodeId | None = None) -> int | None:
-        """A percentile of the recent round trips, to this peer or to all; None if there were none."""
-        of = self._measured.values() if node is None else filter(None, (self._measured.get(node),))
-        round_trips_us = sorted(time_us for known in of for time_us in known.round_trips_us)
-        if not round_trips_us:
-            return None
-        rank = math.ceil(len(round_trips_us) * percent / 100)
-        return round_trips_us[max(0, rank - 1)]
 
     def keep(self, nodes: Iterable[NodeId]) -> None:
         """Forget all peers but these."""

@@ -38,6 +38,7 @@ from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Output, Persist, Restore, Send
+from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import (
     Entry,
@@ -47,7 +48,7 @@ from ourodb.cluster.raft.messages import (
     decode_voters,
     encode_message,
 )
-from ourodb.cluster.raft.raft import Raft, Role, Timing
+from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.errors import OuroError, Overloaded, ProtocolError, StoreDamaged, StoreError
 from ourodb.peer.messages import Verb
 from ourodb.ports import NodeId, Ports

@@ -40,9 +40,9 @@ from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.metadata.voters import VoterUpkeep
+from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored, force_voters
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters
-from ourodb.cluster.raft.raft import Timing
 from ourodb.errors import InvalidRequest, OuroError, ProtocolError, StoreDamaged
 from ourodb.peer.messages import FAILED, REPLY, Verb
 from ourodb.ports import Address, Link, NodeId, Ports, Timer

@@ -24,9 +24,9 @@ from enum import Enum
 from typing import Any, Final
 
 from ourodb import limits
-from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
+from ourodb.cluster.raft.effects import Output, Persist
 from ourodb.cluster.raft.leadership import Leadership, Timing, majority
-from ourodb.cluster.raft.log import Log, Stored, force_voters
+from ourodb.cluster.raft.log import Log, Stored
 from ourodb.cluster.raft.messages import (
     Append,
     AppendReply,
@@ -46,22 +46,6 @@ from ourodb.cluster.raft.messages import (
 from ourodb.cluster.raft.pending import Pending
 from ourodb.cluster.raft.rounds import Rounds
 from ourodb.ports import NodeId, Random
-
-__all__ = [
-    "MOVES",
-    "Apply",
-    "Confirmed",
-    "Effect",
-    "Output",
-    "Persist",
-    "Raft",
-    "Restore",
-    "Role",
-    "Send",
-    "Stored",
-    "Timing",
-    "force_voters",
-]
 
 
 class Role(Enum):

@@ -308,11 +308,8 @@ class TermArgument:
         name = self.table.name if self.table is not None else ""
         return test(self.term, ColumnSpec(keyspace, name, "argument", type), self.context)
 
-    def exact_type(self) -> CqlType | None:
-        return exact_type(self.term, self.context, self.table)
-
     def compatible_type(self) -> CqlType | None:
-        return _likely_type(self.term) or self.exact_type()
+        return _likely_type(self.term) or exact_type(self.term, self.context, self.table)
 
     @property
     def list_length(self) -> int | None:

@@ -65,7 +65,6 @@ class Modification:
         key: the one row it is about, or None; then ``restrictions`` say which partitions and rows.
         operations: none in a DELETE of whole rows.
         timestamp, ttl: of USING.
-        only_statics: it changes nothing but static columns.
     """
 
     kind: ModificationKind
@@ -78,7 +77,6 @@ class Modification:
     conditions: tuple[Condition, ...]
     if_exists: bool
     if_not_exists: bool
-    only_statics: bool
 
     @property
     def is_conditional(self) -> bool:
@@ -190,7 +188,6 @@ def _inserted(
         (),
         False,
         statement.if_not_exists,
-        only_statics,
     )
 
 
@@ -242,7 +239,6 @@ def _update(statement: ast.Update, table: Table, context: Context) -> Modificati
         conditions,
         statement.if_exists,
         False,
-        only_statics,
     )
 
 
@@ -266,7 +262,6 @@ def _delete(statement: ast.Delete, table: Table, context: Context) -> Modificati
         conditions,
         statement.if_exists,
         False,
-        only_statics,
     )
 
 

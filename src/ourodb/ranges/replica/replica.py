@@ -28,6 +28,7 @@ from ourodb import limits
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Persist, Restore, Send
+from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import (
     Append,
@@ -38,7 +39,7 @@ from ourodb.cluster.raft.messages import (
     Snapshot,
     TimeoutNow,
 )
-from ourodb.cluster.raft.raft import Raft, Role, Timing
+from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
 from ourodb.ports import NodeId, Ports

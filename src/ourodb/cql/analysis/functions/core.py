@@ -46,10 +46,6 @@ class Argument(Protocol):
         """How well the argument fits ``type``."""
         ...
 
-    def exact_type(self) -> CqlType | None:
-        """Its type, where it has but one."""
-        ...
-
     def compatible_type(self) -> CqlType | None:
         """Its type, or the one that it would best be taken for."""
         ...

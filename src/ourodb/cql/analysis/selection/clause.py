@@ -247,9 +247,6 @@ class _SelectedArgument:
     def test(self, type: CqlType) -> Assignment:
         return assignment_of_types(self.type, type)
 
-    def exact_type(self) -> CqlType | None:
-        return self.type
-
     def compatible_type(self) -> CqlType | None:
         return self.type
 
