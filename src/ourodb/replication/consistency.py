@@ -14,6 +14,7 @@ from typing import Final
 
 from ourodb.cql.wire.codes import ANY, CONSISTENCY_NAMES, LOCAL_SERIAL, SERIAL, Consistency
 from ourodb.errors import InvalidRequest, RequestError, Unavailable
+from ourodb.schema.keyspaces import copies
 from ourodb.schema.model import Keyspace, Table
 
 _FIXED: Final = {
@@ -45,9 +46,9 @@ def replicas(keyspace: Keyspace, data_center: str | None = None) -> int:
     strategy = keyspace.replication.strategy.rpartition(".")[2]
     options = keyspace.replication.options
     if strategy == "SimpleStrategy":
-        return _factor(options.get("replication_factor", "1"))
+        return copies(options.get("replication_factor", "1"))
     if strategy == "NetworkTopologyStrategy":
-        factors = {name: _factor(text) for name, text in options.items()}
+        factors = {name: copies(text) for name, text in options.items()}
         return factors.get(data_center, 0) if data_center is not None else sum(factors.values())
     return 1
 
@@ -63,12 +64,7 @@ def quorum(factor: int) -> int:
 def quorums(keyspace: Keyspace) -> Mapping[str, int]:
     """Return the quorum of each data centre that has replicas, as EACH_QUORUM requires."""
     options = keyspace.replication.options
-    return {name: quorum(_factor(text)) for name, text in options.items() if _factor(text)}
-
-
-def _factor(text: str) -> int:
-    # "3/1" is three replicas of which one is transient.
-    return int(text.partition("/")[0])
+    return {name: quorum(copies(text)) for name, text in options.items() if copies(text)}
 
 
 def required(level: int, keyspace: Keyspace, data_center: str) -> int:

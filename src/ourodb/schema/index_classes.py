@@ -47,25 +47,7 @@ _VECTOR: Final = (
 )
 SIMILARITIES: Final = ("cosine", "dot_product", "euclidean")
 
-_ATTACHABLE: Final = (
-    native.ASCII,
-    native.BIGINT,
-    native.BOOLEAN,
-    native.DATE,
-    native.DECIMAL,
-    native.DOUBLE,
-    native.FLOAT,
-    native.INET,
-    native.INT,
-    native.SMALLINT,
-    native.TEXT,
-    native.TIME,
-    native.TIMESTAMP,
-    native.TIMEUUID,
-    native.TINYINT,
-    native.UUID,
-    native.VARINT,
-)
+_ATTACHABLE: Final = frozenset(native.NATIVE_TYPES.values()) - {native.BLOB, native.COUNTER, native.DURATION}
 _TEXTS: Final = (native.TEXT, native.ASCII)
 
 MODES: Final = ("PREFIX", "CONTAINS", "SPARSE")

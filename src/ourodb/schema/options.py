@@ -11,7 +11,7 @@ Source: Apache Cassandra 5, ``TableAttributes``, ``TableParams``, ``CachingParam
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import Any, Final
 
 from ourodb.errors import ConfigurationException
@@ -38,30 +38,7 @@ from ourodb.schema.tombstone_gc import build_tombstone_gc
 BLOOM_FILTER_FP_CHANCE_MIN: Final = 6.71e-05
 """What the largest filter that Cassandra knows would reach."""
 
-KNOWN: Final = (
-    "additional_write_policy",
-    "allow_auto_snapshot",
-    "auto_repair",
-    "bloom_filter_fp_chance",
-    "caching",
-    "cdc",
-    "comment",
-    "compaction",
-    "compression",
-    "crc_check_chance",
-    "default_time_to_live",
-    "extensions",
-    "gc_grace_seconds",
-    "id",
-    "incremental_backups",
-    "max_index_interval",
-    "memtable",
-    "memtable_flush_period_in_ms",
-    "min_index_interval",
-    "read_repair",
-    "speculative_retry",
-    "tombstone_gc",
-)
+KNOWN: Final = (*(option.name for option in fields(TableOptions)), "auto_repair", "id")
 
 _POLICIES: Final = ("speculative_retry", "additional_write_policy")
 _MEMTABLES: Final = ("default", "skiplist", "trie")
@@ -150,8 +127,7 @@ def portable(properties: Properties) -> tuple[dict[str, str | dict[str, str]], s
 
 def _with(properties: Properties, options: TableOptions) -> TableOptions:
     given: dict[str, Any] = {}
-    for name in ("comment",):
-        given[name] = text_of(properties, name)
+    given["comment"] = text_of(properties, "comment")
     for name in ("allow_auto_snapshot", "cdc", "incremental_backups"):
         given[name] = boolean_of(properties, name)
     for name in ("bloom_filter_fp_chance", "crc_check_chance"):
