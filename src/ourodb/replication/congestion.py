@@ -45,22 +45,6 @@ class Congestion:
         on_measured: called after each measurement.
     """
 
-    __slots__ = (
-        "_clock",
-        "_due_ns",
-        "_heard",
-        "_live",
-        "_scheduler",
-        "is_late",
-        "is_measuring",
-        "is_near",
-        "is_stuck",
-        "is_watched",
-        "late_ms",
-        "on_measured",
-        "reply_flags",
-    )
-
     def __init__(self, clock: Clock, scheduler: Scheduler, live: Callable[[], int]) -> None:
         """
         Args:

@@ -332,22 +332,6 @@ def _first(live: Sequence[NodeId], missing: int, level: int) -> list[NodeId]:
 class KeyspaceRoutes:
     """The routes of one keyspace."""
 
-    __slots__ = (
-        "_bounds",
-        "_first",
-        "_made",
-        "_others",
-        "_routes",
-        "_sets",
-        "data_center",
-        "distance",
-        "epoch",
-        "keyspace",
-        "other_keyspace",
-        "peers",
-        "reads_after",
-    )
-
     def __init__(
         self,
         keyspace: Keyspace,

@@ -40,8 +40,6 @@ class Whereabouts:
         nodes: the member at each address.
     """
 
-    __slots__ = ("_links", "_logged", "_transport", "here", "nodes")
-
     def __init__(self, here: Address, links: dict[NodeId, Link], transport: Transport) -> None:
         """
         Args:
@@ -119,8 +117,6 @@ class ChangeOfAddress:
     then neither update could go first.
     """
 
-    __slots__ = ("_host_id", "_is_stopped", "_is_telling", "_metadata", "_native", "_peer", "_scheduler")
-
     def __init__(
         self, metadata: Metadata, scheduler: Scheduler, host_id: UUID, peer: Address, native: Address
     ) -> None:
@@ -176,8 +172,6 @@ class Search:
     but the seeds' host names still resolve. A node that answers proves its identity, and ``Entrance`` records its
     address.
     """
-
-    __slots__ = ("_called", "_peers", "_places", "_scheduler", "_seeds", "_timer", "_transport")
 
     def __init__(
         self,

@@ -29,22 +29,6 @@ class FetchContext:
         reads_ranges: all members know RANGE_READ.
     """
 
-    __slots__ = (
-        "clock",
-        "mismatches",
-        "observe_us",
-        "peers",
-        "places",
-        "reads_named",
-        "reads_ranges",
-        "repairs",
-        "routing",
-        "speculate_after_ms",
-        "speculations",
-        "store",
-        "writes",
-    )
-
     def __init__(
         self,
         peers: Peers,

@@ -24,16 +24,6 @@ class SimClock:
         drift_ppm: parts per million that it runs fast; negative if it runs slow.
     """
 
-    __slots__ = (
-        "_local_ns",
-        "_loop",
-        "_mark_local_ns",
-        "_mark_ns",
-        "_read_ns",
-        "_wall_ahead_us",
-        "drift_ppm",
-    )
-
     def __init__(self, loop: Loop, *, drift_ppm: int = 0, offset_us: int = 0, uptime_ns: int = 0) -> None:
         """``offset_us`` is the wall clock's error, ``uptime_ns`` the monotonic clock's first reading."""
         self._loop = loop

@@ -69,23 +69,6 @@ class TableUse:
         is_written: the table has changed since repair last reset this.
     """
 
-    __slots__ = (
-        "carried_s",
-        "gathered",
-        "gc_grace_s",
-        "has_headers",
-        "incarnation",
-        "indexed",
-        "indexes",
-        "is_marked",
-        "is_written",
-        "past",
-        "purge_mode",
-        "purged_after_s",
-        "stamped_from_s",
-        "watched",
-    )
-
     def __init__(self, incarnation: bytes, gc_grace_s: int, *, has_headers: bool) -> None:
         self.incarnation = incarnation
         self.is_written = True

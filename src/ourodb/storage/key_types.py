@@ -59,8 +59,6 @@ class GrownType(UserType):
         spelled: how many.
     """
 
-    __slots__ = ("_mark", "spelled")
-
     def __init__(self, user_type: UserType, spelled: int) -> None:
         super().__init__(
             user_type.keyspace, user_type.name, user_type.field_names, user_type.components, frozen=True

@@ -94,29 +94,6 @@ class Gossip:
         refusals: count by reason; has each of ``REFUSALS``.
     """
 
-    __slots__ = (
-        "_asked_last",
-        "_born_ms",
-        "_born_s",
-        "_generation_max",
-        "_is_burst_due",
-        "_is_stopping",
-        "_liveness",
-        "_me",
-        "_own",
-        "_random",
-        "_round_ms",
-        "_states",
-        "_wall_s",
-        "bytes_received",
-        "bytes_sent",
-        "messages_received",
-        "messages_sent",
-        "refusals",
-        "rounds",
-        "states",
-    )
-
     def __init__(
         self,
         me: NodeId,

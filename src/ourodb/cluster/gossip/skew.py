@@ -68,8 +68,6 @@ class Measured:
 class Skews:
     """The clock offsets of one node's peers."""
 
-    __slots__ = ("_measured",)
-
     def __init__(self) -> None:
         self._measured: dict[NodeId, Measured] = {}
 

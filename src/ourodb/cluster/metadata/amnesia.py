@@ -41,18 +41,6 @@ class Amnesia:
         on_over: called once this node may vote again, with whether the others had a newer log.
     """
 
-    __slots__ = (
-        "_catch_up",
-        "_consensus",
-        "_is_submitting",
-        "_next_ms",
-        "_peers",
-        "_since_ms",
-        "_submissions",
-        "is_restored",
-        "on_over",
-    )
-
     def __init__(
         self, consensus: Consensus, peers: Peers, submissions: Submissions, catch_up: CatchUp
     ) -> None:

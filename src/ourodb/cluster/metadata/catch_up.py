@@ -25,17 +25,6 @@ from ourodb.ports import Link, NodeId
 class CatchUp:
     """Pulls entries while other members are ahead, and answers the pulls of lagging ones."""
 
-    __slots__ = (
-        "_asked",
-        "_consensus",
-        "_epochs",
-        "_not_before_ms",
-        "_peers",
-        "_since_ms",
-        "_snapshot",
-        "_source",
-    )
-
     def __init__(self, consensus: Consensus, peers: Peers) -> None:
         self._consensus = consensus
         self._peers = peers

@@ -93,12 +93,6 @@ class Consensus:
         is_forgetful: the store comes from a snapshot, so the node must not vote yet (``amnesia``).
     """
 
-    __slots__ = (
-        "_checkpoint", "_driver", "_heard_leader", "_hint", "_host_id", "_is_keeping", "_listeners", "_observer",
-        "_peers", "_ports", "_timing", "_told_epoch", "fault", "is_forgetful", "kept_epoch", "log", "me", "refusal",
-        "view",
-    )  # fmt: skip
-
     def __init__(
         self, ports: Ports, host_id: UUID, peers: Peers, observer: Observer, timing: Timing | None
     ) -> None:

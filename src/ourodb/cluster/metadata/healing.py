@@ -255,18 +255,6 @@ class Healing:
         heal_after_ms: 0: this node suspects no member. Set by the node.
     """
 
-    __slots__ = (
-        "_changed_ms",
-        "_consensus",
-        "_down_since_ms",
-        "_is_submitting",
-        "_next_ms",
-        "_peers",
-        "_planned",
-        "_submissions",
-        "heal_after_ms",
-    )
-
     def __init__(self, consensus: Consensus, peers: Peers, submissions: Submissions) -> None:
         self.heal_after_ms = 0
         self._changed_ms = consensus.now_ms

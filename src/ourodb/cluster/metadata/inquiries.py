@@ -31,18 +31,6 @@ Live = Callable[[tuple[NodeId, ...]], list[NodeId]]
 class Inquiries:
     """This node's rounds of asking the voters for their epochs."""
 
-    __slots__ = (
-        "_asked",
-        "_consensus",
-        "_heard",
-        "_live",
-        "_next",
-        "_peers",
-        "_scheduler",
-        "_until_ms",
-        "_waiting",
-    )
-
     def __init__(self, consensus: Consensus, peers: Peers, scheduler: Scheduler, live: Live) -> None:
         self._consensus = consensus
         self._peers = peers

@@ -55,12 +55,6 @@ VERBS = frozenset({Verb.RAFT, Verb.PROPOSE, Verb.PULL, Verb.AWAIT_EPOCH, Verb.JO
 class Metadata:
     """The interface of the metadata log to the rest of the node."""
 
-    __slots__ = (
-        "_admissions", "_catch_up", "_check_ms", "_checked", "_consensus", "_healing", "_inquiries",
-        "_joining", "_moves", "_peers", "_placing", "_ports", "_proposals", "_recollection", "_submissions", "_timer",
-        "_timer_ms", "_upkeep", "_waiters",
-    )  # fmt: skip
-
     def __init__(
         self,
         ports: Ports,

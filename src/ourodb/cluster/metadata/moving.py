@@ -58,26 +58,6 @@ class MoveUpkeep:
         voters_are_at_rest: whether no change of the voters is pending; set by ``Metadata``.
     """
 
-    __slots__ = (
-        "_able",
-        "_able_since_ms",
-        "_consensus",
-        "_down_since_ms",
-        "_is_submitting",
-        "_known_since_ms",
-        "_looked_at",
-        "_missing_since_ms",
-        "_move",
-        "_peers",
-        "_submissions",
-        "_wishes",
-        "_wishes_since_ms",
-        "applied_epoch",
-        "hands_over",
-        "hints_of",
-        "voters_are_at_rest",
-    )
-
     def __init__(self, consensus: Consensus, peers: Peers, submissions: Submissions) -> None:
         self.applied_epoch: Callable[[NodeId], int] = lambda node: 0
         self.hints_of: Callable[[NodeId], int] = lambda node: 0

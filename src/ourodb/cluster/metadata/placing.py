@@ -35,17 +35,6 @@ class Placing:
         all_know: whether all members have a feature level; set by the node.
     """
 
-    __slots__ = (
-        "_consensus",
-        "_down_since_ms",
-        "_is_submitting",
-        "_key",
-        "_left",
-        "_peers",
-        "_submissions",
-        "all_know",
-    )
-
     def __init__(self, consensus: Consensus, peers: Peers, submissions: Submissions) -> None:
         self.all_know: Callable[[int], bool] = lambda level: False
         self._consensus = consensus

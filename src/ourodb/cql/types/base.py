@@ -63,28 +63,6 @@ class CqlType(ABC):
         validator: ``validate`` as a plain function for hot paths; None when any bytes are valid.
     """
 
-    __slots__ = (
-        "_hash",
-        "_structure",
-        "allows_empty",
-        "bare_class_name",
-        "class_name",
-        "cql_name",
-        "fixed_length",
-        "is_collection",
-        "is_counter",
-        "is_multicell",
-        "needs_ordering",
-        "nesting",
-        "normalizes",
-        "option",
-        "parts",
-        "references_counter",
-        "references_duration",
-        "valid_by_length",
-        "validator",
-    )
-
     def __init__(
         self,
         structure: tuple[Any, ...],
@@ -249,8 +227,6 @@ class CqlType(ABC):
 
 class SimpleType(CqlType):
     """A type without others inside it."""
-
-    __slots__ = ()
 
     def __init__(self, cql_name: str, class_name: str, code: int | None, **traits: Any) -> None:
         """

@@ -45,8 +45,6 @@ class CollectionType(CqlType):
         element: type of the elements of a list or set, of the values of a map: what its cells hold.
     """
 
-    __slots__ = ("element",)
-
     def __init__(
         self, kind: str, marshal_class: str, code: int, parts: tuple[CqlType, ...], frozen: bool
     ) -> None:
@@ -75,8 +73,6 @@ class CollectionType(CqlType):
 
 class _SequenceType(CollectionType):
     """What lists and sets share."""
-
-    __slots__ = ()
 
     _kind: str
     _brackets: str
@@ -140,8 +136,6 @@ class _SequenceType(CollectionType):
 class ListType(_SequenceType):
     """Objects: any iterable in, list out."""
 
-    __slots__ = ()
-
     _kind = "list"
     _brackets = "[]"
 
@@ -162,8 +156,6 @@ class ListType(_SequenceType):
 
 class SetType(_SequenceType):
     """Objects: any iterable in, list in type order out."""
-
-    __slots__ = ()
 
     _kind = "set"
     _brackets = "{}"
@@ -202,8 +194,6 @@ class MapType(CollectionType):
     Attributes:
         key: type of the keys. That of the values is ``element``.
     """
-
-    __slots__ = ("key",)
 
     def __init__(self, key: CqlType, value: CqlType, *, frozen: bool = False) -> None:
         super().__init__("map", "MapType", 0x21, (key, value), frozen)

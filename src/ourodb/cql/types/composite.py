@@ -40,8 +40,6 @@ class _ComponentsType(CqlType):
         components: types of the components.
     """
 
-    __slots__ = ("components",)
-
     components: tuple[CqlType, ...]
 
     def split(self, value: bytes) -> list[bytes | None]:
@@ -143,8 +141,6 @@ class _ComponentsType(CqlType):
 class TupleType(_ComponentsType):
     """Always frozen. Objects: a sequence with None for nulls in, a tuple of full length out."""
 
-    __slots__ = ()
-
     def __init__(self, components: Sequence[CqlType]) -> None:
         self.components = tuple(component.frozen() for component in components)
         if not self.components:
@@ -188,8 +184,6 @@ class UserType(_ComponentsType):
         keyspace, name: whose. ``cql_name`` has only the name: a type can only be used in its keyspace.
         field_names: of the components, in order.
     """
-
-    __slots__ = ("_field_indexes", "field_names", "keyspace", "name")
 
     def __init__(
         self,

@@ -70,8 +70,6 @@ class Duration(NamedTuple):
 class DurationType(BytesOrderedType):
     """Objects: Duration, or any such triple in."""
 
-    __slots__ = ()
-
     def validate(self, value: bytes) -> None:
         if len(value) < 3:
             raise InvalidRequest(f"Expected at least 3 bytes for a duration ({len(value)})")

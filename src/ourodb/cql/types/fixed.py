@@ -50,18 +50,6 @@ class FixedIntegerType(SimpleType):
         least, greatest: range of the objects.
     """
 
-    __slots__ = (
-        "_firsts",
-        "_firsts_desc",
-        "_heads",
-        "_heads_desc",
-        "_is_signed",
-        "_length",
-        "_size",
-        "greatest",
-        "least",
-    )
-
     wrong_length: ClassVar[str] = "Expected {length} or 0 byte int ({found})"
 
     def __init__(
@@ -145,26 +133,22 @@ class FixedIntegerType(SimpleType):
 
 
 class TinyIntType(FixedIntegerType):
-    __slots__ = ()
     wrong_length = "Expected 1 byte for a tinyint ({found})"
 
 
 class SmallIntType(FixedIntegerType):
-    __slots__ = ()
     wrong_length = "Expected 2 bytes for a smallint ({found})"
 
 
 class BigIntType(FixedIntegerType):
     """bigint and counter."""
 
-    __slots__ = ()
     wrong_length = "Expected 8 or 0 byte long ({found})"
 
 
 class TimestampType(FixedIntegerType):
     """Objects: milliseconds since the Unix epoch."""
 
-    __slots__ = ()
     wrong_length = "Expected 8 or 0 byte long for date ({found})"
 
     def parse(self, text: str) -> bytes:
@@ -189,7 +173,6 @@ class TimestampType(FixedIntegerType):
 class DateType(FixedIntegerType):
     """Objects: days, unsigned, with the Unix epoch at 2**31."""
 
-    __slots__ = ()
     wrong_length = "Expected 4 byte long for date ({found})"
 
     def parse(self, text: str) -> bytes:
@@ -221,7 +204,6 @@ class DateType(FixedIntegerType):
 class TimeType(FixedIntegerType):
     """Objects: nanoseconds since midnight."""
 
-    __slots__ = ()
     wrong_length = "Expected 8 byte long for time ({found})"
 
     def encode(self, obj: Any) -> bytes:

@@ -34,8 +34,6 @@ _POSITIVE_FIRSTS: Final = tuple(bytes((byte,)) for byte in range(0x80))
 class FloatingType(SimpleType):
     """Objects: float."""
 
-    __slots__ = ("_digits_max", "_length", "_nan", "_struct")
-
     def __init__(self, cql_name: str, marshal_class: str, code: int, format_: str, digits_max: int) -> None:
         """
         Args:
@@ -128,8 +126,6 @@ class FloatingType(SimpleType):
 
 class BooleanType(SimpleType):
     """Objects: bool. On the wire one byte; all but 0 are true."""
-
-    __slots__ = ()
 
     def validate(self, value: bytes) -> None:
         if len(value) > 1:

@@ -29,8 +29,6 @@ _IPV6_REST: Final = 0x02
 class InetType(SimpleType):
     """Objects: ipaddress.IPv4Address and IPv6Address."""
 
-    __slots__ = ()
-
     def validate(self, value: bytes) -> None:
         if len(value) not in (0, 4, 16):
             raise InvalidRequest(f"Expected 4 or 16 byte inetaddress; got {value.hex()}")

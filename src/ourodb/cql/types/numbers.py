@@ -70,8 +70,6 @@ _EXACT: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 class VarintType(SimpleType):
     """Objects: int."""
 
-    __slots__ = ()
-
     def validate(self, value: bytes) -> None:
         pass
 
@@ -113,8 +111,6 @@ class VarintType(SimpleType):
 
 class DecimalType(SimpleType):
     """Objects: Decimal; also int in."""
-
-    __slots__ = ()
 
     def validate(self, value: bytes) -> None:
         if 0 < len(value) < 4:

@@ -12,8 +12,6 @@ from ourodb.errors import InvalidRequest
 class BytesOrderedType(SimpleType):
     """The order of text, ascii, blob and custom types."""
 
-    __slots__ = ()
-
     def encode_ordered(self, value: bytes) -> bytes:
         return encode_bytes(value)
 
@@ -32,8 +30,6 @@ class BytesOrderedType(SimpleType):
 
 class TextType(BytesOrderedType):
     """text, which CQL also calls varchar. Objects: str. '' is the empty value."""
-
-    __slots__ = ()
 
     def validate(self, value: bytes) -> None:
         if not value.isascii():
@@ -60,8 +56,6 @@ class TextType(BytesOrderedType):
 
 class AsciiType(BytesOrderedType):
     """Objects: str. '' is the empty value."""
-
-    __slots__ = ()
 
     def validate(self, value: bytes) -> None:
         if not value.isascii():
@@ -95,8 +89,6 @@ class AsciiType(BytesOrderedType):
 class BlobType(BytesOrderedType):
     """Objects: bytes. 0x is the empty value. ``parse`` takes the hex digits without the 0x."""
 
-    __slots__ = ()
-
     def validate(self, value: bytes) -> None:
         pass
 
@@ -114,8 +106,6 @@ class BlobType(BytesOrderedType):
 
 class CustomType(BlobType):
     """A type known only by its Java class: bytes to us, in byte order."""
-
-    __slots__ = ()
 
     def __init__(self, class_name: str) -> None:
         super().__init__(f"'{class_name}'", class_name, None, any_bytes=True)

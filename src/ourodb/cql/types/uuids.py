@@ -49,8 +49,6 @@ _SIGNS_DESC: Final = 0x7F7F_7F7F_7F7F_7F7F
 class UuidType(SimpleType):
     """Objects: uuid.UUID."""
 
-    __slots__ = ()
-
     def validate(self, value: bytes) -> None:
         if len(value) != _LENGTH and value:
             raise InvalidRequest(f"UUID should be 16 or 0 bytes ({len(value)})")
@@ -104,8 +102,6 @@ class UuidType(SimpleType):
 
 class TimeUuidType(UuidType):
     """Objects: uuid.UUID of version 1."""
-
-    __slots__ = ()
 
     def validate(self, value: bytes) -> None:
         if len(value) != _LENGTH:

@@ -34,8 +34,6 @@ class VectorType(CqlType):
         dimension: their number.
     """
 
-    __slots__ = ("_element_length", "dimension", "element")
-
     def __init__(self, element: CqlType, dimension: int) -> None:
         if dimension <= 0:
             raise InvalidRequest(f"vectors may only have positive dimensions; given {dimension}")

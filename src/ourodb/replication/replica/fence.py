@@ -35,8 +35,6 @@ class Fence:
         epoch: of the last stage or relevant schema change; a request from this epoch on is never refused.
     """
 
-    __slots__ = ("_base", "_keyspaces", "_move", "_ranges", "_stages", "epoch")
-
     def __init__(self, view: ClusterView) -> None:
         self._base = view.moved
         self._move: tuple[int, int] | None = None
