@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
+from itertools import groupby
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.row_values import row_value
@@ -107,17 +108,11 @@ def compile_values(functions: Sequence[Callable[[LiveRow], bytes | None]]) -> En
 def compile_columns(columns: Sequence[Column]) -> EncodeRow:
     """The row of plain columns."""
     blocks: list[EncodeRow] = []
-    run: list[Column] = []
-    for column in (*columns, None):
-        if column is not None and _is_simple_regular(column):
-            run.append(column)
-            continue
-        if run:
-            blocks.append(_regular_block(run))
-            run = []
-        if column is not None:
-            blocks.append(_single(column))
-    blocks = _merge_keys(columns, blocks)
+    for is_regular, run in groupby(columns, _is_simple_regular):
+        if is_regular:
+            blocks.append(_regular_block(list(run)))
+        else:
+            blocks.append(compile_values([row_value(column) for column in run]))
     if len(blocks) == 1:
         return blocks[0]
     if len(blocks) == 2:
@@ -128,58 +123,6 @@ def compile_columns(columns: Sequence[Column]) -> EncodeRow:
 
 def _is_simple_regular(column: Column) -> bool:
     return column.kind is ColumnKind.REGULAR and not column.type.is_multicell
-
-
-def _single(column: Column) -> EncodeRow:
-    get = row_value(column)
-
-    def encode(row: LiveRow) -> bytes:
-        value = get(row)
-        return NULL if value is None else _pack_int(len(value)) + value
-
-    return encode
-
-
-def _merge_keys(columns: Sequence[Column], blocks: list[EncodeRow]) -> list[EncodeRow]:
-    """One block for a run of partition and clustering columns at the beginning, as most selections have."""
-    partition: list[int] = []
-    clustering: list[int] = []
-    for column in columns:
-        if column.kind is ColumnKind.PARTITION_KEY and not clustering:
-            partition.append(column.position)
-        elif column.kind is ColumnKind.CLUSTERING:
-            clustering.append(column.position)
-        else:
-            break
-    count = len(partition) + len(clustering)
-    if count < 2:
-        return blocks
-    return [_key_block(partition, clustering), *blocks[count:]]
-
-
-def _key_block(partition: list[int], clustering: list[int]) -> EncodeRow:
-    nulls = NULL * len(clustering)
-    last: list[object] = [None, b""]
-
-    def encode(row: LiveRow) -> bytes:
-        # Rows of one partition come together: its cells are made once.
-        if row.partition is not last[0]:
-            values = row.partition.values
-            made = b"".join([_pack_int(len(values[index])) + values[index] for index in partition])
-            last[0], last[1] = row.partition, made
-        parts: bytes = last[1]  # type: ignore[assignment]
-        if row.clustering_key is None:
-            return parts + nulls
-        found = row.clustering
-        for index in clustering:
-            if index < len(found):
-                value = found[index]
-                parts += _pack_int(len(value)) + value
-            else:
-                parts += NULL
-        return parts
-
-    return encode
 
 
 def _regular_block(columns: Sequence[Column]) -> EncodeRow:
