@@ -27,18 +27,18 @@ from ourodb.cql.syntax.ast import (
     SetElement,
     SetField,
     SubtractFromColumn,
-    Term,
     Truncate,
     TypeHint,
     Update,
     Use,
 )
-from ourodb.cql.syntax.lexer import EOF, IDENT, INTEGER, STRING
+from ourodb.cql.syntax.lexer import EOF, INTEGER, STRING
 from ourodb.cql.syntax.parser.cursor import (
     Cursor,
     column,
     column_ahead,
     if_not_exists,
+    in_parentheses,
     integer_or_marker,
     keyspace_name,
     marker,
@@ -133,40 +133,16 @@ def insert(c: Cursor) -> Insert | InsertJson:
     read: Insert | InsertJson
     if c.accept("K_JSON"):
         read = InsertJson(table, _json_value(c), _default_unset(c))
-    elif c.accept("("):
-        read = Insert(table, _inserted_columns(c), _inserted_values(c))
+    elif c.tags[c.at] == "(":
+        columns = in_parentheses(c, column)
+        c.expect("K_VALUES")
+        read = Insert(table, columns, in_parentheses(c, term))
     else:
         raise c.no_viable()
     read.if_not_exists = if_not_exists(c)
     if c.accept("K_USING"):
         read.timestamp, read.ttl = _using(c)
     return read
-
-
-def _inserted_columns(c: Cursor) -> tuple[str, ...]:
-    tags, texts = c.tags, c.texts
-    columns = []
-    while True:
-        if tags[c.at] == IDENT:
-            columns.append(texts[c.at].lower())
-            c.at += 1
-        else:
-            columns.append(column(c))
-        if tags[c.at] != ",":
-            c.expect(")")
-            return tuple(columns)
-        c.at += 1
-
-
-def _inserted_values(c: Cursor) -> tuple[Term, ...]:
-    c.expect("K_VALUES", "(")
-    tags = c.tags
-    values = [term(c)]
-    while tags[c.at] == ",":
-        c.at += 1
-        values.append(term(c))
-    c.expect(")")
-    return tuple(values)
 
 
 def _default_unset(c: Cursor) -> bool:
