@@ -16,7 +16,7 @@ from operator import itemgetter
 
 from ourodb.schema.model import Table
 from ourodb.schema.types import fields_in_keys
-from ourodb.storage.counter import SHARD_BYTES
+from ourodb.storage.counter import SHARD_BYTES, counted_at
 from ourodb.storage.keys import ELEMENT_MARK, HEADER, ROW, ROW_BYTE, STATIC_ELEMENT, TableKeys
 from ourodb.storage.mutation import KeyedRecord, Mutation
 from ourodb.storage.record import (
@@ -184,6 +184,4 @@ class Adapter:
 def _counted_by(shard: bytes, latest_us: int) -> bytes:
     """Return a counter's shard with its clock capped."""
     (clock,) = _CLOCK.unpack_from(shard, _CLOCK_AT)
-    if clock <= latest_us:
-        return shard
-    return shard[:_CLOCK_AT] + _CLOCK.pack(latest_us) + shard[_CLOCK_AT + _CLOCK.size :]
+    return counted_at(shard, min(clock, latest_us))

@@ -155,24 +155,6 @@ def test_equal_sets_are_one_object(members: list[Member], replication: Replicati
     assert ring.placement(alike) is placement
 
 
-@given(
-    rings(), replications, st.tuples(tokens, st.binary(max_size=3)), st.tuples(tokens, st.binary(max_size=3))
-)
-def test_ranges_between(
-    members: list[Member], replication: Replication, start: tuple[int, bytes], end: tuple[int, bytes]
-) -> None:
-    placement = Ring(members).placement(replication)
-    first, last = position(*start), position(*end)
-    for until in (last, None):
-        expected = []
-        for begin, stop, held in placement.ranges():
-            begin = max(begin, first)
-            stop = until if stop is None else stop if until is None else min(stop, until)
-            if stop is None or begin < stop:
-                expected.append((begin, stop, held))
-        assert list(placement.ranges_between(first, until)) == expected
-
-
 @given(rings(), replications)
 def test_shares_add_up(members: list[Member], replication: Replication) -> None:
     ring = Ring(members)

@@ -126,21 +126,7 @@ class Placement:
 
     def ranges(self) -> Iterator[tuple[bytes, bytes | None, ReplicaSet]]:
         """(start, end, replicas of [start, end)) in position order, without gaps; the last end is None."""
-        return self.ranges_between(FIRST_BOUND, None)
-
-    def ranges_between(
-        self, start: bytes, end: bytes | None
-    ) -> Iterator[tuple[bytes, bytes | None, ReplicaSet]]:
-        """As ``ranges``, cut to the positions [start, end); an end of None is the end of all positions."""
-        index = bisect_right(self.bounds, start)
-        while end is None or start < end:
-            bound = self.bounds[index] if index < len(self.bounds) else None
-            if bound is None or (end is not None and end <= bound):
-                yield start, end, self.sets[index]
-                return
-            yield start, bound, self.sets[index]
-            start = bound
-            index += 1
+        return zip((FIRST_BOUND, *self.bounds), (*self.bounds, None), self.sets, strict=True)
 
     def token_ranges(self) -> list[TokenRange]:
         """All token ranges in ring order; the first wraps around."""

@@ -23,9 +23,8 @@ bytes a client sends, in time and memory bounded by their length; order is Cassa
 
 from __future__ import annotations
 
-from ourodb.cql.types.base import CqlType, Validator
+from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import (
-    CollectionType,
     ListType,
     MapType,
     SetType,
@@ -37,7 +36,7 @@ from ourodb.cql.types.collection import (
 from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.duration import Duration
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
-from ourodb.cql.types.names import UdtResolver, build, native_type, parse_class_name, parse_type
+from ourodb.cql.types.names import build, native_type, parse_class_name, parse_type
 from ourodb.cql.types.native import (
     ASCII,
     BIGINT,
