@@ -119,8 +119,9 @@ def test_what_is_kept_is_bounded(cold: ColdStore) -> None:
     cold.restart()
     for key in KEYS[:count]:
         cold.fetch(key)
-    assert cold.store.get(DATA, KEYS[count - 1]) == value
-    assert cold.store.get(DATA, KEYS[0]) is LATER
+    assert KEYS[count - 1] in cold.store._cached
+    assert KEYS[0] not in cold.store._cached
+    assert cold.store.get(DATA, KEYS[0]) == value
 
 
 def test_fetches_end_in_their_order_and_damage_fails_only_its_own(cold: ColdStore) -> None:

@@ -84,6 +84,14 @@ def test_rows_that_no_cache_holds_together_are_written(cold, timestamp, is_one_p
     assert [value.endswith(b"new") for value in stored] == [timestamp > 10] * 40
 
 
+def test_a_hint_onto_rows_that_no_cache_holds_together_is_written(cold):
+    chance = random.Random(1)
+    writes, store, scheduler = cold(spread(40, 10, lambda: chance.randbytes(100_000)))
+    writes.mend(spread(40, 20, lambda: b"new"), NOW, lambda error: None)
+    scheduler.run_until(lambda: bool(writes._unsettled))
+    assert [value.endswith(b"new") for _, value in store.scan(DATA, b"", b"\xff")] == [True] * 40
+
+
 def test_many_partitions_wait_a_few_times_only(cold):
     count, chance = 5 * limits.FETCHES_AT_ONCE_MAX, random.Random(1)
     writes, _, scheduler = cold(spread(count, 10, lambda: chance.randbytes(9_000)), 16 << 20)

@@ -310,6 +310,9 @@ APPLIED_RECORDS_MAX: Final = FETCHES_AT_ONCE_MAX
 FETCHED_BYTES_MAX: Final = 16 * MIB
 """Values fetched from disk that the store caches for callers that wait for several: the least size of its row cache."""
 
+FETCHED_KEYS_MAX: Final = 65_536
+"""Fetched keys that the store reads directly once they have left its row cache: at least the rows of one batch."""
+
 ROW_CACHE_BYTES: Final = 128 * MIB
 """Records that were read lately, with their keys and what Python needs for both."""
 

@@ -20,7 +20,8 @@ sync a log with a cut-off write.
 cache and are read at once. Beyond that the store times its gets, since many still hit the page cache. Once they are
 slow, a key of DATA that isn't in the engine's memory returns LATER, and a thread reads it (``readers``); after some
 hundred gets the store tries a direct one again. A fetched value goes into the cache of records (``row_cache``), so the
-retried request finds it even if it is too large for the engine's cache, or if many other keys are fetched too.
+retried request finds it even if it is too large for the engine's cache, or if many other keys are fetched too. If
+a write needs more rows than that cache holds, those that have left it are read directly, from the page cache.
 """
 
 from __future__ import annotations
@@ -258,7 +259,7 @@ class RocksStore:
         """Ask the engine for a key of DATA, and offer its answer to the cache."""
         value: bytes | None
         try:
-            if not self._may_be_cold:
+            if not self._may_be_cold or self._cache.was_kept(key):
                 value = self._gets[DATA](key)
             elif self._wary_gets == 0 and not self.always_cold:
                 started_ns = time.perf_counter_ns()

@@ -37,7 +37,7 @@ class RowCache:
         size_bytes: the memory that they take.
     """
 
-    __slots__ = ("_bytes_max", "_is_full", "_passed_over", "records", "size_bytes")
+    __slots__ = ("_bytes_max", "_is_full", "_kept", "_kept_before", "_passed_over", "records", "size_bytes")
 
     def __init__(self, bytes_max: int) -> None:
         self.records: dict[bytes, bytes | None] = {}
@@ -45,6 +45,9 @@ class RowCache:
         self._bytes_max = bytes_max
         self._is_full = False
         self._passed_over = 0
+        self._kept: set[int] = set()
+        self._kept_before: set[int] = set()
+        """Two generations of the hashes of keys that ``keep`` got."""
 
     def offer(self, key: bytes, record: bytes | None) -> None:
         """Keep what the engine has returned for a key that isn't here, if that is worth it."""
@@ -60,6 +63,13 @@ class RowCache:
         """Keep a record of any size as the newest, for a request that has waited for it and will ask again."""
         self.forget(key)
         self._add(key, record)
+        if len(self._kept) == limits.FETCHED_KEYS_MAX:
+            self._kept_before, self._kept = self._kept, set()
+        self._kept.add(hash(key))
+
+    def was_kept(self, key: bytes) -> bool:
+        """Whether ``keep`` got this key lately, even if it has left since."""
+        return hash(key) in self._kept or hash(key) in self._kept_before
 
     def follow(self, written: dict[bytes, bytes | None]) -> None:
         """Take over what the engine has written; None deletes."""
