@@ -17,12 +17,12 @@ from ourodb import limits
 from ourodb.coordinator.fetches import AnyFetch, Fetches
 from ourodb.coordinator.rows import ReplicatedRows
 from ourodb.errors import RequestError
-from ourodb.replication.replica.reads import named_command
+from ourodb.replication.replica.reads import RangeCommand
 from ourodb.replication.routes import Route
 from ourodb.ring.fetch import Fetch
 from ourodb.storage.chunk import rows_of
 from ourodb.storage.frozen import FIRST_READING
-from ourodb.storage.keys import LAST, ROW, Slice
+from ourodb.storage.keys import LAST, ROW, Slice, next_position
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.rows import TableRows
 from ourodb.storage.tombstones import TombstoneWatch
@@ -131,7 +131,7 @@ class NamedRows:
                     break
                 question = _Question(self._rows, route)
                 questions.append(question)
-            question.names.append((position, key))
+            question.add(position, key)
             asked.append(question)
         for question in questions:
             question.ask(self._context, now_s, self._level, may_replace=may_replace)
@@ -178,20 +178,23 @@ class _Question:
 
     Attributes:
         fetch: set by ``ask``.
-        names: of the rows. In a view a row may be named at several places.
     """
 
     def __init__(self, rows: TableRows, route: Route) -> None:
         self.fetch: AnyFetch
-        self.names: list[Name] = []
         self._rows = rows
         self._route = route
+        self._keys: dict[bytes, dict[bytes, None]] = {}
+        """In a view a row may be named at several places."""
         self._found: TableRows | None = None
         self._records: dict[Name, bytes] | None = None
         """The reply's records by name, if each row consists of one record."""
 
     def is_for(self, route: Route) -> bool:
         return self._route is route or self._route.reads_as(route)
+
+    def add(self, position: bytes, key: bytes) -> None:
+        self._keys.setdefault(position, {})[key] = None
 
     def ask(self, context: Fetches, now_s: int, level: int, *, may_replace: bool) -> None:
         """Ask the replicas.
@@ -201,7 +204,16 @@ class _Question:
         Raises:
             As ``Fetches.begin``.
         """
-        command = named_command(self._rows, self.names, now_s)
+        named = [(position, sorted(keys)) for position, keys in sorted(self._keys.items())]
+        command = RangeCommand(
+            self._rows,
+            named[0][0],
+            next_position(named[-1][0]),
+            (),
+            now_s,
+            bytes_max=limits.FIRST_CHUNK_BYTES,
+            named=named,
+        )
         route = self._route
         if may_replace or route.range is not None:
             self.fetch = context.begin(command, route, level)

@@ -244,7 +244,11 @@ class QueryProcessor:
 
     def execute_prepared(self, session: Session, request: Execute, answer: Answer) -> None:
         """Run an EXECUTE."""
-        statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
+        statement = self.prepared.get(request.statement_id)
+        if statement is None or statement.epoch != self.compiler.epoch or statement.turn:
+            statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
+        else:  # As nearly always, and quicker without a call.
+            self.prepared.touch(request.statement_id)
         plan = statement.plan
         answer.about = statement
         parameters = request.parameters

@@ -8,7 +8,7 @@ return a ``Chunk``; that of a row is complete and has at most one partition.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 from ourodb import limits
@@ -373,20 +373,14 @@ class RangeCommand:
         )
 
 
-def named_command(rows: TableRows, names: Iterable[tuple[bytes, bytes]], now_s: int) -> RangeCommand:
-    """Return the command for rows that are given by position and clustering key, in any order and with repeats."""
-    by_position: dict[bytes, list[bytes]] = {}
-    for position, clustering_key in sorted(set(names)):
-        by_position.setdefault(position, []).append(clustering_key)
-    named: list[Named] = list(by_position.items())
-    start, end = named[0][0], next_position(named[-1][0])
-    return RangeCommand(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES, named=named)
-
-
 def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:
     """Return the command for the rows of a bundle, given by position and whole key. It times out as one row does."""
-    names = [(position, rows.keys.clustering_of(keys[at], position)) for at, position in enumerate(positions)]
-    command = named_command(rows, names, now_s)
+    by_position: dict[bytes, list[bytes]] = {}
+    for key, position in sorted(dict(zip(keys, positions, strict=True)).items()):
+        by_position.setdefault(position, []).append(rows.keys.clustering_of(key, position))
+    named: list[Named] = list(by_position.items())
+    start, end = named[0][0], next_position(named[-1][0])
+    command = RangeCommand(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES, named=named)
     command.kind = RequestClass.READ
     return command
 
