@@ -17,7 +17,7 @@ from ourodb import limits
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.errors import RequestError
 from ourodb.ports import Scheduler
-from ourodb.schema.changes import Change, TruncateTable
+from ourodb.schema.changes import Change, CreateKeyspaceWithLeaders, TruncateTable
 
 TRIES: Final = 3
 """Attempts before the client gets a response; each takes up to limits.WRITE_TIMEOUT_MS."""
@@ -52,7 +52,8 @@ class Spreading:
             done: called once they know, or with a message if some may not. Then the node retries in the background: a
                 range may have no leader, and elect the node that was paused.
         """
-        if not self.is_needed(change.keyspace, epoch):
+        # The leaders of new ranges know no older schema.
+        if isinstance(change, CreateKeyspaceWithLeaders) or not self.is_needed(change.keyspace, epoch):
             if isinstance(change, TruncateTable) and not all(self._coordinator.peers.up.values()):
                 self._scheduler.after(2 * limits.TRUNCATION_LATE_MS, lambda: done(""))
             else:

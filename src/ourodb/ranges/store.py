@@ -20,6 +20,7 @@ import structlog
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.messages import Message, decode_message, encode_message
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cluster.topology.tokens import FIRST_BOUND
 from ourodb.errors import OuroError, ProtocolError
 from ourodb.peer.messages import Verb
 from ourodb.ports import DATA, URGENT, Link, NodeId, Ports, Timer
@@ -33,7 +34,7 @@ from ourodb.ranges.placement.sizes import RangeSizes
 from ourodb.ranges.placement.splitting import Splitting
 from ourodb.ranges.replica.census import CopyState, encode_states
 from ourodb.ranges.replica.contention import Contention
-from ourodb.ranges.replica.intents import Intents, ledger_keys, ledger_of
+from ourodb.ranges.replica.intents import LEDGERS, Intents, ledger_keys, ledger_table
 from ourodb.ranges.replica.lifecycle import ReplicaState
 from ourodb.ranges.replica.log_budget import LogBudget
 from ourodb.ranges.replica.queue import Change, OnCommitted
@@ -221,18 +222,22 @@ class RangeStore:
 
     def _follow_ledgers(self, view: ClusterView) -> None:
         """Keep a table of intents and a history for each keyspace with leaders."""
-        led = {each.keyspace for each in view.ranges.values()}
-        for name in led - self._ledgers.keys():
-            table = self._ledgers[name] = ledger_of(view, name)
-            self._rows.register(table, ledger_keys(table))
-            self._pasts[name] = Past(self._ports.store, table.incarnation, HISTORY_SECONDS)
-        for name in self._ledgers.keys() - led:
-            self._rows.drop(self._ledgers.pop(name).incarnation)
-            self._pasts.pop(name).drop()
-        for name, past in self._pasts.items():
-            keyspace = view.schema.keyspaces[name]
-            past.keep(keyspace.history_seconds)
-            self._rows.follow_past(name, past)
+        firsts = {each.keyspace: each.id for each in view.ranges.values() if each.start == FIRST_BOUND}
+        for name, ledger in list(self._ledgers.items()):
+            # In a snapshot of the metadata, a new keyspace may have the name already. It has other ranges.
+            if ledger.incarnation - LEDGERS != firsts.get(name):
+                # A full disk takes the deletion of the rows, and refuses only that of a small note.
+                with suppress(OuroError):
+                    self._rows.drop(self._ledgers.pop(name).incarnation)
+                with suppress(OuroError):
+                    self._pasts.pop(name).drop()
+        for name, first in firsts.items():
+            if name not in self._ledgers:
+                ledger = self._ledgers[name] = ledger_table(name, first)
+                self._rows.register(ledger, ledger_keys(ledger))
+                self._pasts[name] = Past(self._ports.store, ledger.incarnation, HISTORY_SECONDS)
+            self._pasts[name].keep(view.schema.keyspaces[name].history_seconds)
+            self._rows.follow_past(name, self._pasts[name])
 
     def _waits(self, keyspace: str, position: bytes) -> None:
         self.contention.note((keyspace, position))

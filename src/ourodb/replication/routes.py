@@ -23,7 +23,7 @@ from ourodb.cluster.topology.moves import overlaid
 from ourodb.cluster.topology.placement import Placement, ReplicaSet
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import RequestError
+from ourodb.errors import InvalidRequest, RequestError
 from ourodb.ports import Link, NodeId
 from ourodb.replication.consistency import (
     LOCAL_LEVELS,
@@ -471,8 +471,11 @@ class Routing:
         return self.of(keyspace).find(position)
 
     def present(self, route: Route, position: bytes) -> Route:
-        """Return the current route of a partition that had ``route``. Raises as ``of`` does."""
-        return self.find(route.keyspace.name, position)
+        """Return the current route of a partition that had ``route``; it is of the same kind. Raises as ``of`` does."""
+        found = self.find(route.keyspace.name, position)
+        if (found.range is None) != (route.range is None):
+            raise InvalidRequest(f"The former keyspace {route.keyspace.name} does not exist any more")
+        return found
 
     def all_present(self, routes: Sequence[Route], mutations: Sequence[Mutation]) -> list[Route]:
         """Return the current routes of mutations that had ``routes``. Raises as ``of`` does."""

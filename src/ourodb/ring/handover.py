@@ -252,9 +252,7 @@ class Taker:
         # After a majority of the metadata log was given up another table may have the number.
         if table is None or table.id != table_id:
             table = present_table(self._coordinator.cluster.schema, table_id)
-            later = None
-            if table is not None and table.truncated_at_us:
-                later = salvaged(mutation, table, now_us + limits.CLOCK_AHEAD_MAX_US)
+            later = None if table is None else salvaged(mutation, table, now_us + limits.CLOCK_AHEAD_MAX_US)
             if table is None or later is None:
                 done(None)
                 return

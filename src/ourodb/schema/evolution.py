@@ -84,19 +84,19 @@ def apply(schema: Schema, change: Change) -> Outcome:
 def with_redefinitions(before: Schema, after: Schema, epoch: int) -> Schema:
     """Return ``after`` with ``Keyspace.redefined_at`` set to ``epoch`` wherever something was changed or removed.
 
-    Any keyspace can call a function, so a changed function counts for all keyspaces.
+    Any keyspace can call a function, so a changed function counts for all keyspaces. A new keyspace counts as
+    redefined: what was compiled earlier was meant for a dropped one of that name.
     """
-    redefined = {}
+    redefined = dict.fromkeys(after.keyspaces, epoch)
     everywhere = not have_same_functions(before, after)
     for name, old in before.keyspaces.items():
         new = after.keyspaces.get(name)
         is_redefined = everywhere or new is None or _has_lost(old.tables, new.tables)
         redefined[name] = epoch if is_redefined else old.redefined_at
-    if all(keyspace.redefined_at == redefined.get(name, 0) for name, keyspace in after.keyspaces.items()):
+    if all(keyspace.redefined_at == redefined[name] for name, keyspace in after.keyspaces.items()):
         return after
     keyspaces = {
-        name: replace(keyspace, redefined_at=redefined.get(name, 0))
-        for name, keyspace in after.keyspaces.items()
+        name: replace(keyspace, redefined_at=redefined[name]) for name, keyspace in after.keyspaces.items()
     }
     return replace(after, keyspaces=frozen_map(keyspaces))
 

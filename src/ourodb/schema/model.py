@@ -373,8 +373,8 @@ class Keyspace:
         sharding: how a keyspace with leaders is cut into ranges, None meaning by hash; never changes.
         history_seconds: how long a keyspace with leaders keeps old row versions.
         takes_wishes: a keyspace with leaders accepts USING TIMESTAMP, only to order the statements of a batch.
-        redefined_at: index of the last metadata log entry that changed or removed an existing object. Statements
-            compiled earlier may mean something else now.
+        redefined_at: index of the last metadata log entry that created the keyspace, or changed or removed an object
+            in it. Statements compiled earlier may mean something else now.
     """
 
     name: str

@@ -714,11 +714,12 @@ def test_a_keyspace_knows_when_something_in_it_changed_its_meaning() -> None:
     """Else a replica takes what was compiled before, or refuses everybody when nothing has changed."""
     view = grown(founded(), schema_change(keyspace("app")))
     view = grown(view, schema_change(keyspace("other")))
+    made = view.epoch
     view = grown(view, schema_change(table("t")))
-    assert [view.schema.keyspaces[name].redefined_at for name in ("app", "other")] == [0, 0]
+    assert [view.schema.keyspaces[name].redefined_at for name in ("app", "other")] == [made - 1, made]
     view = grown(view, schema_change(DropColumns("app", "t", ("v",), 1)))
     at = view.epoch
-    assert [view.schema.keyspaces[name].redefined_at for name in ("app", "other")] == [at, 0]
+    assert [view.schema.keyspaces[name].redefined_at for name in ("app", "other")] == [at, made]
     view = grown(view, schema_change(table("u")))
     assert view.schema.keyspaces["app"].redefined_at == at
     assert decode_view(encode_view(view)).schema.keyspaces["app"].redefined_at == at
@@ -727,6 +728,6 @@ def test_a_keyspace_knows_when_something_in_it_changed_its_meaning() -> None:
         "app", "f", ("x",), ("int",), "int", True, "python", "return x", or_replace=True
     )
     view = grown(view, schema_change(function))
-    assert view.schema.keyspaces["other"].redefined_at == 0
+    assert view.schema.keyspaces["other"].redefined_at == made
     view = grown(view, schema_change(structs.replace(function, body="return 2 * x")))
     assert [view.schema.keyspaces[name].redefined_at for name in ("app", "other")] == [view.epoch] * 2

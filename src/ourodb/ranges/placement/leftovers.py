@@ -100,14 +100,10 @@ class Leftovers:
         self._is_armed = False
         held = self._held()
         lost = self._lost({one.id for one in held})
-        kept: list[Range | Held] = [
-            *held,
-            *(note for note in self._notes.values() if note.epoch > self._epoch),
-        ]
         clearing = Clearing(self._store)
         try:
             for note in [self._notes[number] for number in lost if self._notes[number].keyspace in self._led]:
-                ours = [(one.start, one.end) for one in kept if one.keyspace == note.keyspace]
+                ours = [(one.start, one.end) for one in held if one.keyspace == note.keyspace]
                 for start, end in uncovered(note.start, note.end, ours):
                     for table, _ in list(self._rows.registered()):
                         if table.keyspace == note.keyspace:

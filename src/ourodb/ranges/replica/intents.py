@@ -16,9 +16,7 @@ from types import MappingProxyType
 from typing import Final
 from uuid import UUID
 
-from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.ranges import Range
-from ourodb.cluster.topology.tokens import FIRST_BOUND
 from ourodb.cql.types import BLOB
 from ourodb.cql.types import UUID as UUID_TYPE
 from ourodb.ports import Store, Write
@@ -44,18 +42,6 @@ def ledger_keys(table: Table) -> TableKeys:
     keys = TableKeys(table)
     keys.position_end = lambda key: len(key) - 1 - _ID_BYTES
     return keys
-
-
-def ledger_of(view: ClusterView, keyspace: str) -> Table:
-    """The ledger of a keyspace with leaders."""
-    return ledger_table(
-        keyspace,
-        next(
-            each.id
-            for each in view.ranges.values()
-            if each.keyspace == keyspace and each.start == FIRST_BOUND
-        ),
-    )
 
 
 def ledger_table(keyspace: str, first: int) -> Table:

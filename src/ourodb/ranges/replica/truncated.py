@@ -1,7 +1,8 @@
 """Keeps the rows of truncated tables for reads as of a moment before the truncation.
 
 TRUNCATE gives a table a new incarnation, and nothing more is written to the old one. In keyspaces with leaders its rows
-stay as long as other history does (``history_seconds``). No other read finds them.
+stay as long as other history does (``history_seconds``). No other read finds them. They go with their table, since a
+new table may take its name.
 """
 
 from __future__ import annotations
@@ -66,8 +67,15 @@ class Truncated:
 
     def keep(self, table: Table, schema: Schema) -> bool:
         """Keep the rows of an incarnation that is gone, if it was truncated; return whether they are kept."""
-        keyspace = schema.keyspaces.get(table.keyspace)
-        if keyspace is None or not keyspace.has_leaders or table.name not in keyspace.tables:
+        present = schema.table(table.keyspace, table.name)
+        if present is None or present.id != table.id:
+            for incarnation, note in self._notes.items():
+                if (note.keyspace, note.name) == (table.keyspace, table.name):
+                    self._notes[incarnation] = _Note(note.keyspace, note.name, at_us=0, until_us=0)
+            self.forget()
+            return False
+        keyspace = schema.keyspaces[table.keyspace]
+        if not keyspace.has_leaders:
             return False
         now_us = self._clock.wall_us()
         note = _Note(table.keyspace, table.name, now_us, now_us + keyspace.history_seconds * MICROS)

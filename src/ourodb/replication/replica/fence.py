@@ -50,7 +50,7 @@ class Fence:
         """Record the stages and schema changes of a new view."""
         before, self._keyspaces = self._keyspaces, view.schema.keyspaces
         if not before.keys() <= self._keyspaces.keys():
-            # A request for a dropped keyspace must not reach a new one of the same name.
+            # A coordinator that asks for a table of a dropped keyspace is told that it is behind.
             self.epoch = max(self.epoch, view.epoch)
         self.epoch = max(self.epoch, *[each.redefined_at for each in self._keyspaces.values()])
         move = view.move

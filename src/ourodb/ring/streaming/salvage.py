@@ -73,7 +73,7 @@ class Salvage:
     def keep(self, table: Table, schema: Schema) -> bool:
         """Keep a table's old incarnation if this node learnt of its truncation late; return whether it does."""
         now = present_table(schema, table.id)
-        if now is None or not now.truncated_at_us:
+        if now is None:
             return False
         if self._clock.wall_us() - now.truncated_at_us <= limits.TRUNCATION_LATE_MS * 1_000:
             return False
@@ -176,5 +176,7 @@ def salvaged(written: Mutation, table: Table, until_us: int) -> Mutation | None:
 
 
 def present_table(schema: Schema, table_id: UUID) -> Table | None:
-    """Find a table by its id, which TRUNCATE doesn't change."""
-    return next((table for table in schema.stored_tables() if table.id == table_id), None)
+    """Find a truncated table by its id, which TRUNCATE doesn't change. A new table may have a dropped one's id."""
+    return next(
+        (each for each in schema.stored_tables() if each.id == table_id and each.truncated_at_us), None
+    )

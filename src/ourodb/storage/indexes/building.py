@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Any, Final
 
@@ -97,8 +98,10 @@ class IndexBuilds:
                 self.under_way.pop(incarnation, None)
                 self._unbuilt.pop(incarnation, None)
                 self._rows.graphs.pop(incarnation, None)
-                self._rows.drop(incarnation)
-                self._store.apply(((METADATA, _key(incarnation), None),))
+                # If the store refuses, the next start of this node deletes the entries.
+                with suppress(OuroError):
+                    self._rows.drop(incarnation)
+                    self._store.apply(((METADATA, _key(incarnation), None),))
         self._known = dict.fromkeys(indexes)
         views = [view.table.incarnation for table in schema.stored_tables() for view in table.views.values()]
         self._views = sorted(views)
