@@ -34,7 +34,9 @@ def ring() -> Iterator[Ring]:
 @pytest.mark.parametrize(
     "workload",
     [
-        pytest.param(name, marks=pytest.mark.thorough if name in {*UNDER_FAULTS, "pairs"} else ())
+        pytest.param(
+            name, marks=pytest.mark.thorough if name in {*UNDER_FAULTS, "pairs", "namesakes"} else ()
+        )
         for name in sorted(WORKLOADS)
     ],
 )

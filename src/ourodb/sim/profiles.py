@@ -48,7 +48,7 @@ restart syncs first.
 
 LED: Final = ("register", "append", "set", "counter", "deletion", "monotonic", "indexed", "columns")
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
-ONLY_LED: Final = ("transaction", "pairs")
+ONLY_LED: Final = ("transaction", "pairs", "namesakes")
 """Workloads that need a keyspace with leaders."""
 BUNDLED: Final = ("set", "deletion", "monotonic", "pairs")
 """Workloads with statements that run in bundles. Only their clients are drawn with several threads."""

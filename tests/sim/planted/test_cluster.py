@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.harness.virtual_ring import Ring
 from tests.sim.planted.circumstances import with_joins_that_one_misses, with_leaders_that_die
 from tests.sim.planted.hunt import hunt
 
@@ -36,7 +37,6 @@ from ourodb.schema.model import Replication
 from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import build_node
 from ourodb.sim.program import Program
-from ourodb.sim.workloads.schema import SchemaWorkload
 from ourodb.sim.workloads.set import SetWorkload
 from ourodb.sim.workloads.stage import KEYSPACE, Script, insist
 from ourodb.storage.row import Wait
@@ -121,25 +121,22 @@ def acknowledged_before_all_have_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Submissions, "_ask_all", take_their_word)
 
 
-class UpToDateSchemaWorkload(SchemaWorkload):
-    """Nobody is ever cut off: no node may be behind a change that was acknowledged."""
+def nodes_without_an_acknowledged_table() -> list[int]:
+    """One node is up, and hears nothing of the metadata log for a second."""
+    ring = Ring(4)
+    ring.set_up()
+    ring.lagging = {next(index for index in range(1, 4) if ring.id(index) not in ring.node(0).view.voters)}
+    asked = ring.ask(0, "CREATE TABLE ks.notes (id int PRIMARY KEY)")
+    ring.world.run_until(lambda: asked.is_kept, 1)
+    ring.lagging = set()
+    assert ring.reply(asked).error is None
+    return [index for index in range(4) if ring.node(index).view.schema.table("ks", "notes") is None]
 
-    name = "schema, up to date"
 
-    def problems(self) -> list[str]:
-        return super().problems() + [f"behind: {answer}" for answer in self.stale]
-
-
-def test_a_change_that_is_acknowledged_before_all_have_it() -> None:
-    hunt(
-        acknowledged_before_all_have_it,
-        ("behind: ", "has values in", "its table is gone"),
-        UpToDateSchemaWorkload,
-        ("slow",),
-        first=24,
-        seconds=8,
-        gap_ms_max=500,
-    )
+def test_a_change_that_is_acknowledged_before_all_have_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert not nodes_without_an_acknowledged_table()
+    acknowledged_before_all_have_it(monkeypatch)
+    assert nodes_without_an_acknowledged_table()
 
 
 def entry_applied_twice(patch: pytest.MonkeyPatch) -> None:

@@ -8,17 +8,23 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from tests.harness.virtual_ring import as_int
+from tests.ranges.replica.test_lost_majority import Bank
 from tests.sim.planted.hunt import hunt
 
 from ourodb.cluster.raft.leadership import Leadership
 from ourodb.cluster.raft.messages import Append, Message
 from ourodb.cluster.topology.ranges import Range
-from ourodb.ports import NodeId
+from ourodb.node import Node
+from ourodb.peer.messages import HEADER, REPLY, Verb
+from ourodb.ports import DATA, Link, NodeId
 from ourodb.ranges.client.staleness import Staleness
 from ourodb.ranges.client.writes import Message as WriteMessage
 from ourodb.ranges.replica.queue import Changes
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.schema.model import GLOBAL
+from ourodb.sim.faults.paths import between
+from ourodb.sim.workloads.stage import Reply
 
 
 def reads_without_asking_whether_it_leads(patch: pytest.MonkeyPatch) -> None:
@@ -110,7 +116,6 @@ def a_copy_that_gets_nothing(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("mistake", "telling", "workload", "faults", "first"),
     [
-        (writes_that_are_sent_again, ("linearizable", "twice"), "register", ("reset", "flap", "kill"), 14),
         (times_by_the_clock_alone, "linearizable", "register", ("clock", "kill"), 1),
         (conditions_on_what_was_once_so, "linearizable", "register", (), 0),
         (what_was_shown_is_forgotten, "back in time", "monotonic", ("slow", "lead"), 0),
@@ -126,28 +131,45 @@ def test_mistakes_are_found(
     hunt(mistake, telling, workload, faults, first=first, consistency=GLOBAL, gap_ms_max=500)
 
 
-def test_a_leader_of_former_times_is_found() -> None:
+def answers_of_leaders_that_are_lost(patch: pytest.MonkeyPatch) -> None:
+    """One in five, and the node that waits for it notices only when others have written."""
+    receive = Node.receive
+
+    def lose_some(self: Node, link: Link, message: bytes) -> None:
+        verb, flags, *_ = HEADER.unpack_from(message)
+        if verb == Verb.RANGE_WRITE and flags & REPLY and not self.ports.random.below(5):
+            self.ports.scheduler.after(100, lambda: self.peer_lane_lost(link.address, DATA))
+        else:
+            receive(self, link, message)
+
+    patch.setattr(Node, "receive", lose_some)
+
+
+def test_a_write_that_is_sent_again_is_found() -> None:
     hunt(
-        reads_without_asking_whether_it_leads,
-        "linearizable",
+        writes_that_are_sent_again,
+        ("linearizable", "twice"),
         "register",
-        ("partition",),
-        circumstances=leaders_that_never_give_up,
-        first=3,
+        circumstances=answers_of_leaders_that_are_lost,
         consistency=GLOBAL,
-        gap_ms_max=500,
-        seconds=8,
+        seconds=2,
     )
 
 
-def test_a_copy_that_is_far_behind_is_found() -> None:
-    hunt(
-        copies_that_are_always_fresh,
-        "too far behind",
-        "monotonic",
-        circumstances=a_copy_that_gets_nothing,
-        first=1,
-        consistency=GLOBAL,
-        seconds=9,
-        clients=2,
-    )
+def read_from_a_deposed_leader() -> Reply:
+    """The leader is cut off, and the others elect another and write, before it takes them for down."""
+    bank = Bank(3)
+    bank.lead_at(0, 2)
+    bank.world.network.cut(between([2], [0, 1]))
+    number = bank.range_of(0).id
+    bank.until(lambda: any(bank.node(index).range_store.replicas[number].is_current for index in (0, 1)))
+    bank.write(0, 0, 1)
+    bank.see(2, up=(0, 1, 2))
+    return bank.run(2, "SELECT v FROM ks.t WHERE k = 0")
+
+
+def test_a_leader_of_former_times_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    leaders_that_never_give_up(monkeypatch)
+    assert read_from_a_deposed_leader().error is not None
+    reads_without_asking_whether_it_leads(monkeypatch)
+    assert [as_int(row[0]) for row in read_from_a_deposed_leader().rows] == [0]

@@ -372,8 +372,12 @@ def test_a_comparison_that_counts_from_its_end() -> None:
 
 
 def test_a_comparison_that_is_noted_before_the_sync() -> None:
+    """The node has less than it confirmed. A row comes back, or the comparisons stop and tombstones stay."""
     found(
-        noted_before_the_sync, with_a_node_that_goes_after_a_slow_comparison, sync_period_ms=60_000, first=3
+        noted_before_the_sync,
+        with_a_node_that_goes_after_a_slow_comparison,
+        sync_period_ms=60_000,
+        telling=(*COMES_BACK, "tombstones don't go"),
     )
 
 

@@ -10,21 +10,15 @@ from functools import partial
 
 import pytest
 from tests.backup.test_earlier_disk import begin_with_a_backup
-from tests.ranges.placement.test_splits import split_soon
 from tests.ranges.replica.test_lost_majority import KEYS, Bank
 from tests.ranges.replica.test_snapshot_fetch import Led
-from tests.sim.planted.hunt import hunt
 
 from ourodb import limits
 from ourodb.admin.ranges import move
 from ourodb.cluster.metadata.commands import SplitRange
+from ourodb.ports import MICROS
 from ourodb.ranges.placement import leftovers
 from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.schema.model import GLOBAL
-
-
-def ranges_that_are_split_often(patch: pytest.MonkeyPatch) -> None:
-    split_soon(patch, 1_024)
 
 
 def new_ranges_without_a_clock(patch: pytest.MonkeyPatch) -> None:
@@ -77,18 +71,30 @@ def test_rows_that_are_deleted_with_a_range_that_has_left_are_found(monkeypatch:
         bank.check_copies(rows)
 
 
-def test_a_new_range_without_a_clock_is_found() -> None:
-    hunt(
-        new_ranges_without_a_clock,
-        ("linearizable", "lost", "no beginning", "differ"),
-        "append",
-        ("clock",),
-        first=4,
-        circumstances=ranges_that_are_split_often,
-        consistency=GLOBAL,
-        gap_ms_max=500,
-        seconds=3,
-    )
+def with_a_write_after_a_split() -> tuple[Bank, int]:
+    """A row is written while the clocks are ahead, split off when they are right again, and written once more."""
+    bank = Bank(3)
+    whole = bank.range_of(0)
+    last = max(filter(lambda key: whole.has(bank.position("t", key)), KEYS), key=partial(bank.position, "t"))
+    for by_s in (30, -30):
+        for machine in bank.machines:
+            machine.jump(by_s * MICROS)
+        # A node goes by its clock once it has heard that the others agree.
+        bank.run_for(5)
+        if by_s > 0:
+            bank.write(0, last, -1)
+    bank.node(0).metadata.submit_member(SplitRange(whole.id, bank.position("t", last)), lambda outcome: None)
+    bank.until(lambda: bank.range_of(last).id != whole.id)
+    bank.write(0, last, last)
+    return bank, last
+
+
+def test_a_new_range_without_a_clock_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    bank, key = with_a_write_after_a_split()
+    assert bank.read(0, key) == key
+    new_ranges_without_a_clock(monkeypatch)
+    bank, key = with_a_write_after_a_split()
+    assert bank.read(0, key) == -1
 
 
 def test_a_restored_copy_that_votes_as_if_it_remembered(monkeypatch: pytest.MonkeyPatch) -> None:

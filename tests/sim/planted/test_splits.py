@@ -5,15 +5,18 @@ If this fails, it is blind to copies that lack half of their rows, and to rows t
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from tests.ranges.placement.test_splits import ranges_of, split_all
+from tests.ranges.replica.test_lost_majority import KEYS, Bank
 from tests.ranges.replica.test_snapshot_fetch import Led
-from tests.sim.planted.hunt import hunt
 from tests.sim.planted.test_refill import what_is_deleted_is_soon_purged
 
+from ourodb.cluster.metadata.commands import SplitRange
+from ourodb.ranges.replica.log_retention import ENTRIES_KEPT
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.ranges.replica.split_replicas import SplitReplicas
-from ourodb.schema.model import GLOBAL
 
 
 def halves_that_begin_with_what_happens_to_be_there(patch: pytest.MonkeyPatch) -> None:
@@ -47,15 +50,29 @@ def rests_that_write_what_was_split_off(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SplitReplicas, "awaits", lambda self, number, position: True)
 
 
-def test_what_a_split_range_brings_back_is_found() -> None:
-    hunt(
-        rests_that_write_what_was_split_off,
-        ("a deleted element", "replicas"),
-        "deletion",
-        ("kill", "power", "lead"),
-        circumstances=what_is_deleted_is_soon_purged,
-        first=11,
-        consistency=GLOBAL,
-        gap_ms_max=300,
-        seconds=8,
-    )
+def with_a_row_that_only_the_log_before_the_split_has() -> tuple[Bank, int]:
+    """A row is deleted in a range that was split off. A node restarts when nothing tells of the deletion any more."""
+    bank = Bank(3)
+    whole = bank.range_of(0)
+    inside = filter(lambda key: whole.has(bank.position("t", key)), KEYS)
+    *_, deleted, other = sorted(inside, key=partial(bank.position, "t"))
+    split = SplitRange(whole.id, bank.position("t", deleted))
+    bank.node(0).metadata.submit_member(split, lambda outcome: None)
+    bank.until(lambda: bank.range_of(deleted).id != whole.id)
+    bank.done(0, f"DELETE FROM ks.t WHERE k = {deleted}")
+    for _ in range(2 * ENTRIES_KEPT):
+        bank.write(0, other, other)
+    bank.run_for(5)
+    bank.kill(2)
+    bank.start(2)
+    return bank, deleted
+
+
+def test_what_a_split_range_brings_back_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    what_is_deleted_is_soon_purged(monkeypatch)
+    bank, deleted = with_a_row_that_only_the_log_before_the_split_has()
+    bank.check_copies({deleted: None})
+    rests_that_write_what_was_split_off(monkeypatch)
+    bank, deleted = with_a_row_that_only_the_log_before_the_split_has()
+    with pytest.raises(AssertionError):
+        bank.check_copies({deleted: None})

@@ -17,6 +17,7 @@ from ourodb.sim.workloads.counter import CounterWorkload
 from ourodb.sim.workloads.deletion import DeletionWorkload
 from ourodb.sim.workloads.indexed import IndexedWorkload
 from ourodb.sim.workloads.monotonic import MonotonicWorkload
+from ourodb.sim.workloads.namesakes import NamesakesWorkload
 from ourodb.sim.workloads.pairs import PairsWorkload
 from ourodb.sim.workloads.register import RegisterWorkload
 from ourodb.sim.workloads.schema import SchemaWorkload
@@ -41,5 +42,6 @@ WORKLOADS: Final[dict[str, Callable[[Stage], Workload]]] = {
     "indexed": IndexedWorkload,
     "columns": ColumnsWorkload,
     "pairs": PairsWorkload,
+    "namesakes": NamesakesWorkload,
 }
 """The workloads by name."""
