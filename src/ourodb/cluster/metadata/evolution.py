@@ -591,7 +591,9 @@ def _abort(view: ClusterView, command: AbortMove) -> _Step:
         if member is None or member.tokens:
             continue
         if not command.blamed or node == command.blamed:
-            after = _without_member(after, member)
+            # A node that has been given ranges meanwhile lingers until they have left it.
+            if view.feature_level < RELEASE_3 or not holds_ranges(view, node):
+                after = _without_member(after, member)
         elif move.kind == REPLACE:
             after = replace(after, wishes=(*after.wishes, Wish(node, REPLACE, replaces=replaced)))
         else:
