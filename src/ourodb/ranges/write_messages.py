@@ -87,7 +87,7 @@ class Command(msgspec.Struct, array_like=True, tag=1):
 
 
 class Resolve(msgspec.Struct, array_like=True, tag=2):
-    """Ends a transaction in some partitions of the range. A second one changes nothing.
+    """Ends a transaction in some partitions of the range. A second one changes nothing; that of a commit fails.
 
     Attributes:
         at_us: when the transaction committed; 0: it never will.

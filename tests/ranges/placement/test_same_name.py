@@ -77,7 +77,8 @@ def commit_without_an_end(ring: Ring) -> None:
         return HOLD if any(isinstance(item, Resolve | Status) for item in items) else PASS
 
     ring.fate = holds_the_end
-    ring.done(0, batch(("first", 1), ("ks", 1)))
+    ring.ask(0, batch(("first", 1), ("ks", 1)))
+    assert ring.world.run_until(lambda: bool(ring.held), 5)
 
 
 def in_both(ring: Ring) -> list[list[int | None]]:

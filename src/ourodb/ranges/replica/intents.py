@@ -1,9 +1,9 @@
 """The intents and records that transactions over several ranges leave in them until they are resolved.
 
-An *intent* (``Promise``) has the changes for one partition, and the key of the transaction's first partition. There a
-*record* says that the transaction committed, at the timestamp of the record's row. Both are rows of the *ledger*, a
-table that no client sees, under the position of their partition. So they are in the log and on all replicas, and move
-and split with the range like other rows.
+An *intent* (``Promise``) has the changes for one partition, and the key of an earlier partition (``record_place``).
+There a *record* says that the transaction committed, at the timestamp of the record's row. Both are rows of the
+*ledger*, a table that no client sees, under the position of their partition. So they are in the log and on all
+replicas, and move and split with the range like other rows.
 
 Every replica also has them in memory: other reads and writes of a partition with an intent wait until the transaction's
 outcome is known.
@@ -88,7 +88,7 @@ class Intents:
 
     Attributes:
         promises: the intents, by position, then by transaction.
-        records: by transaction: its first position, its commit timestamp (us), and the record.
+        records: by transaction: the record's position, its commit timestamp (us), and the record.
     """
 
     __slots__ = ("_promised_us", "_start", "incarnation", "promises", "records")
@@ -142,30 +142,30 @@ class Intents:
         ]
 
     def follow(self, entries: Sequence[Noted]) -> bool:
-        """Take in changes of the ledger that were applied; return whether one was a removal."""
+        """Take in changes of the ledger that were applied; return whether one has ended an intent."""
         is_gone = False
         for position, suffix, record in entries:
             is_gone |= self._follow(position, suffix[-_ID_BYTES + 1 :], record)
         return is_gone
 
     def _follow(self, position: bytes, transaction: bytes, record: bytes) -> bool:
-        if record[1] & DELETION:
-            if self.records.pop(transaction, None) is not None:
-                return True
-            left = self.promises.get(position, {})
-            was_there = left.pop(transaction, None) is not None
-            self._promised_us.pop((position, transaction), None)
-            if was_there and not left:
-                del self.promises[position]
-            return was_there
         # The row has one column, and an entry is never empty.
-        entry = decode(record[_SHAPE.values_offset + _LENGTH_BYTES :])
+        entry = None if record[1] & DELETION else decode(record[_SHAPE.values_offset + _LENGTH_BYTES :])
         if isinstance(entry, Promise):
             self.promises.setdefault(position, {})[transaction] = entry
             self._promised_us[position, transaction] = greatest_timestamp(record)
-        else:
+            return False
+        if entry is not None:
             self.records[transaction] = position, greatest_timestamp(record), entry
-        return False
+        elif transaction in self.records and self.records[transaction][0] == position:
+            del self.records[transaction]
+        # A record replaces an intent in its row, as a deletion does.
+        left = self.promises.get(position, {})
+        was_there = left.pop(transaction, None) is not None
+        self._promised_us.pop((position, transaction), None)
+        if was_there and not left:
+            del self.promises[position]
+        return was_there
 
     def blocks(self, position: bytes, transaction: bytes) -> bool:
         """Whether another transaction has an intent on a partition."""

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections.abc import Sequence
+
 import msgspec
 
 Place = tuple[str, bytes]
@@ -13,7 +16,7 @@ class Promise(msgspec.Struct, array_like=True, tag=0):
 
     Attributes:
         first: where the transaction's record is, if it has committed.
-        changes: encoded mutations of the partition.
+        changes: encoded mutations of the partition. The last one may put a record in the intent's place.
     """
 
     first: Place
@@ -24,10 +27,19 @@ class Record(msgspec.Struct, array_like=True, tag=1):
     """Says that a transaction has committed.
 
     Attributes:
-        others: the partitions that have its intents.
+        others: the partitions whose intents name this record.
     """
 
     others: list[Place]
+
+
+def record_place(partitions: Sequence[Place], place: Place) -> Place:
+    """Where the intent of one of a transaction's partitions has its record.
+
+    That is the first partition in the same keyspace, and for that one the first of all.
+    """
+    head = partitions[bisect_left(partitions, (place[0], b""))]
+    return partitions[0] if head == place else head
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -18,6 +18,11 @@ memory. An *intent* is a promised change in the log. The *transaction record* sa
 If a leader dies on the way, its locks go with it. A leader that is left with an intent asks the first range for the
 record (``recovery``). The logs have changes, never statements, so followers evaluate nothing.
 
+A record goes with its keyspace, so each keyspace gets one of its own. In a later keyspace only the intent of the first
+partition depends on the first leader's record. Its resolution leaves a record, on which the keyspace's other intents
+depend, and its leader goes on as in 6. So a keyspace has all of a transaction or nothing, whichever other one is
+dropped. The first leader answers only once each keyspace has applied that intent.
+
 Source: Bernstein, Hadzilacos, Goodman 1987, "Concurrency Control and Recovery in Database Systems", chapters 3 and 7
 (linear two-phase commit).
 """

@@ -23,7 +23,7 @@ from ourodb.ranges.replica.intents import noted
 from ourodb.ranges.replica.locks import Holder, Intent
 from ourodb.ranges.replica.queue import Change
 from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.replica.transaction_records import Place, Promise, Record
+from ourodb.ranges.replica.transaction_records import Place, Promise, Record, record_place
 from ourodb.ranges.routes import RangeRoute
 from ourodb.ranges.transactions.gateway import command_request
 from ourodb.ranges.transactions.recovery import Recovery
@@ -333,15 +333,24 @@ class Participant:
         writes = command.writes or decision.writes
         self._has_changes = not writes.keys().isdisjoint(self._own)
         if command.held:
-            first = command.partitions[0]
-            return [
-                noted(ledger, place[1], self._id, Promise(first, writes.get(place, b"")))
-                for place in self._own
-            ]
+            return [self._intent(ledger, place, writes.get(place, b"")) for place in self._own]
         entry = [mutation for place in self._own for mutation in decode_mutations(writes.get(place, b""))]
         if self._later:
-            entry.append(noted(ledger, self._own[0][1], self._id, Record(list(self._later))))
+            first = self._own[0]
+            entry.append(noted(ledger, first[1], self._id, Record(self._asking_at(first, self._later))))
         return entry
+
+    def _intent(self, ledger: int, place: Place, changes: bytes) -> Mutation:
+        """That of a keyspace's first partition leaves a record for the keyspace's other partitions."""
+        partitions = self._command.partitions
+        first = record_place(partitions, place)
+        if first[0] != place[0] and (others := self._asking_at(place, partitions)):
+            changes += noted(ledger, place[1], self._id, Record(others)).encode()
+        return noted(ledger, place[1], self._id, Promise(first, changes))
+
+    def _asking_at(self, place: Place, among: Sequence[Place]) -> list[Place]:
+        """The partitions whose intents have their record at this place."""
+        return [each for each in among if record_place(self._command.partitions, each) == place]
 
     def _confirm(self) -> None:
         """Nothing changes. What was read counts if this node has led from then until after the last read."""
@@ -388,13 +397,19 @@ class Participant:
             {place: each for place, each in behind.writes.items() if place < first} if command.held else {}
         )
         at_us = max(self._at_us, behind.at_us)
-        self._answer(
-            Outcome(
-                behind.rows, behind.invalid, behind.has_changes, writes, True, at_us, [part, *behind.parts]
-            )
+        outcome = Outcome(
+            behind.rows, behind.invalid, behind.has_changes, writes, True, at_us, [part, *behind.parts]
         )
-        if self._later and not command.held and behind.has_changes:
-            self._shared.recovery.committed(self._replica, self._id, first[1], self._later, self._at_us)
+        recovery = self._shared.recovery
+        if command.held or not self._later or not behind.has_changes:
+            self._answer(outcome)
+        elif self._later[-1][0] == first[0]:
+            self._answer(outcome)
+            recovery.committed(self._replica, self._id, first[1], self._later, self._at_us)
+        else:
+            # DROP KEYSPACE may take the record away. If a range doesn't confirm, the gateway's time runs out.
+            others, answer = self._asking_at(first, self._later), partial(self._answer, outcome)
+            recovery.committed(self._replica, self._id, first[1], others, self._at_us, answer)
 
     def _fail(self, error: Exception) -> None:
         """The command hasn't committed, and won't."""

@@ -3,8 +3,9 @@
 As a rule the first leader sees to that, right after the commit or the abort. If it dies or is cut off, the other
 leaders do. A leader with an old intent asks the range of the first partition for the record. That range's leader
 cancels the transaction's lock, lets an entry under way end, and confirms that it still leads. So its answer is final:
-only a holder of that lock could have committed. A leader with an old record deletes it once no range has an intent of
-it any more.
+only a holder of that lock could have committed. The first partition of a later keyspace answers the same way, but not
+finally while it has an intent itself. A leader with an old record deletes it once no range has an intent of it any
+more.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.ranges.replica.transaction_records import Place
 from ourodb.ranges.transactions.gateway import OnOutcome, routes_of
 from ourodb.ranges.write_messages import Outcome, Resolve, Status
-from ourodb.replication.messages import NotLeading
+from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.peers import RequestClass
 from ourodb.storage.mutation import Mutation, decode_mutations
 from ourodb.storage.shift import taking_place
@@ -38,6 +39,9 @@ RECORDS_MS: Final = 3_000
 FORGET_MS: Final = 100
 """The records of so long a time are deleted in one entry."""
 
+Question = tuple[int, bytes, Place]
+"""The range that has intents, their transaction, and the place of their record."""
+
 
 class Recovery:
     """For the ranges that one node leads.
@@ -50,8 +54,8 @@ class Recovery:
         self.settled = 0
         self._writes = writes
         self._client = writes.client
-        self._due_ms: dict[tuple[int, bytes], int] = {}
-        """When the record is to be asked for, by range and transaction."""
+        self._due_ms: dict[Question, int] = {}
+        """When the record is to be asked for."""
         self._records: set[bytes] = set()
         """The transactions whose records were there at the last look."""
         self._needless: dict[RangeReplica, list[tuple[bytes, bytes]]] = {}
@@ -65,11 +69,26 @@ class Recovery:
     # The first leader
 
     def committed(
-        self, replica: RangeReplica, transaction: bytes, position: bytes, others: Sequence[Place], at_us: int
+        self,
+        replica: RangeReplica,
+        transaction: bytes,
+        position: bytes,
+        others: Sequence[Place],
+        at_us: int,
+        applied: Callable[[], None] | None = None,
     ) -> None:
-        """Have the other partitions apply their intents; then delete the record at this position."""
-        forget = partial(self._forget, replica, position, transaction)
-        self._ask_all(others, lambda positions: Resolve(transaction, positions, at_us), forget)
+        """Have the other partitions apply their intents; then delete the record at this position.
+
+        Args:
+            applied: called if all confirm that they have.
+        """
+
+        def resolved() -> None:
+            self._forget(replica, position, transaction)
+            if applied is not None:
+                applied()
+
+        self._ask_all(others, lambda positions: Resolve(transaction, positions, at_us), resolved)
 
     def aborted(self, transaction: bytes, others: Sequence[Place]) -> None:
         """Have the other partitions drop their locks and intents."""
@@ -125,21 +144,20 @@ class Recovery:
     def _look_at_intents(self) -> None:
         client = self._client
         client.scheduler.after(LOOK_MS, self._look_at_intents)
-        found: dict[tuple[int, bytes], tuple[Place, list[bytes]]] = {}
+        found: dict[Question, list[bytes]] = {}
         for number, replica in client.range_store.replicas.items():
             if replica.intents.promises and replica.leads:
                 for position, intents in replica.intents.promises.items():
                     if replica.range.has(position):
                         for transaction, intent in intents.items():
-                            found.setdefault((number, transaction), (intent.first, []))[1].append(position)
+                            found.setdefault((number, transaction, intent.first), []).append(position)
         now_ms = client.peers.now_ms()
         self._due_ms = {key: self._due_ms.get(key, now_ms + LEFT_MS) for key in found}
-        for (number, transaction), (first, positions) in found.items():
-            if self._due_ms[number, transaction] <= now_ms:
-                self._due_ms[number, transaction] = now_ms + AGAIN_MS
-                told = partial(
-                    self._resolve_here, client.range_store.replicas[number], transaction, positions
-                )
+        for question, positions in found.items():
+            if self._due_ms[question] <= now_ms:
+                self._due_ms[question] = now_ms + AGAIN_MS
+                number, transaction, first = question
+                told = partial(self._resolve_here, client.range_store.replicas[number], question, positions)
                 self._ask_for_record(first, transaction, told)
 
     def _ask_for_record(self, first: Place, transaction: bytes, told: OnOutcome) -> None:
@@ -154,13 +172,18 @@ class Recovery:
     def _resolve_here(
         self,
         replica: RangeReplica,
-        transaction: bytes,
+        question: Question,
         positions: list[bytes],
         status: Outcome | RequestError,
     ) -> None:
-        if isinstance(status, Outcome):
+        if not isinstance(status, Outcome):
+            return
+        if status.has_intent:
+            # That partition is asking for its own record: ask it again at the next look.
+            self._due_ms[question] = 0
+        else:
             self.settled += len(positions)
-            resolve(replica, Resolve(transaction, positions, status.at_us), lambda error: None)
+            resolve(self, replica, Resolve(question[1], positions, status.at_us), lambda error: None)
 
     def _look_at_records(self) -> None:
         self._client.scheduler.after(RECORDS_MS, self._look_at_records)
@@ -174,7 +197,7 @@ class Recovery:
                         self._ask_all(record.others, partial(Status, transaction), forget)
 
 
-def resolve(replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
+def resolve(recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
     """Apply or remove a transaction's intents in a range that this node leads."""
     if not all(map(replica.range.has, item.positions)):
         done(NotLeading(0))
@@ -182,17 +205,19 @@ def resolve(replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
     if not item.at_us:
         replica.locks.give_up(item.transaction)
     holder = Holder(item.transaction, Intent.SETTLE, 0, frozenset(item.positions))
+    resolution = _Resolution(recovery, replica, item, done)
     # Also where the transaction has only read, the next change must be later than its commit.
-    replica.lead(Change((), done, True, holder, least_us=item.at_us, making=_Resolution(replica, item, done)))
+    replica.lead(Change((), resolution.end, True, holder, least_us=item.at_us, making=resolution))
 
 
 class _Resolution:
     """The changes in a transaction's intents, and the end of these. Implements ``Making``."""
 
-    __slots__ = ("_done", "_item", "_replica", "positions")
+    __slots__ = ("_done", "_item", "_recovery", "_replica", "positions")
 
-    def __init__(self, replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
+    def __init__(self, recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
         self.positions = item.positions
+        self._recovery = recovery
         self._replica = replica
         self._item = item
         self._done = done
@@ -203,13 +228,29 @@ class _Resolution:
         for position in item.positions:
             intent = ledger.promises.get(position, {}).get(item.transaction)
             if intent is not None:
-                if item.at_us:
-                    made += [taking_place(change, item.at_us) for change in decode_mutations(intent.changes)]
-                made.append(struck(ledger.incarnation, position, item.transaction))
+                changes = decode_mutations(intent.changes) if item.at_us else []
+                made += [taking_place(change, item.at_us) for change in changes]
+                # A record replaces the intent. At a replica that fetches its rows, a deletion would hide both.
+                if not changes or changes[-1].incarnation != ledger.incarnation:
+                    made.append(struck(ledger.incarnation, position, item.transaction))
         if not made:
             # A deposed leader may not have the intents yet, and the record must stay for them.
-            self._replica.read(self._done)
+            self._replica.read(self._found_none)
         return made or None
+
+    def _found_none(self, error: Exception | None) -> None:
+        if error is None and self._item.at_us:
+            # They may have been removed, if the record had gone with its keyspace.
+            error = Aborted("the intents were resolved before")
+        self._done(error)
+
+    def end(self, error: Exception | None) -> None:
+        """The entry is applied, or never will be. If it has left a record, the intents of that are next."""
+        replica, item = self._replica, self._item
+        found = replica.intents.records.get(item.transaction)
+        if error is None and found is not None and found[0] in item.positions:
+            self._recovery.committed(replica, item.transaction, found[0], found[2].others, item.at_us)
+        self._done(error)
 
 
 def status(replica: RangeReplica, item: Status, answer: Callable[[Outcome | Exception], None]) -> None:

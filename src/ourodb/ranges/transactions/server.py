@@ -100,7 +100,7 @@ class WriteServer:
                 job = jobs[at] if jobs else None
                 Participant(self._participants, replica, item, job, partial(answers.add, at)).begin()
             elif isinstance(item, Resolve):
-                resolve(replica, item, partial(answers.resolved, at))
+                resolve(self._participants.recovery, replica, item, partial(answers.resolved, at))
             elif isinstance(item, Status):
                 status(replica, item, partial(answers.add, at))
             else:
