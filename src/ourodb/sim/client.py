@@ -52,6 +52,9 @@ MOVE_ONE_IN: Final = 100
 """A client switches to a random node before one in this many statements."""
 GATHER_NS: Final = 30 * MS
 """A shared connection collects requests for this long: longer than most workloads pause between two operations."""
+PREPARES_MAX: Final = 20
+"""Each schema change between PREPARE and EXECUTE earns one more UNPREPARED, so drivers set no limit. This one only shows
+a node that never accepts the statement."""
 
 Answer = RequestError | NotSent | NoAnswer | Any
 """An error, or the message from ``decode_response``."""
@@ -275,7 +278,7 @@ class CqlClient:
         if not is_prepared:
             body = encode_query(wire.version, statement, parameters)
             return (yield wire.ask(QUERY, body, timeout_ns))
-        for _ in range(3):
+        for _ in range(PREPARES_MAX):
             prepared = wire.prepared.get(statement)
             if prepared is None:
                 prepared = yield wire.ask(PREPARE, encode_prepare(wire.version, statement), timeout_ns)
