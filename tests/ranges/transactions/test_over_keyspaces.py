@@ -179,7 +179,7 @@ def test_a_keyspace_has_all_or_nothing_whatever_goes_wrong(ring: Ring, seed: int
     reply = ring.ask(chance.randrange(3), batch(*[(name, id) for name in names for id in IDS]))
     await_commit(ring)
     ring.run_for(chance.choice([0, 0.002, 0.01]))
-    ring.ask(1, f"DROP KEYSPACE {names.pop(chance.choice([0, 0, 1]))}")
+    dropped = ring.ask(1, f"DROP KEYSPACE {names.pop(chance.choice([0, 0, 1]))}")
     if chance.randrange(2):
         victim = chance.choice([0, 2])
         ring.kill(victim, with_machine=True)
@@ -187,6 +187,7 @@ def test_a_keyspace_has_all_or_nothing_whatever_goes_wrong(ring: Ring, seed: int
     ring.run_for(chance.choice([0.1, 1.5]))
     ring.let_in()
     possible = [IDS] if ring.reply(reply).error is None else [IDS, []]
+    ring.reply(dropped)
     ring.rest()
     for name in names:
         assert left_in(ring, name) in possible

@@ -82,13 +82,15 @@ class Recovery:
         Args:
             applied: called if all confirm that they have.
         """
-
-        def resolved() -> None:
-            self._forget(replica, position, transaction)
-            if applied is not None:
-                applied()
-
+        resolved = partial(self._all_applied, replica, position, transaction, applied)
         self._ask_all(others, lambda positions: Resolve(transaction, positions, at_us), resolved)
+
+    def _all_applied(
+        self, replica: RangeReplica, position: bytes, transaction: bytes, applied: Callable[[], None] | None
+    ) -> None:
+        self._forget(replica, position, transaction)
+        if applied is not None:
+            applied()
 
     def aborted(self, transaction: bytes, others: Sequence[Place]) -> None:
         """Have the other partitions drop their locks and intents."""
