@@ -5,7 +5,8 @@ python benchmarks/tpch.py FOLDER              # loads 120,000 line items into th
 make compiled; PYTHONPATH=build/compiled python benchmarks/tpch.py FOLDER --queries 1 21 --explain
 
 Each query runs twice: the engine compiles a text only the first time. DuckDB over the generator's files gives the right
-answers. These aren't official results of TPC-H.
+answers. The last lines show how many line items one core scans in a second, node and engine together.
+These aren't official results of TPC-H.
 """
 
 from __future__ import annotations
@@ -43,6 +44,16 @@ _TEXT: Final = re.sub(r"--.*", "", Path(__file__).with_suffix(".sql").read_text(
 _STATEMENTS: Final = [each.strip() for each in _TEXT.split(";") if each.strip()]
 CREATES: Final = {each.split()[2]: each for each in _STATEMENTS if each.startswith("CREATE")}
 QUERIES: Final = dict(enumerate(_STATEMENTS[len(CREATES) :], 1))
+
+SCANS: Final = {
+    "two numbers to the engine": "SELECT max(l_partkey + l_suppkey) FROM lineitem l",
+    "a condition at the engine": "SELECT count(*) FROM lineitem l WHERE l_partkey < 9",
+    "the same at the node": "SELECT count(*) FROM lineitem WHERE l_partkey < 9 ALLOW FILTERING",
+    "counted at the node": "SELECT count(*) FROM lineitem l",
+    "summed at the node": "SELECT sum(l_partkey), sum(l_extendedprice) FROM lineitem l",
+    "the same at the engine": "SELECT sum(l_partkey), sum(l_extendedprice) FROM lineitem l WHERE true",
+}
+SCAN_RUNS: Final = 3
 
 
 def columns_of(table: str) -> dict[str, str]:
@@ -190,8 +201,20 @@ def measure(folder: Path, numbers: Sequence[int], *, explains: bool) -> bool:
                 print(
                     f"{'':8}{row.table}: {row.rows:,} rows in {row.ms:.0f} ms, {row.read}; {row.conditions}"
                 )
-    print(f"the slowest took {slowest:.2f} s")
+        print(f"the slowest took {slowest:.2f} s")
+        measure_scans(session, pids, database.execute("SELECT count(*) FROM lineitem").fetchone()[0])
     return are_right
+
+
+def measure_scans(session: Session, pids: Sequence[int], rows: int) -> None:
+    """Print what a line item costs in each of the ``SCANS``: the median of some runs after the first."""
+    print(f"{'ns a row':28}    node  engine   rows a second a core")
+    for name, text in SCANS.items():
+        runs = [timed(session, text, pids)[1] for _ in range(1 + SCAN_RUNS)][1:]
+        node_s, engine_s = sorted(runs, key=sum)[SCAN_RUNS // 2]
+        print(
+            f"{name:28}{node_s / rows * 1e9:8.0f}{engine_s / rows * 1e9:8.0f}{rows / (node_s + engine_s):23,.0f}"
+        )
 
 
 def main() -> None:

@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
+from ourodb.cql.analysis.functions.core import Factory
+from ourodb.cql.analysis.functions.native import functions_by_name
 from ourodb.cql.types import CqlType, parse_type
 from ourodb.sql import engine as engines
 from ourodb.sql.arrow import Relation
@@ -31,19 +33,30 @@ class Given:
 
     def run(self) -> None:
         for number, source in enumerate(self._statement.sources):
-            types = source.table.columns
-            relation = Relation(source.types)
-            places = [list(types).index(name) for name in source.columns]
-            rows = self.rows[source.table.name]
+            relation, rows = Relation(source.types), self.rows[source.table.name]
+            column = _total if source.is_totals else _column
             # Two pages, as a ring gives them.
             for part in (rows[:1], rows[1:]):
-                relation.add(
-                    [
-                        Cells.of([_cell(types[name], row[place]) for row in part])
-                        for name, place in zip(source.columns, places, strict=True)
-                    ]
-                )
+                relation.add([Cells.of(column(source.table.columns, name, part)) for name in source.columns])
             self.fetched[number] = Fetched(relation)
+
+
+def _column(types: Mapping[str, CqlType], name: str, rows: Rows) -> list[bytes | None]:
+    place = list(types).index(name)
+    return [_cell(types[name], row[place]) for row in rows]
+
+
+def _total(types: Mapping[str, CqlType], selector: str, rows: Rows) -> list[bytes | None]:
+    """What a node's aggregate makes of these rows."""
+    function, name = (part.strip('")') for part in selector.split("("))
+    if name == "*":
+        return [len(rows).to_bytes(8, "big")]
+    found = functions_by_name()[function]
+    made = [each.make([types[name]], None) if isinstance(each, Factory) else each for each in found]
+    state = next(each for each in made if each.argument_types[0] == types[name]).new_state(None)
+    for value in _column(types, name, rows):
+        state.add([value])
+    return [state.result()]
 
 
 def _cell(type_: CqlType, value: str | bytes | None) -> bytes | None:

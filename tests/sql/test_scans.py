@@ -152,3 +152,23 @@ def test_an_unused_column_beside_an_aggregate_in_a_window_is_refused(watched: Wa
 def test_an_unused_column_beside_a_window_is_not_read(watched: Watched, call: str) -> None:
     assert watched.number(f"SELECT max(n) FROM (SELECT big, {call} OVER () n FROM t) s") == ROWS
     assert watched.sent == ["SELECT v FROM scans.t"]
+
+
+def test_the_nodes_get_the_limit(watched: Watched) -> None:
+    assert watched.number("SELECT 7 + 0 * v FROM t a LIMIT 1") == 7
+    assert watched.sent == ["SELECT v FROM scans.t LIMIT ?"]
+
+
+def test_large_rows_after_small_ones_cost_no_memory(
+    watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The sample misses them, so they all come, but only those that meet the condition are kept."""
+    with closing(Client((node.host, node.port), timeout_s=60)) as client:
+        client.query("CREATE TABLE scans.growing (k int, c int, v int, big text, PRIMARY KEY (k, c))")
+        for n in range(2 * fetching.SAMPLE_ROWS):
+            big = "x" * (2_000 if n >= fetching.SAMPLE_ROWS else 1)
+            client.query(f"INSERT INTO scans.growing (k, c, v, big) VALUES (0, {n}, {n % 50}, '{big}')")
+    monkeypatch.setattr(watched.engine, "_catalog", (-1, {}))
+    monkeypatch.setattr(watched.engine, "_fetched_max", 7_000)
+    assert watched.number("SELECT count(big) FROM growing WHERE v = 7") == 4
+    assert watched.sent == ["SELECT big, v FROM scans.growing"]

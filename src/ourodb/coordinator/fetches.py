@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from ourodb.ranges.client.read_requests import RangeFetch
-from ourodb.ranges.client.reads import RangeReads
+from ourodb.ranges.client.reads import AT_ONE, RangeReads
 from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.routes import Route
 from ourodb.ring.fetch import Fetch
@@ -24,6 +24,10 @@ class Fetches(FetchContext):
     __slots__ = ("ranges",)
 
     ranges: RangeReads
+
+    def may_ask_for_totals(self, route: Route, level: int) -> bool:
+        """Whether one replica's reply decides, even if the fetch starts over with more replicas."""
+        return self.reads_ranges and (route.range is not None or level in AT_ONE)
 
     def begin(self, command: ReadCommand, route: Route, level: int) -> AnyFetch:
         """Ask the nodes that the level calls for.

@@ -9,7 +9,7 @@ the next page starts after the last row that went into this one. A full page car
 follows, as in Cassandra: some programs take a full page as the sign to continue, and would start over without a state.
 
 If nothing is left to test, sort or group by, the stream copies plain rows in runs (``storage.runs``): a page takes the
-result rows as they are, and aggregates take their columns.
+result rows as they are, and aggregates take their columns, or the subtotals of replicas (``totals``).
 
 The stream comes from this node's store (``TableRows``) or from the replicas (``ReplicatedRows``), and pauses while it
 waits for a chunk.
@@ -33,10 +33,10 @@ from ourodb import limits
 from ourodb.coordinator.found import FoundRows
 from ourodb.coordinator.paging import OF_ANOTHER_PARTITION, PagingSeal, PagingState
 from ourodb.coordinator.rows import Awaited, ReplicatedRows
+from ourodb.coordinator.totals import WholeGroup
 from ourodb.coordinator.views import ViewRows
-from ourodb.cql.analysis.selection.selectable import AggregateOverRows, GroupState
+from ourodb.cql.analysis.selection.selectable import GroupState
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.row_encoding import split_columns
 from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan, encode_group
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, ReadFailure
@@ -148,6 +148,7 @@ class Read:
         "_stream",
         "_table_rows",
         "_watch",
+        "_whole",
         "paging_state",
         "rows",
         "warnings",
@@ -210,11 +211,17 @@ class Read:
             and not command.one_per_partition
         )
         self._copying: Copying | None = None
+        self._whole: WholeGroup | None = None
         if self._is_plain and rows.keys.table is plan.table:
             copier = plan.copier if command.groups is None else plan.copier_of_aggregates
             if copier is not None:
                 wanted = min(self._page_left, self._limit_left) if command.groups is None else UNLIMITED
                 self._copying = Copying(copier.copy, wanted)
+                if command.groups is not None:
+                    self._whole = WholeGroup(plan, command.groups)
+                    self._group = self._whole.states
+                    if isinstance(rows, ReplicatedRows):
+                        rows.group = self._whole
         self._stream = self._open(command, state)
 
     @property
@@ -484,7 +491,8 @@ class Read:
             if isinstance(row, Pause):
                 return PAUSE
             if isinstance(row, CopiedRows):
-                self._add_copied(row, command)
+                assert self._whole is not None
+                self._whole.add_copied(row.rows)
                 continue
             self._live_rows += 1
             partition = row.partition
@@ -511,7 +519,12 @@ class Read:
             self._last = row
             if command.one_per_partition:
                 partition.done = True
-        if self._group is not None:
+        if self._whole is not None:
+            self._live_rows += self._whole.rows
+            self.rows.append(encode_group([state.result() for state in self._whole.states]))
+            if len(self.rows[0]) >= self._bytes_left and not self._pages_end():
+                raise self._too_large()
+        elif self._group is not None:
             self._end_group(command)
             if prefix >= 0 and self._page_left <= 0 < self._limit_left:
                 self._more_pages()
@@ -530,20 +543,6 @@ class Read:
                 self._sorted.append((command.sort.of(row), b""))
         for state in group:
             state.add(row)
-
-    def _add_copied(self, copied: CopiedRows, command: ReadCommand) -> None:
-        """Add rows to the one group of all rows."""
-        if self._group is None:
-            assert command.groups is not None
-            self._group = [new_state() for new_state in command.groups]
-        clause, count = self._plan.checked.clause, len(copied.rows)
-        columns = split_columns(copied.rows, len(clause.columns))
-        for state, selectable in zip(self._group, clause.selectables, strict=True):
-            assert isinstance(state, AggregateOverRows)
-            arguments = selectable.aggregated or ()
-            state.add_columns([columns[clause.columns.index(column)] for column in arguments], count)
-        self._live_rows += count
-        self._last = copied
 
     def _end_group(self, command: ReadCommand) -> None:
         group = self._group

@@ -20,7 +20,8 @@ from typing import Final, TypeAlias
 from ourodb import limits
 from ourodb.coordinator.fetches import AnyFetch as ChunkFetch
 from ourodb.coordinator.fetches import Fetches
-from ourodb.replication.replica.reads import RangeCommand, ReadCommand, SlicesCommand
+from ourodb.coordinator.totals import WholeGroup
+from ourodb.replication.replica.reads import RangeCommand, SlicesCommand
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.ring.paxos.serial_fetch import SerialFetch
 from ourodb.ring.read_permits import Permit
@@ -48,6 +49,7 @@ class ReplicatedRows:
         context, rows, level: as given; ``NamedRows`` and its users read by them, too.
         waiting: the fetch or permit that the stream waits for; None if it can continue.
         fetched: the number of chunks fetched.
+        group: takes the subtotals that replicas send in place of rows; the reader may set it.
     """
 
     def __init__(
@@ -67,6 +69,7 @@ class ReplicatedRows:
         """
         self.waiting: Awaited | None = None
         self.fetched = 0
+        self.group: WholeGroup | None = None
         self.keys = rows.keys
         self.context = context
         self.rows = rows
@@ -375,8 +378,10 @@ class ReplicatedRows:
     ) -> RangeCommand:
         return RangeCommand(self.rows, low, high, slices, now_s, rows_max=rows_max, bytes_max=self._bytes_max)
 
-    def _start(self, command: ReadCommand, route: Route) -> ChunkFetch:
+    def _start(self, command: SlicesCommand | RangeCommand, route: Route) -> ChunkFetch:
         self.fetched += 1
+        if self.group is not None and self.context.may_ask_for_totals(route, self.level):
+            command.totals = self.group.totals()
         fetch = self.context.begin(command, route, self.level)
         if fetch.chunk is not None:
             self._visited_unpaused += fetch.chunk.visited
@@ -396,6 +401,8 @@ class ReplicatedRows:
         if fetch.error is not None:
             raise fetch.error
         assert fetch.chunk is not None
+        if self.group is not None:
+            self.group.take_from(fetch.chunk)
         return fetch.chunk
 
     def _is_pause_due(self) -> bool:

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from ourodb.cql.analysis.functions.subtotals import Subtotal
 from ourodb.errors import OuroError, Overloaded, RequestError, StoreReadOnly
 from ourodb.limits import CHUNK_BYTES_MAX
 from ourodb.storage.apply import UnknownIncarnation
@@ -122,6 +123,18 @@ def decode_failure(body: bytes) -> tuple[int, str]:
     return _REASON.unpack_from(body)[0], body[2:].decode(errors="replace")
 
 
+class Totals(msgspec.Struct, array_like=True):
+    """Asks for subtotals in place of rows (``replica.totals``).
+
+    Attributes:
+        aggregates: each one's reduction, and the name and id of its column. ``count(*)`` needs none.
+        dropped_us: ``KnownColumns.latest``, if the table has dropped a column.
+    """
+
+    aggregates: list[tuple[str, str, int]]
+    dropped_us: int | None
+
+
 class SlicesRead(msgspec.Struct, array_like=True):
     """READ_SLICES: some slices of one partition; as of a moment, if ``at_us`` isn't 0."""
 
@@ -133,6 +146,7 @@ class SlicesRead(msgspec.Struct, array_like=True):
     rows_max: int
     bytes_max: int = CHUNK_BYTES_MAX
     at_us: int = 0
+    totals: Totals | None = None
 
 
 class RangeRead(msgspec.Struct, array_like=True):
@@ -156,8 +170,10 @@ class RangeRead(msgspec.Struct, array_like=True):
     """Return only the names of the rows with the nearest vectors, among those that any probes match."""
     named: Sequence[tuple[bytes, Sequence[bytes]]] = ()
     """Return only these rows: (position, clustering keys), all sorted."""
+    totals: Totals | None = None
 
 
 encode = msgspec.msgpack.Encoder().encode
 decode_slices_read = msgspec.msgpack.Decoder(SlicesRead).decode
 decode_range_read = msgspec.msgpack.Decoder(RangeRead).decode
+decode_subtotals = msgspec.msgpack.Decoder(tuple[int, list[Subtotal]]).decode

@@ -26,7 +26,7 @@ class FetchContext:
         mismatches: fetches whose replicas differed, counted.
         speculations: replicas asked because others were slow, counted.
         reads_named: all members can read rows of several partitions by name.
-        reads_ranges: all members know RANGE_READ.
+        reads_ranges: all members know RANGE_READ, and reads with totals.
     """
 
     __slots__ = (

@@ -6,8 +6,10 @@ the node already produces the next page while this one is cut.
 
 from __future__ import annotations
 
+import socket
 import struct
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from ourodb.bench.client import RECEIVE_BYTES, Client
@@ -67,7 +69,14 @@ class NodeClient(Client):
             connection=connection,
         )
         self.role = role
+        self.is_own = is_own
         self._prepared: dict[str, Prepared] = {}
+
+    def close(self) -> None:
+        """Also end another thread's wait for a response, so that the node sees the connection close."""
+        with suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)
+        super().close()
 
     def prepare(self, statement: str) -> Prepared:
         """Prepare a statement, or return it from the cache."""
@@ -78,11 +87,13 @@ class NodeClient(Client):
             found = self._prepared[statement] = super().prepare(statement)
         return found
 
-    def pages(self, prepared: Prepared, parameters: QueryParameters) -> Iterator[Page]:
-        """A result, page by page; raises as ``query``."""
+    def pages(
+        self, prepared: Prepared, parameters: QueryParameters, *, is_patient: bool = False
+    ) -> Iterator[Page]:
+        """A result, page by page; raises as ``query``. If ``is_patient`` it waits until the connection is closed."""
         self._send(0, prepared, parameters)
         while True:
-            ((_, page),) = self._answers(1)
+            ((_, page),) = self._answers(1, is_patient=is_patient)
             if page.state is not None:
                 parameters.paging_state = page.state
                 self._send(0, prepared, parameters)
@@ -112,13 +123,18 @@ class NodeClient(Client):
         )
         self.wire.send(stream, EXECUTE, body)
 
-    def _answers(self, least: int = 0) -> list[tuple[int, Page]]:
+    def _answers(self, least: int = 0, *, is_patient: bool = False) -> list[tuple[int, Page]]:
         """Wait for at least ``least`` responses, and return each with its stream."""
         found: list[tuple[int, Page]] = []
         try:
             self.socket.sendall(self.wire.take_outgoing())
             while len(found) < max(least, 1):
-                data = self.socket.recv(RECEIVE_BYTES)
+                try:
+                    data = self.socket.recv(RECEIVE_BYTES)
+                except TimeoutError:
+                    if is_patient:
+                        continue
+                    raise
                 if not data or self.wire.error is not None:
                     raise BenchError(f"the connection to {self._named()} is lost")
                 for stream, opcode, flags, body, _ in self.wire.receive(data):

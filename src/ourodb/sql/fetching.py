@@ -80,6 +80,7 @@ LOOK_S: Final = 0.2
 """How often a fetch that is waiting for rows checks for cancellation."""
 IN_PART: Final = ", as far as LIMIT needs"
 IN_SCAN: Final = ", among the rows of a scan"
+AT_NODES: Final = ", counted and summed by the nodes"
 
 _SIDES: Final = {"=": "<>", "IN": "<>", "<": "<", "<=": "<", ">": ">", ">=": ">"}
 """Which bounds of a column a condition sets."""
@@ -276,7 +277,8 @@ class Fetching:
         )
         filters = [each.column for each in self._sources[number].filters if each.op == "="]
         indexed = next((column for column in filters if column in self._sources[number].table.indexed), None)
-        return number, Way("all partitions" if indexed is None else f"by the index on {indexed}")
+        how = "all partitions" if indexed is None else f"by the index on {indexed}"
+        return number, Way(how + AT_NODES * self._sources[number].is_totals)
 
     def _unread(self, source: Source) -> list[Source]:
         """The other sources of its table that weren't read yet."""
@@ -519,10 +521,10 @@ class Fetching:
             try:
                 try:
                     pages_of(client, text, parameters)
-                except BenchError:
+                except (BenchError, InvalidRequest):
                     if client is self.client or is_over:
                         raise
-                    # Another node can go on where it was.
+                    # This node can go on where the other was. An older release may lack the query's functions.
                     client.close()
                     with closing(self._connections.own(self._question.role)) as own:
                         pages_of(own, text, parameters)
@@ -531,7 +533,9 @@ class Fetching:
                 pages.put(error)
 
         def pages_of(client: NodeClient, text: str, parameters: QueryParameters) -> None:
-            for page in client.pages(client.prepare(text), parameters):
+            # Totals come only after the last row. This node's silence is no failure; the statement's time limits it.
+            is_patient = query.source.is_totals and client.is_own
+            for page in client.pages(client.prepare(text), parameters, is_patient=is_patient):
                 room.acquire()
                 if is_over:
                     return
@@ -695,7 +699,7 @@ class Fetching:
 
     def _text(self, query: Query, slice_: Sequence[str] = ()) -> str:
         table = query.source.table
-        columns = ", ".join(map(quote_identifier, query.source.columns))
+        columns = ", ".join(map(str if query.source.is_totals else quote_identifier, query.source.columns))
         text = f"SELECT {columns} FROM {quote_identifier(table.keyspace)}.{quote_identifier(table.name)}"
         where = [f"{quote_identifier(column)} = ?" for column in query.named]
         where += [*(f"{quote_identifier(each.column)} {each.op} ?" for each in query.conditions), *slice_]

@@ -116,7 +116,7 @@ def _groups(select: exp.Select) -> bool:
     if distinct is not None and distinct.args.get("on"):
         return True
     for node in select.find_all(exp.Func, exp.Window, exp.WithinGroup):
-        if isinstance(node, exp.Func) and not _is_aggregate(node):
+        if isinstance(node, exp.Func) and not is_aggregate(node):
             continue
         inner = node.find_ancestor(exp.Select)
         if inner is select:
@@ -131,7 +131,8 @@ def _groups(select: exp.Select) -> bool:
     return False
 
 
-def _is_aggregate(call: exp.Func) -> bool:
+def is_aggregate(call: exp.Func) -> bool:
+    """Whether a function takes its values from several rows."""
     if isinstance(call, exp.Anonymous):
         return call.name.lower() in NAMED_AGGREGATES
     return isinstance(call, exp.AggFunc) or type(call).sql_names()[0] in AGGREGATES

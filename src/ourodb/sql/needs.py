@@ -62,6 +62,7 @@ class Source:
     Attributes:
         columns: those that the statement needs.
         spelled: DuckDB's names for some of them, because it doesn't distinguish ``Name`` from ``name``.
+        is_totals: the columns are aggregates in CQL, which each node computes over its share of the rows.
     """
 
     table: Table
@@ -70,6 +71,7 @@ class Source:
     filters: list[Filter] = field(default_factory=list)
     equalities: list[Equality] = field(default_factory=list)
     spelled: Mapping[str, str] = field(default_factory=dict)
+    is_totals: bool = False
 
     @property
     def types(self) -> dict[str, CqlType]:

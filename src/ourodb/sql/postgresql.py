@@ -114,7 +114,7 @@ _AROUND: Final = (exp.Alias, exp.Ordered, exp.Order, exp.Distinct, exp.Query)
 """Nodes that wrap a value without being one."""
 
 
-_AVERAGE: Final = "average"
+AVERAGE: Final = "average"
 """Marks averages of whole numbers, and what is calculated from them and whole numbers: clients get doubles."""
 
 
@@ -191,7 +191,7 @@ class _Translation:
                 translate, is_average = RULES.get(type(node)), _is_average(node)
                 made = node if translate is None else translate(self._context, node)
                 if is_average and (is_numeric(kind(made)) or kind(made) == OTHER):
-                    made.meta[_AVERAGE] = True
+                    made.meta[AVERAGE] = True
                 if self._is_exact and is_numeric(kind(made)) and not isinstance(made, _AROUND):
                     made = without_parts(cast(made.copy() if made is node else made, VARIED))
                 if made is not node:
@@ -211,7 +211,7 @@ class _Translation:
         elif isinstance(query, exp.Select):
             self._selected[id(query)] = {each.alias_or_name: kind(each) for each in query.selects}
             self._averages[id(query)] = {
-                each.alias_or_name for each in query.selects if _AVERAGE in each.unalias().meta
+                each.alias_or_name for each in query.selects if AVERAGE in each.unalias().meta
             }
 
     def column(self, column: exp.Column) -> exp.Expr:
@@ -232,7 +232,7 @@ class _Translation:
         if isinstance(source, Scope):
             query = id(source.expression)
             if column.name in self._averages.get(query, ()):
-                column.meta[_AVERAGE] = True
+                column.meta[AVERAGE] = True
             return typed(column, self._selected.get(query, {}).get(column.name, OTHER))
         if self._scope is not None and not column.table and isinstance(self._scope.expression, exp.Query):
             for each in self._scope.expression.selects:
@@ -302,7 +302,7 @@ def _give(tree: exp.Expr, *, as_texts: bool) -> bool:
         as_texts = False
     for each in select.selects:
         value = each.unalias()
-        if _AVERAGE in value.meta:
+        if AVERAGE in value.meta:
             value.replace(cast(text(value.copy()), DOUBLE))
         elif kind(value) == VARIED and as_texts:
             value.replace(text(value.copy()))
@@ -310,17 +310,20 @@ def _give(tree: exp.Expr, *, as_texts: bool) -> bool:
 
 
 def _is_average(node: exp.Expr) -> bool:
+    if isinstance(node, exp.Div) and AVERAGE in node.meta:
+        # It stands for one, in ``totals``.
+        return True
     if isinstance(node, exp.Avg):
         values = node.this.expressions if isinstance(node.this, exp.Distinct) else [node.this]
         return all(kind(value) in WHOLE for value in values)
     if isinstance(node, exp.Window | exp.Filter):
-        return _AVERAGE in node.this.meta
+        return AVERAGE in node.this.meta
     if isinstance(node, exp.Column | exp.Cast):
         return False
     values = [*node.iter_expressions()]
     if isinstance(node, exp.Case):
         values = [branch.args["true"] for branch in node.args["ifs"]] + [node.args.get("default")]
-    found = [_AVERAGE in value.meta for value in values if value is not None and is_numeric(kind(value))]
+    found = [AVERAGE in value.meta for value in values if value is not None and is_numeric(kind(value))]
     return bool(found) and all(found)
 
 

@@ -31,6 +31,7 @@ from ourodb.sql.limit import Limit, find_limit
 from ourodb.sql.needs import CQL, Found, Source, drop_unused, find_sources, is_stored, note_conditions
 from ourodb.sql.parsing import parsed, told
 from ourodb.sql.postgresql import Meaning
+from ourodb.sql.totals import leave_totals_to_nodes
 from ourodb.sql.values import Constant, composed_markers, spell_out_rows, take_values_of_drivers, type_markers
 
 SOURCE: Final = "ouro source "
@@ -129,6 +130,7 @@ def read(text: str, keyspace: str, catalog: Catalog) -> Statement:
     note_conditions(tree, sources)
     check_types(tree)
     limit = find_limit(tree, sources)
+    leave_totals_to_nodes(sources)
     select = tree.unnest() if isinstance(tree, exp.Subquery) else tree
     shown = [each.alias_or_name for each in select.selects]
     _rename(tree, sources)

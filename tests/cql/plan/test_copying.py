@@ -4,6 +4,7 @@ back, tombstones are miscounted, or damaged bytes crash the node.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -14,6 +15,7 @@ from tests.storage.tables import COUNTERS, PLAIN, WIDE
 
 from ourodb.cql.analysis.row_values import row_value
 from ourodb.cql.plan import row_encoding
+from ourodb.schema.model import ColumnKind, DroppedColumn
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import ROW
 from ourodb.storage.record import NEVER, is_plain
@@ -111,6 +113,9 @@ def test_which_selections_have_a_copier() -> None:
     for selection in ("v + 1", "JSON v", "writetime(v)", "v, count(*)", "sum(v + 1)"):
         assert has_copier(PLAIN, selection) == (False, False)
     assert has_copier(PLAIN, "v", "GROUP BY p") == has_copier(PLAIN, "sum(v)", "GROUP BY p") == (False, False)
+    assert has_copier(PLAIN, "v", "AS OF ?") == (True, False)
+    dropped = {"x": DroppedColumn("x", PLAIN.columns["v"].type, ColumnKind.REGULAR, 0, 9)}
+    assert has_copier(replace(PLAIN, dropped=dropped), "v", "AS OF ?") == (False, False)
     assert has_copier(WIDE, "v") == has_copier(COUNTERS, "n") == (False, False)
 
 

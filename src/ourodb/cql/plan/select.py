@@ -278,7 +278,8 @@ class SelectPlan:
         self._metadata: dict[int, RowsMetadata] = {}
         self._encode = None if clause.plain is None else compile_columns(clause.plain)
         self._copier: RowCopier | None = None
-        self._is_copier_due = self._as_of is None
+        # At another moment only a table that has dropped a column may have had others.
+        self._is_copier_due = self._as_of is None or not table.dropped
         self.warnings = [*context.warnings, *_aggregation_warnings(self.checked)]
         self.point = None if self._as_of is not None or table.view_of else self._point()
         self.recipe = self._recipe()

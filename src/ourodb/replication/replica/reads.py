@@ -2,7 +2,8 @@
 
 A *command* is one read of stored records. It encodes itself as a message (``verb``, ``body``) and runs on this node's
 rows (``run``). There are three kinds: one row, slices of one partition, and slices of all partitions in a range. All
-return a ``Chunk``; that of a row is complete and has at most one partition.
+return a ``Chunk``; that of a row is complete and has at most one partition. With ``totals`` the other two
+return subtotals in place of most rows (``totals``).
 """
 
 from __future__ import annotations
@@ -19,11 +20,13 @@ from ourodb.replication.messages import (
     REVERSE,
     RangeRead,
     SlicesRead,
+    Totals,
     decode_range_read,
     decode_slices_read,
     encode,
 )
 from ourodb.replication.peers import RequestClass
+from ourodb.replication.replica.totals import reduced
 from ourodb.schema.tombstone_gc import comparable_s
 from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.chunk import (
@@ -148,7 +151,7 @@ class RowCommand:
 class SlicesCommand:
     """Some slices of one partition."""
 
-    __slots__ = ("bytes_max", "now_s", "position", "reverse", "rows", "rows_max", "slices")
+    __slots__ = ("bytes_max", "now_s", "position", "reverse", "rows", "rows_max", "slices", "totals")
 
     verb = Verb.READ_SLICES
     kind = RequestClass.READ
@@ -171,6 +174,7 @@ class SlicesCommand:
         self.reverse = reverse
         self.rows_max = rows_max
         self.bytes_max = bytes_max
+        self.totals: Totals | None = None
 
     @property
     def is_sliced(self) -> bool:
@@ -197,6 +201,7 @@ class SlicesCommand:
                 self.rows_max,
                 self.bytes_max,
                 self.rows.at_us,
+                self.totals,
             )
         )
 
@@ -204,7 +209,7 @@ class SlicesCommand:
         return finish(self.running())
 
     def running(self) -> SlicedWork[Chunk | Wait]:
-        return reading_slices(
+        chunk = yield from reading_slices(
             self.rows,
             self.position,
             self.slices,
@@ -214,6 +219,7 @@ class SlicesCommand:
             bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
             keys_max=limits.CHUNK_KEYS_PER_PASS,
         )
+        return reduced(chunk, self.totals, self.rows, self.now_s)
 
 
 class RangeCommand:
@@ -243,6 +249,7 @@ class RangeCommand:
         "runs",
         "slices",
         "start",
+        "totals",
     )
 
     verb = Verb.READ_RANGE
@@ -279,6 +286,7 @@ class RangeCommand:
         self.rows_max = rows_max
         self.bytes_max = bytes_max
         self.reverse = False
+        self.totals: Totals | None = None
 
     @property
     def position(self) -> bytes:
@@ -315,6 +323,7 @@ class RangeCommand:
                 self.runs,
                 self.nearest,
                 self.named,
+                self.totals,
             )
         )
 
@@ -369,7 +378,7 @@ class RangeCommand:
             incarnation = self.rows.table.incarnation
             last = last_positions(self.rows, self.start, self.end, self.rows_max)
             return Chunk([Mutation(incarnation, position, []) for position in last])
-        return read_range(
+        chunk = read_range(
             self.rows,
             self.start,
             self.end,
@@ -380,6 +389,7 @@ class RangeCommand:
             bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
             keys_max=limits.CHUNK_KEYS_PER_PASS,
         )
+        return reduced(chunk, self.totals, self.rows, self.now_s)
 
 
 def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:
@@ -412,7 +422,7 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
         CorruptRecord, msgspec.DecodeError, msgspec.ValidationError: the message is malformed.
         UnknownIncarnation: this node has no such table.
     """
-    command: ReadCommand
+    command: RowCommand | SlicesCommand | RangeCommand
     if verb == Verb.READ_ROW:
         flags, now_s, incarnation, position, clustering_key = decode_row_read(body)
         command = RowCommand(rows.known(incarnation), position, clustering_key, now_s)
@@ -428,6 +438,7 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
             rows_max=slices.rows_max,
             bytes_max=slices.bytes_max,
         )
+        command.totals = slices.totals
     else:
         ranged = decode_range_read(body)
         flags = ranged.flags
@@ -446,6 +457,7 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
             nearest=ranged.nearest,
             named=ranged.named,
         )
+        command.totals = ranged.totals
     return command, bool(flags & DIGEST)
 
 

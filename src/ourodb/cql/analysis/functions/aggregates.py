@@ -3,6 +3,9 @@
 Sums and averages keep their column's type, so that integers wrap as Java's do; float sums are compensated (Kahan) so
 that their result hardly depends on the order of rows. Over nothing, count, sum and avg are 0 and min and max null.
 
+The SQL engine calls three more, whose names have a space so that no user's function has them: ``"sql count"``,
+``"sql min"`` and ``"sql sum"``. They take an empty value as null. The sum can't wrap, and is null over nothing.
+
 Source: Apache Cassandra 5, ``AggregateFcts``.
 """
 
@@ -13,7 +16,15 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from decimal import ROUND_HALF_EVEN, Decimal
 
-from ourodb.cql.analysis.functions.core import Aggregate, Candidate, Factory, Make, any_type, failure
+from ourodb.cql.analysis.functions.core import (
+    Aggregate,
+    Candidate,
+    Factory,
+    Make,
+    NewState,
+    any_type,
+    failure,
+)
 from ourodb.cql.analysis.functions.numbers import (
     ROUNDED,
     Number,
@@ -22,6 +33,7 @@ from ourodb.cql.analysis.functions.numbers import (
     numeric_types,
     packer,
 )
+from ourodb.cql.analysis.functions.subtotals import COUNT, MAX, MIN, SUM, Subtotal, can_reduce
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.errors import FunctionFailure
@@ -39,6 +51,9 @@ class RowCount:
 
     def add(self, arguments: Sequence[bytes | None]) -> None:
         self.count += 1
+
+    def add_subtotal(self, subtotal: Subtotal) -> None:
+        self.count += subtotal.filled + subtotal.empty
 
     def result(self) -> bytes:
         return _LONG.pack(self.count)
@@ -67,6 +82,10 @@ class _Extreme:
         if value is not None and (self.best is None or self.compare(value, self.best) == self.sign):
             self.best = value
 
+    def add_subtotal(self, subtotal: Subtotal) -> None:
+        for value in [*subtotal.values, b""] if subtotal.empty else subtotal.values:
+            self.add((value,))
+
     def result(self) -> bytes | None:
         return self.best
 
@@ -90,14 +109,21 @@ class _ExactSum:
     def add(self, arguments: Sequence[bytes | None]) -> None:
         if arguments[0]:
             self.count += 1
-            number = self.type.decode(arguments[0])
-            if isinstance(number, Decimal):
-                try:
-                    self.total = add_exactly(Decimal(self.total), number)
-                except ValueError:
-                    raise self._failed() from None
-            else:
-                self.total += number
+            self._add(self.type.decode(arguments[0]))
+
+    def add_subtotal(self, subtotal: Subtotal) -> None:
+        self.count += subtotal.filled
+        for value in subtotal.values:
+            self._add(_unbounded(self.type).decode(value))
+
+    def _add(self, number: int | Decimal) -> None:
+        if isinstance(number, Decimal):
+            try:
+                self.total = add_exactly(Decimal(self.total), number)
+            except ValueError:
+                raise self._failed() from None
+        else:
+            self.total += number
 
     def result(self) -> bytes:
         total = self.total
@@ -168,10 +194,48 @@ class _FloatSum:
         return self.pack(total / self.count if self.average and self.count else total)
 
 
+class _OfFilled:
+    """Gives another state only the values that aren't empty; its result is null if there is none."""
+
+    __slots__ = ("has_any", "state")
+
+    def __init__(self, state: RowCount | _Extreme | _ExactSum) -> None:
+        self.state = state
+        self.has_any = False
+
+    def add(self, arguments: Sequence[bytes | None]) -> None:
+        if arguments[0]:
+            self.has_any = True
+            self.state.add(arguments)
+
+    def add_subtotal(self, subtotal: Subtotal) -> None:
+        self.has_any |= subtotal.filled > 0
+        self.state.add_subtotal(subtotal._replace(empty=0))
+
+    def result(self) -> bytes | None:
+        return self.state.result() if self.has_any else None
+
+
+def _unbounded(type: CqlType) -> CqlType:
+    """The type that holds any sum of these exact numbers."""
+    return type if type == native.DECIMAL else native.VARINT
+
+
+def _aggregate(name: str, type: CqlType, result: CqlType, reduction: str, new_state: NewState) -> Aggregate:
+    return Aggregate(
+        name, [type], result, new_state, reduction=reduction if can_reduce(reduction, type) else ""
+    )
+
+
 def count_rows() -> Aggregate:
     """``count(*)`` and ``count(1)``."""
     return Aggregate(
-        "count", [], native.BIGINT, lambda environment: RowCount(), column_name=lambda names: "count"
+        "count",
+        [],
+        native.BIGINT,
+        lambda environment: RowCount(),
+        column_name=lambda names: "count",
+        reduction=COUNT,
     )
 
 
@@ -179,25 +243,45 @@ def summing(name: str, type: CqlType) -> Aggregate:
     """``sum`` or ``avg`` of a numeric type."""
     pack = packer(type)
     state = _FloatSum if type in (native.FLOAT, native.DOUBLE) else _ExactSum
-    return Aggregate(name, [type], type, lambda environment: state(type, pack, name == "avg"))
+    return _aggregate(name, type, type, SUM, lambda environment: state(type, pack, name == "avg"))
 
 
 def _count_values(types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
-    return Aggregate("count", types, native.BIGINT, lambda environment: _CountValues())
+    return _aggregate("count", types[0], native.BIGINT, COUNT, lambda environment: _CountValues())
 
 
 def _extreme(name: str, sign: int) -> Make:
     def make(types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
         type = types[0].frozen()
-        return Aggregate(name, [type], type, lambda environment: _Extreme(type, sign))
+        return _aggregate(name, type, type, name, lambda environment: _Extreme(type, sign))
 
     return make
 
 
+def _sql_count(types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
+    return _aggregate("sql count", types[0], native.BIGINT, COUNT, lambda environment: _OfFilled(RowCount()))
+
+
+def _sql_min(types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
+    type = types[0].frozen()
+    return _aggregate("sql min", type, type, MIN, lambda environment: _OfFilled(_Extreme(type, -1)))
+
+
+def _sql_sum(type: CqlType) -> Aggregate:
+    result = _unbounded(type)
+    pack = packer(result)
+    return _aggregate(
+        "sql sum", type, result, SUM, lambda environment: _OfFilled(_ExactSum(type, pack, False))
+    )
+
+
 def functions() -> Iterator[Candidate]:
     yield Factory("count", [any_type()], _count_values, is_aggregate=True)
-    yield Factory("min", [any_type()], _extreme("min", -1), is_aggregate=True)
-    yield Factory("max", [any_type()], _extreme("max", 1), is_aggregate=True)
+    yield Factory("min", [any_type()], _extreme(MIN, -1), is_aggregate=True)
+    yield Factory("max", [any_type()], _extreme(MAX, 1), is_aggregate=True)
     for name in ("sum", "avg"):
         for type in numeric_types():
             yield summing(name, type)
+    yield Factory("sql count", [any_type()], _sql_count, is_aggregate=True)
+    yield Factory("sql min", [any_type()], _sql_min, is_aggregate=True)
+    yield from (_sql_sum(type) for type in numeric_types() if can_reduce(SUM, type))

@@ -143,14 +143,18 @@ class AggregateState(Protocol):
     def result(self) -> bytes | None: ...
 
 
+NewState: TypeAlias = Callable[[Environment], AggregateState]
+
+
 class Aggregate(_Overload):
     """An aggregate function.
 
     Attributes:
         new_state: returns the state for one group of rows.
+        reduction: the kind of ``subtotals`` that its states take; empty: they need each value.
     """
 
-    __slots__ = ("new_state",)
+    __slots__ = ("new_state", "reduction")
 
     is_pure = True
 
@@ -159,13 +163,15 @@ class Aggregate(_Overload):
         name: str,
         argument_types: Sequence[CqlType],
         return_type: CqlType,
-        new_state: Callable[[Environment], AggregateState],
+        new_state: NewState,
         *,
         column_name: Callable[[Sequence[str]], str] | None = None,
         keyspace: str = SYSTEM,
+        reduction: str = "",
     ) -> None:
         super().__init__(name, argument_types, return_type, column_name, keyspace)
         self.new_state = new_state
+        self.reduction = reduction
 
 
 AnyFunction: TypeAlias = Function | Aggregate

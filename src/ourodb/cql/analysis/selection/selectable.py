@@ -11,11 +11,11 @@ Source: Apache Cassandra 5, ``Selector``, ``SimpleSelector``, ``AbstractFunction
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol, TypeAlias, cast
 
 from ourodb.cql.analysis.bound import BoundTerm
-from ourodb.cql.analysis.functions.aggregates import RowCount
 from ourodb.cql.analysis.functions.core import Aggregate, AggregateState, Environment, Function
+from ourodb.cql.analysis.functions.subtotals import Subtotal, TakesSubtotals, subtotal_of
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
@@ -199,7 +199,7 @@ def aggregate(function: Aggregate, arguments: Sequence[Selectable]) -> Selectabl
 
     def group(values: Sequence[Value], environment: Environment) -> NewGroup:
         on_row = [argument.bind(values, environment) for argument in arguments]
-        return lambda: AggregateOverRows(function.new_state(environment), on_row)
+        return lambda: AggregateOverRows(function, function.new_state(environment), on_row)
 
     made = Selectable(function.return_type, name, _columns_of(arguments), group=group)
     columns = [argument.column for argument in arguments if argument.column is not None]
@@ -210,9 +210,10 @@ def aggregate(function: Aggregate, arguments: Sequence[Selectable]) -> Selectabl
 class AggregateOverRows:
     """The ``GroupState`` of an aggregate."""
 
-    __slots__ = ("_arguments", "_state")
+    __slots__ = ("_arguments", "_state", "function")
 
-    def __init__(self, state: AggregateState, arguments: list[RowFunction]) -> None:
+    def __init__(self, function: Aggregate, state: AggregateState, arguments: list[RowFunction]) -> None:
+        self.function = function
         self._state = state
         self._arguments = arguments
 
@@ -220,13 +221,20 @@ class AggregateOverRows:
         self._state.add([argument(row) for argument in self._arguments])
 
     def add_columns(self, arguments: list[list[bytes | None]], count: int) -> None:
-        """Add ``count`` rows, given the values of each argument in them."""
-        if not arguments and isinstance(self._state, RowCount):
-            self._state.count += count
-            return
-        add = self._state.add
-        for values in zip(*arguments, strict=True) if arguments else [()] * count:
-            add(values)
+        """Add ``count`` rows to a built-in aggregate, given the values of each argument in them."""
+        function = self.function
+        if not arguments:
+            self.add_subtotal(Subtotal(count, 0, ()))
+        elif function.reduction:
+            self.add_subtotal(subtotal_of(function.reduction, function.argument_types[0], arguments[0]))
+        else:
+            add = self._state.add
+            for values in zip(*arguments, strict=True):
+                add(values)
+
+    def add_subtotal(self, subtotal: Subtotal) -> None:
+        """Add many rows; only if the function has a reduction."""
+        cast("TakesSubtotals", self._state).add_subtotal(subtotal)
 
     def result(self) -> bytes | None:
         return self._state.result()
