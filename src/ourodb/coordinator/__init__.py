@@ -21,5 +21,6 @@ first chunk is short (64 KiB). A read that needs more takes one of a few permits
     rows      resolves chunks into a stream of live rows, with the code that reads the local store
     found     the same stream through an index; ``views`` for a materialized view; ``named`` fetches the rows for both
     read      filters, groups and limits a stream into one page; ``paging`` seals the state for the next page
+    totals    gives aggregates over all rows the copied rows, or the subtotals that replicas send in their place
     cas       evaluates the conditions of conditional statements
 """

@@ -113,10 +113,16 @@ def test_which_selections_have_a_copier() -> None:
     for selection in ("v + 1", "JSON v", "writetime(v)", "v, count(*)", "sum(v + 1)"):
         assert has_copier(PLAIN, selection) == (False, False)
     assert has_copier(PLAIN, "v", "GROUP BY p") == has_copier(PLAIN, "sum(v)", "GROUP BY p") == (False, False)
-    assert has_copier(PLAIN, "v", "AS OF ?") == (True, False)
-    dropped = {"x": DroppedColumn("x", PLAIN.columns["v"].type, ColumnKind.REGULAR, 0, 9)}
-    assert has_copier(replace(PLAIN, dropped=dropped), "v", "AS OF ?") == (False, False)
     assert has_copier(WIDE, "v") == has_copier(COUNTERS, "n") == (False, False)
+
+
+def test_the_past_is_copied_unless_the_table_had_other_columns() -> None:
+    dropped = {"x": DroppedColumn("x", PLAIN.columns["v"].type, ColumnKind.REGULAR, 0, 9)}
+    for table in (PLAIN, replace(PLAIN, dropped=dropped)):
+        bench = Bench(table)
+        keyspace = replace(bench.schema.keyspaces["ks"], consistency="global")
+        bench.schema = replace(bench.schema, keyspaces={"ks": keyspace})
+        assert (bench.plan("SELECT v FROM t AS OF ?").copier is None) == bool(table.dropped)
 
 
 def test_a_column_that_is_selected_many_times_is_not_copied() -> None:
