@@ -6,8 +6,10 @@ and for the least of values that may be equal in several spellings, such as 1.5 
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
-from functools import partial
+from itertools import groupby
+from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
 from ourodb.cql.analysis.functions.numbers import INTEGERS
@@ -21,6 +23,10 @@ SUM: Final = "sum"
 MIN: Final = "min"
 MAX: Final = "max"
 """The reductions."""
+
+_CODES: Final[dict[int | None, str]] = {1: "b", 2: "h", 4: "i", 8: "q"}
+"""How ``struct`` names signed numbers of so many bytes."""
+_from_bytes: Final = int.from_bytes
 
 
 class Subtotal(NamedTuple):
@@ -54,23 +60,29 @@ def subtotal_of(reduction: str, type: CqlType, values: list[bytes | None]) -> Su
     filled = list(filter(None, values))
     reduced: list[bytes] = []
     if filled and reduction == SUM:
-        reduced = _decimal_sums(filled) if type.cql_name == "decimal" else [_sum(filled)]
+        is_decimal = type.cql_name == "decimal"
+        reduced = _decimal_sums(filled) if is_decimal else [encode_varint(sum(_numbers(type, filled)))]
     elif filled and reduction != COUNT:
         extreme = min if reduction == MIN else max
-        is_signed = isinstance(type, FixedIntegerType) and type.least < 0
-        reduced = [
-            extreme(filled, key=partial(int.from_bytes, signed=True)) if is_signed else extreme(filled)
-        ]
+        if isinstance(type, FixedIntegerType) and type.least < 0:
+            numbers = _numbers(type, filled)
+            reduced = [filled[numbers.index(extreme(numbers))]]
+        else:
+            reduced = [extreme(filled)]
     return Subtotal(len(filled), 0 if len(filled) == len(values) else values.count(b""), reduced)
 
 
-def _sum(numbers: list[bytes]) -> bytes:
-    return encode_varint(sum([int.from_bytes(number, signed=True) for number in numbers]))
+def _numbers(type: CqlType, filled: list[bytes]) -> Sequence[int]:
+    """Decode signed whole numbers; those of one size in one call."""
+    if type.fixed_length in _CODES:
+        return struct.unpack(f">{len(filled)}{_CODES[type.fixed_length]}", b"".join(filled))
+    return [_from_bytes(value, signed=True) for value in filled]
 
 
 def _decimal_sums(decimals: list[bytes]) -> list[bytes]:
     """Return one sum for each scale, which a decimal has in its first four bytes."""
-    by_scale: dict[bytes, list[bytes]] = {}
-    for decimal in decimals:
-        by_scale.setdefault(decimal[:4], []).append(decimal[4:])
-    return [scale + _sum(unscaled) for scale, unscaled in by_scale.items()]
+    sums: dict[bytes, int] = {}
+    # Neighbours mostly have the same scale.
+    for scale, run in groupby(decimals, itemgetter(slice(4))):
+        sums[scale] = sums.get(scale, 0) + sum([_from_bytes(value[4:], signed=True) for value in run])
+    return [scale + encode_varint(unscaled) for scale, unscaled in sums.items()]
