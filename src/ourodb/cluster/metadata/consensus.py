@@ -38,6 +38,7 @@ from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Output, Persist, Restore, Send
+from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import (
     Entry,
@@ -47,7 +48,7 @@ from ourodb.cluster.raft.messages import (
     decode_voters,
     encode_message,
 )
-from ourodb.cluster.raft.raft import Raft, Role, Timing
+from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.errors import OuroError, Overloaded, ProtocolError, StoreDamaged, StoreError
 from ourodb.peer.messages import Verb
 from ourodb.ports import NodeId, Ports
@@ -91,12 +92,6 @@ class Consensus:
         refusal: why the store refused the last write.
         is_forgetful: the store comes from a snapshot, so the node must not vote yet (``amnesia``).
     """
-
-    __slots__ = (
-        "_checkpoint", "_driver", "_heard_leader", "_hint", "_host_id", "_is_keeping", "_listeners", "_observer",
-        "_peers", "_ports", "_timing", "_told_epoch", "fault", "is_forgetful", "kept_epoch", "log", "me", "refusal",
-        "view",
-    )  # fmt: skip
 
     def __init__(
         self, ports: Ports, host_id: UUID, peers: Peers, observer: Observer, timing: Timing | None

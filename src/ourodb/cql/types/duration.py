@@ -70,8 +70,6 @@ class Duration(NamedTuple):
 class DurationType(BytesOrderedType):
     """Objects: Duration, or any such triple in."""
 
-    __slots__ = ()
-
     def validate(self, value: bytes) -> None:
         if len(value) < 3:
             raise InvalidRequest(f"Expected at least 3 bytes for a duration ({len(value)})")
@@ -199,5 +197,5 @@ def _same_sign(months: int, days: int, nanoseconds: int) -> bool:
 
 
 DURATION: Final = DurationType(
-    "duration", MARSHAL + "DurationType", 0x15, since=5, allows_empty=False, is_duration=True
+    "duration", MARSHAL + "DurationType", 0x15, allows_empty=False, is_duration=True
 )
