@@ -413,7 +413,7 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
         CorruptRecord, msgspec.DecodeError, msgspec.ValidationError: the message is malformed.
         UnknownIncarnation: this node has no such table.
     """
-    command: RowCommand | SlicesCommand | RangeCommand
+    command: ReadCommand
     if verb == Verb.READ_ROW:
         flags, now_s, incarnation, position, clustering_key = decode_row_read(body)
         command = RowCommand(rows.known(incarnation), position, clustering_key, now_s)
