@@ -53,8 +53,8 @@ MOVE_ONE_IN: Final = 100
 GATHER_NS: Final = 30 * MS
 """A shared connection collects requests for this long: longer than most workloads pause between two operations."""
 PREPARES_MAX: Final = 20
-"""Each schema change between PREPARE and EXECUTE earns one more UNPREPARED, so drivers set no limit. This one only shows
-a node that never accepts the statement."""
+"""Each schema change between PREPARE and EXECUTE earns one more UNPREPARED, so drivers set no limit. This one only
+shows a node that never accepts the statement."""
 
 Answer = RequestError | NotSent | NoAnswer | Any
 """An error, or the message from ``decode_response``."""
