@@ -11,9 +11,10 @@ import re
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 from cassandra.cluster import Cluster
@@ -47,11 +48,11 @@ class Served:
         ]  # fmt: skip
         self.errors = place / "errors"
 
-    def start(self) -> Served:
+    def start(self, cores: Sequence[str] = ("--cores=2",)) -> Served:
         """Start it, and read the line that says ready."""
         with self.errors.open("a") as errors:
             self.process = subprocess.Popen(
-                [*COMMAND, *self.arguments, "--cores=2"],
+                [*COMMAND, *self.arguments, *cores],
                 cwd=self.place,
                 env=environment(),
                 stdout=subprocess.PIPE,
@@ -185,12 +186,52 @@ def test_cores_end_with_a_parent_that_is_killed(served: Served) -> None:
     until(lambda: [started_at(pid) for pid in pids] == [None, None])
 
 
+def test_a_folder_of_cores_starts_as_one_node_does(served: Served) -> None:
+    """Scripts read the ready line, kill the process, and start it again at once."""
+    assert served.start().stop() == 0
+    served.start(cores=())
+    assert f" ready: CQL on 127.0.0.1:{served.cql_port}, peers on " in served.ready
+    until(lambda: "ouro serve: uses 2 cores" in served.errors.read_text())
+    partial = said(ouro("snapshot", "s", f"--admin=127.0.0.1:{served.admin_port}", cwd=served.place))
+    assert "only the rows of one process" in partial
+    served.stop(signal.SIGKILL)
+    served.start(cores=())
+    assert [member["state"] for member in served.status()["members"]] == ["UP", "UP"]
+
+
+def test_clients_that_know_tokens_take_no_hop(served: Served) -> None:
+    def messages() -> float:
+        with urlopen(f"http://127.0.0.1:{served.admin_port}/metrics") as page:
+            return float(re.findall(r"^ouro_peer_messages_out_total (.*)", page.read().decode(), re.M)[0])
+
+    served.arguments.append("--gossip-ms=1000")
+    served.start()
+    with Cluster(["127.0.0.1"], port=served.cql_port) as cluster:
+        session = cluster.connect(wait_for_all_pools=True)
+        session.execute(
+            "CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
+        )
+        session.execute("CREATE TABLE k.t (k int PRIMARY KEY)")
+        insert = session.prepare("INSERT INTO k.t (k) VALUES (?)")
+        askers = set()
+        for key in range(50):
+            asked = session.execute(insert, [key]).response_future.coordinator_host
+            assert [asked] == cluster.metadata.get_replicas("k", key.to_bytes(4, "big"))
+            askers.add(asked)
+        assert len(askers) == 2
+    load = ("--keys=3000", "--operations=1000", "--duration=0", "--warm-up=0", "--in-flight=1", "--verify")
+    before = messages()
+    said(ouro("bench", "--data=data", "--follow-tokens", *load, cwd=served.place))
+    # Gossip and the metadata log send some. Hops would take one for every other request.
+    assert messages() - before < 500
+
+
 def test_what_cannot_be_started_is_said(tmp_path: Path) -> None:
     ports = free_ports(addresses=1)
     served = Served(tmp_path, ports, "--num-tokens=0")
     assert "--num-tokens: 0 is not between" in refused(ouro(*served.arguments, "--cores=2", cwd=tmp_path))
     served = Served(tmp_path, ports)
-    assert "--cores: 0 is not between 1 and 64" in refused(ouro(*served.arguments, "--cores=0", cwd=tmp_path))
+    assert "65 is not between 0 and 64" in refused(ouro(*served.arguments, "--cores=65", cwd=tmp_path))
     data = tmp_path / "data"
     data.mkdir()
     (data / "CURRENT").touch()
@@ -228,7 +269,7 @@ def test_a_core_that_cannot_start_ends_all(tmp_path: Path) -> None:
         assert process.returncode == 2
         assert f"core2 | ouro serve: port {ports[0] + 1} on 127.0.0.1 is taken" in process.stderr
         assert process.stdout == ""
-        line = refused(ouro(*Served(tmp_path, ports).arguments, cwd=tmp_path))
+        line = refused(ouro(*Served(tmp_path, ports).arguments, "--cores=1", cwd=tmp_path))
         assert "holds several nodes" in line
     finally:
         other.kill()

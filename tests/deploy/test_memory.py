@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
 from ourodb.config import Config
-from ourodb.machine import memory_limit_bytes
+from ourodb.machine import memory_limit_bytes, usable_cores
 from ourodb.net.engine import within_memory
 from ourodb.sql.memory import PROCESS_BYTES, READERS
 
@@ -51,15 +53,48 @@ CASES = {
 }
 
 
+def lay_out(root: Path, groups: str, mounts: str, limits: Mapping[str, object]) -> None:
+    files = {"proc/self/cgroup": groups, "proc/self/mountinfo": mounts}
+    for name, text in (files | {f"sys/fs/cgroup/{name}": limit for name, limit in limits.items()}).items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(f"{text}\n")
+
+
 @pytest.mark.parametrize("case", CASES)
 def test_the_lowest_limit_counts(tmp_path: Path, case: str) -> None:
     groups, mounts, limits, expected_mib = CASES[case]
     assert memory_limit_bytes(tmp_path) is None
-    files = {"proc/self/cgroup": groups, "proc/self/mountinfo": mounts}
-    for name, text in (files | {f"sys/fs/cgroup/{name}": limit for name, limit in limits.items()}).items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(f"{text}\n")
+    lay_out(tmp_path, groups, mounts, limits)
     assert memory_limit_bytes(tmp_path) == (expected_mib and expected_mib * MIB)
+
+
+@pytest.mark.parametrize(
+    ("groups", "mounts", "limits", "cores"),
+    [
+        ("0::/", V2, {"cpu.max": "max 100000"}, 8),
+        ("0::/", V2, {"cpu.max": "1600000 100000"}, 8),
+        ("0::/", V2, {"cpu.max": "50000 100000"}, 1),
+        ("0::/a/b", V2, {"a/b/cpu.max": "400000 100000", "a/cpu.max": "125000 50000"}, 2),
+        ("1:cpu:/", V1.format("/"), {"cpu/cpu.cfs_quota_us": -1, "cpu/cpu.cfs_period_us": 1000}, 8),
+        (
+            "1:cpu,cpuacct:/a",
+            V1.format("/a"),
+            {"cpu/cpu.cfs_quota_us": 3000, "cpu/cpu.cfs_period_us": 1000},
+            3,
+        ),
+    ],
+)
+def test_a_quota_limits_the_cores(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    groups: str,
+    mounts: str,
+    limits: dict[str, object],
+    cores: int,
+) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(8)))
+    lay_out(tmp_path, groups, mounts, limits)
+    assert usable_cores(tmp_path) == cores
 
 
 def test_joins_get_what_the_node_leaves_of_a_limit() -> None:

@@ -1,7 +1,7 @@
-"""Routes each request to the leader of its row, as a leader-aware driver does.
+"""Routes each request to a node that has its row, as drivers do that know tokens or leaders.
 
-In a keyspace with leaders, a node that gets a request for a range that it doesn't lead names the leader in its response
-(``coordinator.signposts``). This module caches those hints, and picks a connection to the leader if it is known.
+On the ring, the system tables say which node owns a token; that node is a replica. In a keyspace with leaders, a node
+that gets a request for a range that it doesn't lead names the leader in its response (``coordinator.signposts``).
 """
 
 from __future__ import annotations
@@ -10,10 +10,13 @@ import struct
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from ipaddress import ip_address
+from itertools import pairwise
 from typing import Final, Generic, Protocol, TypeVar
 
+from ourodb.bench.client import Client
 from ourodb.bench.workload import Operation
-from ourodb.cql.types.murmur3 import token
+from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
 from ourodb.cql.wire.codes import TABLETS, TABLETS_PAYLOAD
 from ourodb.cql.wire.primitives import Reader
 
@@ -26,6 +29,28 @@ _KEY: Final = slice(4, 12)
 
 _unpack_tokens = struct.Struct(">4xq4xq").unpack_from
 _HOST_ID: Final = slice(24 + 4 + 4 + 4 + 4, 24 + 4 + 4 + 4 + 4 + 16)
+
+Tablet = tuple[int, int, bytes]
+"""(token before the first, last token, the host id of the node to ask)"""
+
+
+def hosts_of(client: Client) -> tuple[tuple[str, int], ...]:
+    """Return the addresses of all nodes of the client's cluster. Raises as ``Client.query``."""
+    peers = client.query("SELECT native_address, native_port FROM system.peers_v2")
+    others = [(str(ip_address(host)), int.from_bytes(port, "big")) for host, port in peers if host and port]
+    return client.address, *others
+
+
+def ring_of(client: Client) -> list[Tablet]:
+    """Return the ranges of the ring with their owners, ascending. Raises as ``Client.query``."""
+    owners: dict[int, bytes] = {}
+    for table in ("local", "peers_v2"):
+        for host_id, tokens in client.query(f"SELECT host_id, tokens FROM system.{table}"):
+            reader = Reader(tokens or bytes(4))
+            owners |= {int(reader.long_string()): host_id or b"" for _ in range(reader.int32())}
+    # The first token's range wraps around.
+    owners.setdefault(TOKEN_MAX, owners[min(owners)])
+    return [(before, last, owners[last]) for before, last in pairwise([TOKEN_MIN, *sorted(owners)])]
 
 
 class Way(Protocol):
@@ -44,21 +69,20 @@ W = TypeVar("W", bound=Way)
 
 
 class Ways(Generic[W]):
-    """The connections of one process, and its cache of leaders.
+    """The connections of one process, and which node to ask for a token.
 
     Attributes:
-        tablets: (token before the first, last token, the leader's host id), ascending.
+        tablets: ascending.
     """
 
-    def __init__(self, ways: Iterable[W]) -> None:
+    def __init__(self, ways: Iterable[W], tablets: Sequence[Tablet] = ()) -> None:
         self._by_host: dict[bytes, deque[W]] = {}
         for way in ways:
             self._by_host.setdefault(way.host_id, deque()).append(way)
-        self._ends: list[int] = []
-        self.tablets: list[tuple[int, int, bytes]] = []
+        self._know(tablets)
 
     def of(self, operation: Operation, other: W) -> W:
-        """Return a connection to the operation's leader; ``other`` if no better one is known."""
+        """Return a connection to the operation's node; ``other`` if no better one is known."""
         ends = self._ends
         if not ends:
             return other
@@ -91,6 +115,6 @@ class Ways(Generic[W]):
         self._by_host[way.host_id].remove(way)
         self._know([one for one in self.tablets if one[2] != way.host_id])
 
-    def _know(self, tablets: Sequence[tuple[int, int, bytes]]) -> None:
+    def _know(self, tablets: Sequence[Tablet]) -> None:
         self.tablets = list(tablets)
         self._ends = [last for _, last, _ in tablets]

@@ -10,8 +10,8 @@ statement again on the same stream and resends the request, with its due time un
 requests count as ``ConnectionLost`` and the other connections continue. A phase ends with its last response, or after
 ``timeout_s`` without any. Outstanding requests then count as ``NoAnswer``, and due but unsent ones as ``NotSent``.
 
-With ``follow_leaders`` the number of requests in flight is the same, but a new request goes to its leader's connection
-instead of the one that became free. It queues there if no slot is free.
+With ``follow_leaders`` or ``follow_tokens`` the number of requests in flight is the same, but a new request goes to a
+connection to its node instead of the one that became free. It queues there if no slot is free.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from ourodb.bench.client import RECEIVE_BYTES, Client, connect
-from ourodb.bench.following import STARTUP, Ways
+from ourodb.bench.following import STARTUP, Ways, ring_of
 from ourodb.bench.histogram import Histogram, Sparse
 from ourodb.bench.options import BenchError, Options
 from ourodb.bench.partitions import Scans
@@ -132,7 +132,9 @@ class Channel:
         self.operations: list[Operation] = [(INSERT, 0, b"")] * slots
         self.unsent = b""
         self.lost = False
-        self.host_id = b""
+        self.host_id = (
+            client.query("SELECT host_id FROM system.local")[0][0] or b"" if options.is_routed else b""
+        )
         self.waiting: deque[tuple[Operation, int]] = deque()
 
     def put_waiting(self) -> None:
@@ -232,20 +234,21 @@ class Generator:
         self._channels: list[Channel] = []
         self._poll = select.epoll()
         self._by_fileno: dict[int, Channel] = {}
+        ring = []
         for index in range(options.connections):
             # The processes start at different hosts.
             address = options.hosts[(index + process) % len(options.hosts)]
             client = connect(options, address, STARTUP if options.follow_leaders else None)
             channel = Channel(client, options, statements)
-            if options.follow_leaders:
-                channel.host_id = client.query("SELECT host_id FROM system.local")[0][0] or b""
+            if options.follow_tokens and not index:
+                ring = ring_of(client)
             client.socket.setblocking(False)
             self._channels.append(channel)
             self._by_fileno[channel.fileno] = channel
             self._poll.register(channel.fileno, select.EPOLLIN)
         if interrupt >= 0:
             self._poll.register(interrupt, select.EPOLLIN)
-        self._ways = Ways(self._channels) if options.follow_leaders else None
+        self._ways = Ways(self._channels, ring) if options.is_routed else None
         self._histograms = [Histogram() for _ in KIND_NAMES]
         self._errors: Counter[str] = Counter()
         self._latencies: list[list[int]] = [[] for _ in KIND_NAMES]
@@ -379,7 +382,7 @@ class Generator:
         self._flush(channel)
 
     def _put(self, channel: Channel, operations: list[Operation], due_ns: list[int]) -> None:
-        """Send operations over this connection, or over those to their leaders."""
+        """Send operations over this connection, or over those to their nodes."""
         ways = self._ways
         if ways is None:
             channel.put(operations, due_ns)

@@ -43,6 +43,7 @@ class Options:
         operations: requests in the measurement; 0: until ``duration_s`` has passed.
         in_flight: outstanding requests on each connection.
         follow_leaders: send each request to its row's leader, if it has one, as Scylla's drivers do.
+        follow_tokens: send each request to the node that owns its row's token, as most drivers do.
         trust: the TLS settings.
         replication: the map of CREATE KEYSPACE.
         timeout_s: give up on a server that is silent for this long.
@@ -81,6 +82,12 @@ class Options:
     trust: Trust = NO_TLS
     seed: int = 1
     timeout_s: float = 10.0
+    follow_tokens: bool = False
+
+    @property
+    def is_routed(self) -> bool:
+        """Whether a request's key decides on its connection."""
+        return self.follow_leaders or self.follow_tokens
 
     @property
     def consistency_code(self) -> int:
@@ -138,8 +145,9 @@ class Options:
             raise BenchError("a connection has 32768 streams, so no more requests can be in flight on it")
         if self.follow_leaders and self.protocol < 4:
             raise BenchError("protocol 3 has no way to say who leads; take 4 or 5 to follow leaders")
-        if self.follow_leaders and self.workload in ("scan", "unprepared"):
-            raise BenchError(f"{self.workload} binds no key that tells a leader; leave --follow-leaders out")
+        if self.is_routed and self.workload in ("scan", "unprepared"):
+            option = "--follow-leaders" if self.follow_leaders else "--follow-tokens"
+            raise BenchError(f"{self.workload} binds no key that tells a node; leave {option} out")
         if self.columns > self.row_bytes:
             raise BenchError(f"{self.columns} columns need a row size of at least {self.columns} bytes")
         if self.verify and self.row_bytes < STAMP_BYTES:

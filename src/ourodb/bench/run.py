@@ -6,6 +6,7 @@ starts a phase in all of them at one time slightly in the future, and second n i
 
 from __future__ import annotations
 
+import math
 import multiprocessing
 import os
 import platform
@@ -13,13 +14,15 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
+from dataclasses import replace
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Final
 
 from ourodb.bench.client import connect
+from ourodb.bench.following import hosts_of
 from ourodb.bench.generator import EXAMPLES_MAX, SECOND_NS, Interval, Phase
 from ourodb.bench.histogram import Histogram
 from ourodb.bench.options import BenchError, Options
@@ -135,6 +138,8 @@ def run(options: Options, watch: Watch) -> Outcome:
         BenchError: the run can't start, or a process exited.
     """
     options.check()
+    if options.follow_tokens:
+        options = _with_all_nodes(options)
     outcome = Outcome(options)
     outcome.server = prepare_schema(options)
     crew = Crew(options)
@@ -152,6 +157,16 @@ def run(options: Options, watch: Watch) -> Outcome:
     finally:
         crew.leave()
     return outcome
+
+
+def _with_all_nodes(options: Options) -> Options:
+    """Return the options for all nodes of the first host's cluster, with as many connections to each."""
+    with closing(connect(options, options.hosts[0])) as client:
+        try:
+            hosts = hosts_of(client)
+        except RequestError as error:
+            raise BenchError(f"the server doesn't name the other nodes: {error.message}") from error
+    return replace(options, hosts=hosts, connections=math.ceil(options.connections / len(hosts)) * len(hosts))
 
 
 def prepare_schema(options: Options) -> dict[str, str]:

@@ -681,6 +681,10 @@ def bench(
         bool,
         typer.Option("--follow-leaders", help="Send requests to the leaders, as Scylla's drivers do."),
     ] = False,
+    follow_tokens: Annotated[
+        bool,
+        typer.Option("--follow-tokens", help="Find all nodes, and send requests to those with their rows."),
+    ] = False,
     protocol: Annotated[int, typer.Option(help="Version of the native protocol: 3, 4 or 5.")] = 5,
     compression: Annotated[
         Compression, typer.Option(help="Compression of the connection.")
@@ -733,6 +737,7 @@ def bench(
             connections=connections,
             in_flight=in_flight,
             follow_leaders=follow_leaders,
+            follow_tokens=follow_tokens,
             protocol=protocol,
             compression=compression.value,
             consistency=consistency.upper(),

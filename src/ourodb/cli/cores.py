@@ -10,6 +10,9 @@ The parent logs and restarts a process that dies, at once and then with growing 
 process can't start as configured (exit code 2) on its first try, the parent stops all: a restart won't help. A process
 that the cluster has removed (exit code 3) isn't restarted while its data exist. SIGTERM and SIGINT stop all cleanly; if
 the parent is killed, the kernel signals the processes to stop.
+
+Where OuroDB has chosen the number (``core_count``), a script may expect one process. So the first line of output is
+the ready line of one node, and the processes die with a killed parent at once, which frees the folder for a restart.
 """
 
 from __future__ import annotations
@@ -34,7 +37,6 @@ from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED, offspring_command
 from ourodb.cli.local.residents import called, residents
 from ourodb.config import CORES_VARIABLE, Config
-from ourodb.errors import ConfigurationProblem
 from ourodb.net.contact import is_running, read_contact
 from ourodb.net.names import resolved
 from ourodb.trust import Trust
@@ -45,6 +47,8 @@ PAUSES_S: Final = (0.0, 1.0, 2.0, 5.0, 10.0, 30.0)
 LASTS_S: Final = 60.0
 LOOK_EVERY_S: Final = 0.05
 STOP_SECONDS_MAX: Final = 60.0
+HOLD_SECONDS_MAX: Final = 30.0
+"""A start that takes longer has a reason, which the operator needs to see."""
 LINE_BYTES_MAX: Final = 1 << 20
 
 OWN_OPTIONS: Final = (
@@ -55,29 +59,27 @@ LEFT_ALONE: Final = "--secret="
 """The processes read the secret from the parent's own source, so that it never leaks onto their command lines."""
 
 
-def run(config: Config, given: Mapping[str, object], config_file: str | None) -> int:
+def run(config: Config, given: Mapping[str, object], config_file: str | None, *, is_chosen: bool) -> int:
     """Run until SIGTERM or SIGINT; returns the exit code.
 
     Args:
         given: the options of the command line; the processes read the environment and the file themselves.
+        is_chosen: the operator hasn't named the number of processes.
     Raises:
-        ConfigurationProblem: it can't start as it was asked to.
+        ConfigurationProblem, LayoutError: it can't start as it was asked to.
     """
-    try:
-        plan = planned(config)
-        _check_start(config, plan)
-        layout.save(config.data_path, plan)
-        if not config.secret:
-            layout.make_secret(config.data_path)
-    except LayoutError as error:
-        raise ConfigurationProblem(str(error)) from error
+    plan = planned(config)
+    _check_start(config, plan)
+    layout.save(config.data_path, plan)
+    if not config.secret:
+        layout.make_secret(config.data_path)
     shared = [f"--config={config_file}"] if config_file else []
     for name, value in given.items():
         if name not in OWN_OPTIONS and value is not None:
             shared.append(f"--{name.replace('_', '-')}={value}")
     if not config.secret:
         shared.append(f"--secret=@{config.data_path / layout.SECRET}")
-    return asyncio.run(Cores(config, plan, shared).serve())
+    return asyncio.run(Cores(config, plan, shared, is_chosen=is_chosen).serve())
 
 
 def _check_start(config: Config, plan: RingPlan) -> None:
@@ -169,11 +171,14 @@ class Core:
 class Cores:
     """Supervises the processes of one machine."""
 
-    def __init__(self, config: Config, plan: RingPlan, shared: Sequence[str]) -> None:
+    def __init__(self, config: Config, plan: RingPlan, shared: Sequence[str], *, is_chosen: bool) -> None:
         self.config = config
         self.plan = plan
         self.cores = [Core(node) for node in plan.members]
         self._shared = shared
+        self._is_chosen = is_chosen
+        self._held: list[str] | None = [] if is_chosen else None
+        """Lines of the processes that wait for the ready line."""
         self._stopping = asyncio.Event()
         self._exit_code = 0
 
@@ -182,6 +187,7 @@ class Cores:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
+        loop.call_later(HOLD_SECONDS_MAX, self._release)
         watchers = [asyncio.create_task(self._keep(core)) for core in self.cores]
         ready = asyncio.create_task(self._tell_when_ready())
         await self._stopping.wait()
@@ -206,6 +212,7 @@ class Cores:
         while not self._stopping.is_set():
             started_s = loop.time()
             code = await self._run(core)
+            self._release()
             if self._stopping.is_set():
                 return
             lasted = loop.time() - started_s > LASTS_S
@@ -245,7 +252,9 @@ class Cores:
     async def _run(self, core: Core) -> int:
         """One process of a member, from its start to its end; returns its exit code."""
         process = core.process = await asyncio.create_subprocess_exec(
-            *offspring_command(signal.SIGTERM, self._arguments(core.plan)),
+            *offspring_command(
+                signal.SIGKILL if self._is_chosen else signal.SIGTERM, self._arguments(core.plan)
+            ),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -264,12 +273,22 @@ class Cores:
             elif NOT_COMPILED in text:
                 # It is the same for all cores, and never the reason why one has ended.
                 if core is self.cores[0]:
-                    sys.stderr.write(f"{core.plan.name} | {text}\n")
+                    self._pass_on(f"{core.plan.name} | {text}\n")
             else:
                 core.last_line = text
-                sys.stderr.write(f"{core.plan.name} | {text}\n")
-                sys.stderr.flush()
+                self._pass_on(f"{core.plan.name} | {text}\n")
         return await process.wait()
+
+    def _pass_on(self, lines: str) -> None:
+        if self._held is None:
+            sys.stderr.write(lines)
+            sys.stderr.flush()
+        else:
+            self._held.append(lines)
+
+    def _release(self) -> None:
+        held, self._held = self._held, None
+        self._pass_on("".join(held or ()))
 
     def _arguments(self, node: NodePlan) -> list[str]:
         arguments = self.plan.arguments(self.config.data_path, node)
@@ -301,12 +320,21 @@ class Cores:
         ends = (f"-{last.cql_port}", f"-{last.peer_port}", f"-{last.admin_port}")
         if last.address != first.address:
             ends = (f" to {last.cql}", f" to {last.peer}", f" to {last.admin}")
+        count = f"{len(nodes)} cores, "
+        chosen = (
+            f"uses {count}each a node, with CQL on {first.cql}{ends[0]}; --cores 1 with a new --data runs one"
+        )
+        if self._is_chosen:
+            count, ends = "", ("", "", "")
         sys.stdout.write(
-            f"OuroDB {__version__} ready: {len(nodes)} cores, CQL on {first.cql}{ends[0]},"
+            f"OuroDB {__version__} ready: {count}CQL on {first.cql}{ends[0]},"
             f" peers on {first.peer}{ends[1]}, admin on {first.admin}{ends[2]},"
             f" data in {self.config.data_path.resolve()}\n"
         )
         sys.stdout.flush()
+        if self._is_chosen:
+            _say(chosen)
+        self._release()
 
 
 def _say(text: str) -> None:

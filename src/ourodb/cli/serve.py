@@ -1,4 +1,4 @@
-"""``ouro serve``: runs one node in the foreground, or several with ``--cores``.
+"""``ouro serve``: runs one node in the foreground, or one for each core (``core_count``, ``cores``).
 
 The options are those of ``Config``, read with the standard library's parser, which costs a serving node neither time
 nor memory. Exit codes: 0 after SIGTERM or SIGINT, 2 if the node can't start as configured, 3 if its cluster has removed
@@ -17,10 +17,11 @@ from importlib import import_module
 from typing import NoReturn
 
 from ourodb.cli import rejoining
+from ourodb.cli.core_count import with_cores
 from ourodb.cli.folding import folded_errors, folded_output, say
 from ourodb.cli.local.layout import LayoutError, is_there
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED
-from ourodb.config import OPTIONS, Config, load
+from ourodb.config import OPTIONS, Config, gathered, load
 from ourodb.errors import (
     AddressOfDeadMember,
     ConfigurationProblem,
@@ -69,7 +70,9 @@ def serve(arguments: Sequence[str]) -> int:
     parsed = vars(parser().parse_args(arguments))
     file = parsed.pop("config")
     try:
-        config = load(parsed, os.environ, file)
+        given = gathered(parsed, os.environ, file)
+        asked = load(given, {})
+        config = asked if asked.cores else with_cores(asked, given)
         # A program reads logs in JSON, a line at a time, even from a container's terminal.
         with folded_output(), folded_errors() if config.log_format == "text" else nullcontext():
             if config.cores > 1:
@@ -79,7 +82,7 @@ def serve(arguments: Sequence[str]) -> int:
                     )
                 from ourodb.cli.cores import run as run_cores
 
-                return run_cores(config, parsed, file)
+                return run_cores(config, parsed, file, is_chosen=not asked.cores)
             _check_folder(config)
             _load_log()
             return _run(config, arguments)
@@ -94,7 +97,7 @@ def serve(arguments: Sequence[str]) -> int:
         ring = ring_that_listens(problem.address, problem.port)
         say(f"ouro serve: {problem}" + (f". It belongs to {ring}" if ring else ""), sys.stderr)
         return CANT_START
-    except (ConfigurationProblem, StoreError) as problem:
+    except (ConfigurationProblem, LayoutError, StoreError) as problem:
         say(f"ouro serve: {problem}", sys.stderr)
         return WAS_REMOVED if isinstance(problem, NodeRemoved) else CANT_START
 
@@ -144,11 +147,7 @@ def _load_log() -> None:
 
 def _check_folder(config: Config) -> None:
     """Raise ConfigurationProblem if the data folder holds a ring, into which one node's data must not go."""
-    try:
-        holds_ring = is_there(config.data_path)
-    except LayoutError as error:
-        raise ConfigurationProblem(str(error)) from error
-    if holds_ring:
+    if is_there(config.data_path):
         raise ConfigurationProblem(
             f"{config.data_path} holds several nodes: start them with `ouro serve --cores`, or `ouro up`, as before"
         )

@@ -16,7 +16,8 @@ from typing import Any, NamedTuple
 from ourodb.cli.admin import AdminError, ask, call_all, candidates, names
 from ourodb.cli.console import console, plain_table, size
 from ourodb.cli.folding import refuse, say, say_json, say_result
-from ourodb.cli.local.ring import shown
+from ourodb.cli.local import layout
+from ourodb.cli.local.ring import ring_around, shown
 
 REQUEST_SECONDS_MAX = 3600
 NO_SUCH_ROUTE = ": 404 Not Found"
@@ -61,6 +62,10 @@ def make(nodes: Nodes, name: str, *, as_json: bool) -> int:
     if nodes.are_several:
         return _make_all(addresses, name, as_json=as_json)
     reply = ask(addresses, "/snapshot", {"name": name}, timeout_s=REQUEST_SECONDS_MAX)
+    if (ring := ring_around(Path(reply["path"]).parent.parent)) and layout.load(ring).is_of_cores:
+        # The operator may not know that ``ouro serve`` has started several nodes.
+        warning = f"it has only the rows of one process of ouro serve; --data {shown(ring)} takes all"
+        reply = {**reply, "warnings": [*reply.get("warnings", ()), warning]}
     say_result(reply, f"snapshot {reply['name']}: {_made(reply)}", *_warnings([reply]), as_json=as_json)
     return 0
 

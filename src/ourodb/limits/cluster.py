@@ -404,3 +404,9 @@ CORES_MAX: Final = 64
 """Processes of ``ouro serve --cores``. The default peer and admin ports are 70 apart, and each core takes
 one of both.
 """
+
+CORES_CHOSEN_MAX: Final = 16
+"""Processes that ``ouro serve`` starts by default. They join one after the other, and a folder never gets fewer."""
+
+CORE_MEMORY_BYTES: Final = 1024 * MIB
+"""Memory for each of these: about half for the node with default settings, the rest for joins and the page cache."""
