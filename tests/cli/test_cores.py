@@ -202,7 +202,9 @@ def test_a_folder_of_cores_starts_as_one_node_does(served: Served) -> None:
 def test_clients_that_know_tokens_take_no_hop(served: Served) -> None:
     def messages() -> float:
         with urlopen(f"http://127.0.0.1:{served.admin_port}/metrics") as page:
-            return float(re.findall(r"^ouro_peer_messages_out_total (.*)", page.read().decode(), re.M)[0])
+            return float(
+                re.findall(r"^ouro_peer_messages_out_total (.*)", page.read().decode(), re.MULTILINE)[0]
+            )
 
     served.arguments.append("--gossip-ms=1000")
     served.start()

@@ -103,7 +103,7 @@ def test_a_bundle_takes_one_message_to_each_replica(rings: Any, bundled: Bundled
     assert pipeline.results(reads) == keys.found
     assert bundled.of(pipeline, writes) == bundled.of(pipeline, reads) == TOGETHER
     sent = sorted(one.verb for one in ring.seen if not one.is_reply)
-    assert sent == sorted([Verb.WRITE_ALL, Verb.READ_RANGE] * 2)
+    assert sent == sorted([Verb.WRITE_ALL, Verb.READ_KEYS] * 2)
 
 
 def test_replicas_that_lack_rows_get_them_before_the_responses(rings: Any, bundled: Bundled) -> None:
@@ -129,7 +129,7 @@ def test_another_replica_stands_in_for_a_slow_one(rings: Any, bundled: Bundled) 
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)
     assert pipeline.run(INSERT, keys.rows, Consistency.ALL) == WRITTEN
-    ring.fate = lambda one: HOLD if one.verb == Verb.READ_RANGE and not ring.held else PASS
+    ring.fate = lambda one: HOLD if one.verb == Verb.READ_KEYS and not ring.held else PASS
     reads = pipeline.start(SELECT, keys.keys)
     assert pipeline.results(reads) == keys.found
     assert bundled.of(pipeline, reads) == TOGETHER
@@ -142,7 +142,7 @@ def test_each_request_times_out_and_each_mutation_is_hinted(rings: Any, bundled:
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)
     pipeline.prepare(INSERT, SELECT)
-    ring.fate = fate_of(LOSE, Verb.WRITE_ALL, Verb.READ_RANGE)
+    ring.fate = fate_of(LOSE, Verb.WRITE_ALL, Verb.READ_KEYS)
     streams = pipeline.start(INSERT, keys.rows) + pipeline.start(SELECT, Keys().keys)
     errors = pipeline.results(streams)
     assert [type(error) for error in errors] == [WriteTimeout] * COUNT + [ReadTimeout] * COUNT

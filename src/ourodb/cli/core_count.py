@@ -11,7 +11,6 @@ next ports and the next addresses stay free for further nodes on the machine.
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Collection, Sequence
 from dataclasses import replace
@@ -70,7 +69,7 @@ def _at(config: Config, addresses: Sequence[str]) -> Config:
 def _is_new(config: Config) -> bool:
     """Whether the data folder is missing or empty. A damaged store may lack any one file, and must be reported."""
     try:
-        return set(os.listdir(config.data_path)) <= {"lost+found"}
+        return all(path.name == "lost+found" for path in config.data_path.iterdir())
     except OSError as error:
         return isinstance(error, FileNotFoundError)
 

@@ -27,13 +27,14 @@ from ourodb.ranges.client.writes import RangeWrites
 from ourodb.ranges.routes import RangeRoute, RangeRoutes
 from ourodb.replication.latency import Latencies
 from ourodb.replication.peers import Peers
-from ourodb.replication.replica.reads import ReadCommand
+from ourodb.replication.replica.reads import KeysCommand, ReadCommand, rows_command
 from ourodb.replication.replica.writes import OnWritten, Writes
 from ourodb.replication.routes import KeyspaceRoutes, Route, Routing
 from ourodb.ring.hints import Hints
 from ourodb.ring.write import Over, Together, WriteContext, WriteOperation, write_together, writing_all
 from ourodb.schema.keyspaces import LOCAL
 from ourodb.storage.mutation import Mutation
+from ourodb.storage.rows import TableRows
 from ourodb.time_slices import SlicedWork
 
 
@@ -277,6 +278,14 @@ class Coordinator:
         """Read records of one partition. Raises as ``is_answered_here``."""
         self.peers.check_room()
         return self.fetches.begin(command, route, level)
+
+    def fetch_together(
+        self, rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int, route: Route, level: int
+    ) -> AnyFetch:
+        """Read the rows of a bundle, given by position and whole key. The chunk may be bare. Raises as ``fetch``."""
+        if route.range is None:
+            return self.fetch(KeysCommand(rows, keys, now_s), route, level)
+        return self.fetch(rows_command(rows, positions, keys, now_s), route, level)
 
     def can_confirm(self, route: Route, level: int) -> bool:
         """Whether this node's own rows answer a read once other nodes have confirmed it: this node leads them."""

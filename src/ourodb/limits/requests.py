@@ -112,7 +112,7 @@ TURNS_MS: Final = 10
 """How long one loop pass keeps starting queued requests, after the first REQUESTS_PER_PASS."""
 
 REQUESTS_PER_TURN: Final = 16
-"""Queued requests of one client that start before the next client's turn."""
+"""Queued requests of one client that start before the next client's turn, unless they form bundles."""
 
 BUNDLE_REQUESTS_MAX: Final = 64
 BUNDLE_BYTES_MAX: Final = 128 * KIB

@@ -40,6 +40,8 @@ class Verb(IntEnum):
     """Rows of one partition."""
     READ_RANGE = 4
     """Rows of the partitions between two positions."""
+    READ_KEYS = 44
+    """Several rows by their whole keys."""
     COUNTER = 5
     """Increments for the receiver to lead."""
     PAXOS_PREPARE = 6

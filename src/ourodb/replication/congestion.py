@@ -26,7 +26,7 @@ WEIGHT: Final = 1 / 4
 """The weight of the latest measurement in the mean."""
 
 REFUSABLE: Final = frozenset(
-    {Verb.WRITE, Verb.WRITE_ALL, Verb.READ_ROW, Verb.READ_SLICES, Verb.READ_RANGE, Verb.HINT}
+    {Verb.WRITE, Verb.WRITE_ALL, Verb.READ_ROW, Verb.READ_KEYS, Verb.READ_SLICES, Verb.READ_RANGE, Verb.HINT}
 )
 """Requests for which the coordinator has a fallback: a hint, another replica, or a retry."""
 

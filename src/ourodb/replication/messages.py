@@ -8,7 +8,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from enum import IntEnum
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -159,5 +159,9 @@ class RangeRead(msgspec.Struct, array_like=True):
 
 
 encode = msgspec.msgpack.Encoder().encode
+decode_keys_read = msgspec.msgpack.Decoder(
+    tuple[int, int, Annotated[list[bytes], msgspec.Meta(min_length=1)]]
+).decode
+"""READ_KEYS: the coordinator's time, the table's incarnation, and the keys of rows."""
 decode_slices_read = msgspec.msgpack.Decoder(SlicesRead).decode
 decode_range_read = msgspec.msgpack.Decoder(RangeRead).decode

@@ -27,7 +27,13 @@ from ourodb.ports import NodeId
 from ourodb.replication.consistency import LOCAL_LEVELS
 from ourodb.replication.messages import Reason, client_code, decode_failure, reason_of
 from ourodb.replication.peers import RequestClass
-from ourodb.replication.replica.reads import RangeCommand, ReadCommand, true_digest, true_digesting
+from ourodb.replication.replica.reads import (
+    KeysCommand,
+    RangeCommand,
+    ReadCommand,
+    true_digest,
+    true_digesting,
+)
 from ourodb.replication.routes import Route
 from ourodb.ring.fetch_context import FetchContext
 from ourodb.ring.read_repair import ReadRepair, stand_in
@@ -40,6 +46,7 @@ from ourodb.storage.chunk import (
     decoding_chunk,
     merge_partitions,
     shortest,
+    with_partitions,
 )
 from ourodb.storage.families import DATA
 from ourodb.storage.meaning import DIGEST_BYTES, dropped_from, lacking
@@ -510,6 +517,14 @@ class Fetch:
         return True
 
     def _chunk_of(self, node: NodeId) -> Chunk | None:
+        """``_decoded``, in the form that can be hashed and merged."""
+        chunk, command = self._decoded(node), self.command
+        if chunk is None or chunk.bare is None:
+            return chunk
+        assert isinstance(command, KeysCommand)
+        return with_partitions(command.rows, command.keys, chunk.bare)
+
+    def _decoded(self, node: NodeId) -> Chunk | None:
         """Decode a node's reply. If it is corrupt, count the node as failed and return None."""
         answer = self._answers[node]
         if not isinstance(answer, bytes):
@@ -534,7 +549,7 @@ class Fetch:
             if chosen is None and not is_digest(answer):
                 chosen = node
         assert chosen is not None
-        chunk = self._chunk_of(chosen)
+        chunk = self._decoded(chosen)
         if chunk is not None:
             self._finish(chunk, None)
 

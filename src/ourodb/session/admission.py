@@ -138,10 +138,10 @@ class Admission:
             self.room = limits.REQUESTS_PER_PASS
             if not turns:
                 return
-            room, count = UNLIMITED, limits.REQUESTS_PER_TURN
+            room, count = UNLIMITED, limits.BUNDLE_REQUESTS_MAX
         else:
             room = self.limit - self.under_way
-            count = min(max(room // max(len(turns), 1), 1), limits.REQUESTS_PER_TURN)
+            count = min(max(room // max(len(turns), 1), 1), limits.BUNDLE_REQUESTS_MAX)
         until_ns = self.now_ns() + limits.TURNS_MS * MS_NS
         begun = 0
         while turns and room > 0:
@@ -211,6 +211,7 @@ class Intake:
         "_growing_since_ms",
         "_grown_at_ms",
         "_impatient_since_ms",
+        "_is_bundling",
         "_requests",
         "_start",
         "_unanswered",
@@ -238,6 +239,8 @@ class Intake:
         self._impatient_since_ms: int | None = None
         self._growing_since_ms: int | None = None
         self._grown_at_ms = 0
+        self._is_bundling = False
+        """The client's latest requests all started together (``session.bundles``)."""
         self._unanswered = 0
         """The size of the backlog when it last grew, or at the last refusal."""
         admission.enter(self)
@@ -265,6 +268,9 @@ class Intake:
 
     def begin_waiting(self, count: int) -> int:
         """Start up to ``count`` queued requests, and return their number."""
+        if not self._is_bundling:
+            # Only bundles get long turns: their requests are cheap, and the cheaper the more share a message.
+            count = min(count, limits.REQUESTS_PER_TURN)
         waiting = self._requests
         take = waiting.pop if self.is_newest_first else waiting.popleft
         # Those who have their turn together arrived about together.
@@ -314,7 +320,8 @@ class Intake:
                 if admission.now_ns() - session.begun_ns > limits.TURNS_MS * MS_NS:
                     break
                 look_at = at + limits.REQUESTS_PER_TURN
-            at = self._start(requests, at)
+            before, at = at, self._start(requests, at)
+            self._is_bundling = at - before == len(requests) > 1
             self.is_full = (
                 session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH
                 or session.in_flight > limits.REQUESTS_IN_FLIGHT_MAX

@@ -29,7 +29,6 @@ from ourodb.cql.wire.connection import Request
 from ourodb.errors import UNDONE, OuroError, Outdated, Overloaded, ReadTimeout, RequestError, WriteTimeout
 from ourodb.observe.metrics import Tally
 from ourodb.ports import LATER, MICROS, Clock
-from ourodb.replication.replica.reads import rows_command
 from ourodb.replication.replica.writes import as_request_error
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.session.answer import Answer
@@ -38,7 +37,7 @@ from ourodb.session.plans import outdated
 from ourodb.session.preparing import Preparing
 from ourodb.session.session import Session
 from ourodb.session.statements import PreparedStatement, PreparedStatements
-from ourodb.storage.chunk import rows_of
+from ourodb.storage.chunk import bare_rows, rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.row import Wait
@@ -301,8 +300,9 @@ class Bundles:
                 )
                 return []
             if len(bundle.requests) > 1 and coordinator.takes_together(route):
-                command = rows_command(rows, bundle.positions, bundle.items, bundle.now_s)
-                fetch = coordinator.fetch(command, route, level)
+                fetch = coordinator.fetch_together(
+                    rows, bundle.positions, bundle.items, bundle.now_s, route, level
+                )
                 bundle.will_come()
                 if fetch.is_done:
                     self._fetched(bundle, plan, rows, fetch)
@@ -334,7 +334,9 @@ class Bundles:
         else:
             end = chunk.end
             until = None if end is None else next_position(end[0]) if end[1] is None else end[0]
-            bundle.decline(self._answer(bundle, plan, rows_of(rows, chunk.partitions), until))
+            bare = chunk.bare
+            fetched = rows_of(rows, chunk.partitions) if bare is None else bare_rows(rows, bundle.items, bare)
+            bundle.decline(self._answer(bundle, plan, fetched, until))
 
     def _answer(
         self, bundle: Bundle, plan: SelectPlan, rows: TableRows, until: bytes | None

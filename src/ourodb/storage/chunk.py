@@ -24,6 +24,8 @@ from itertools import islice, pairwise
 from operator import attrgetter
 from typing import Final, cast
 
+import msgspec
+
 from ourodb import limits
 from ourodb.ports import LATER, Later, Store, get_each
 from ourodb.storage.apply import TableUse, wait_for
@@ -69,6 +71,11 @@ _POSITION: Final = attrgetter("position")
 WHOLE_OF_ONE: Final = b"\x00\x00\x00\x00\x01"
 """The prefix of an encoded chunk that has one partition and doesn't end early."""
 
+BARE: Final = b"\x02" * 16
+"""The prefix of an encoded chunk of bare records. It is as long as a digest, so that the chunk is longer."""
+_decode_records: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode
+_encode_records: Final = msgspec.msgpack.Encoder().encode
+
 ELEMENTS_AT_ONCE: Final = 4 * limits.SLICE_UNITS_MAX
 """Elements of one row that are read in one slice of work: each costs a quarter of what it costs to merge one."""
 
@@ -88,17 +95,21 @@ class Chunk:
         partitions: in the order of the read, each with its records in order of key; empty ones are left out.
         end: how far the chunk covers the read; None: completely.
         visited: the keys and empty slices that this node examined for it; 0 for another node's chunk.
+        bare: in place of ``partitions``, the record of each key that ``read_keys`` was given; usually None.
     """
 
-    __slots__ = ("end", "partitions", "visited")
+    __slots__ = ("bare", "end", "partitions", "visited")
 
     def __init__(self, partitions: list[Mutation], end: End | None = None, visited: int = 0) -> None:
         self.partitions = partitions
         self.end = end
         self.visited = visited
+        self.bare: list[bytes | None] | None = None
 
     def encode(self) -> bytes:
         """``u8 ends early | u32 partitions | mutations | [u32 length, position | u8 has bound | bound]``."""
+        if self.bare is not None:
+            return BARE + _encode_records(self.bare)
         partitions = self.partitions
         if len(partitions) == 1 and self.end is None:
             # The common case: one row that was read by its key.
@@ -125,7 +136,14 @@ def decode_chunk(buf: bytes) -> Chunk:
     """
     if buf.startswith(WHOLE_OF_ONE):
         return Chunk([decode_mutation(buf, len(WHOLE_OF_ONE))[0]])
-    return finish(decoding_chunk(buf))
+    if not buf.startswith(BARE):
+        return finish(decoding_chunk(buf))
+    chunk = Chunk([])
+    try:
+        chunk.bare = _decode_records(buf[len(BARE) :])
+    except msgspec.DecodeError as error:
+        raise CorruptRecord("a chunk has no records") from error
+    return chunk
 
 
 def decoding_chunk(buf: bytes) -> SlicedWork[Chunk]:
@@ -384,6 +402,46 @@ def reading_named(
             return Chunk(partitions, (position, bound))
         yield len(keys)
     return Chunk(partitions)
+
+
+def read_keys(rows: TableRows, keys: list[bytes]) -> Chunk | Wait | None:
+    """Read a few rows by their whole keys, as bare records. Returns None unless each row is one small record."""
+    if rows.is_multicell or rows.table.has_static_multicell:
+        return None
+    wanted = keys
+    if rows.use.has_headers:
+        wanted = keys + [key[: rows.keys.position_end(key)] + HEADER_BYTE for key in keys]
+    found = rows.store.get_all(DATA, wanted, limits.BUNDLE_BYTES_MAX)
+    records: list[bytes | None] = []
+    cold: dict[bytes, None] = {}
+    size = 0
+    for at, record in enumerate(found):
+        if isinstance(record, bytes):
+            size += len(record)
+            if at >= len(keys) or size > limits.BUNDLE_BYTES_MAX:
+                return None
+            records.append(record)
+        elif record is not None:
+            cold[wanted[at]] = None
+        elif at < len(keys):
+            records.append(None)
+    if cold:
+        return wait_for(rows.store, cold)
+    chunk = Chunk([])
+    chunk.bare = records
+    return chunk
+
+
+def with_partitions(rows: TableRows, keys: list[bytes], records: list[bytes | None]) -> Chunk:
+    """Return the chunk that has the bare records of these keys as partitions, as ``reading_named`` gives it."""
+    by_position: dict[bytes, list[KeyedRecord]] = {}
+    for key, record in sorted(dict(zip(keys, records, strict=True)).items()):
+        if record is not None:
+            size = rows.keys.position_end(key)
+            by_position.setdefault(key[4:size], []).append((key[size:], record))
+    return Chunk(
+        [Mutation(rows.table.incarnation, position, writes) for position, writes in by_position.items()]
+    )
 
 
 def _get_named(rows: TableRows, named: Sequence[Named], bytes_max: int) -> Chunk | Wait | None:
@@ -816,6 +874,27 @@ def rows_of(rows: TableRows, partitions: Sequence[Mutation]) -> TableRows:
     store = cast("Store", _ChunkStore(rows.use.incarnation, partitions))
     has_headers = any(partition.writes[0][0][0] != ROW for partition in partitions if partition.writes)
     return rows.over(store, TableUse(rows.use.incarnation, rows.use.gc_grace_s, has_headers=has_headers))
+
+
+class _BareStore:
+    """Implements the reads by key of ``ports.FrozenStore``, with the bare records of a chunk."""
+
+    __slots__ = ("_records",)
+
+    def __init__(self, keys: list[bytes], records: list[bytes | None]) -> None:
+        self._records = {key: records[at] for at, key in enumerate(keys)}
+
+    def get(self, family: int, key: bytes) -> bytes | None:
+        return self._records[key]
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
+        return [self._records[key] for key in keys]
+
+
+def bare_rows(rows: TableRows, keys: list[bytes], records: list[bytes | None]) -> TableRows:
+    """As ``rows_of``, for the bare records of these keys. No other key can be read."""
+    use = TableUse(rows.use.incarnation, rows.use.gc_grace_s, has_headers=False)
+    return rows.over(cast("Store", _BareStore(keys, records)), use)
 
 
 def live_row(

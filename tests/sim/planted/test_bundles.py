@@ -16,7 +16,7 @@ from ourodb.ports import NodeId
 from ourodb.ranges.client.leader_reads import Confirmation
 from ourodb.ranges.replica.intents import Intents
 from ourodb.ranges.transactions import recovery
-from ourodb.replication.replica.reads import RangeCommand, ReadCommand
+from ourodb.replication.replica.reads import KeysCommand, ReadCommand
 from ourodb.replication.routes import Route
 from ourodb.ring.write import WriteOperation
 from ourodb.schema.model import GLOBAL
@@ -57,7 +57,7 @@ def read_from_one_replica(patch: pytest.MonkeyPatch) -> None:
     fetch = Coordinator.fetch
 
     def at_one(self: Coordinator, command: ReadCommand, route: Route, level: int) -> Any:
-        is_bundle = isinstance(command, RangeCommand) and command.named
+        is_bundle = isinstance(command, KeysCommand)
         return fetch(self, command, route, Consistency.ONE if is_bundle else level)
 
     patch.setattr(Coordinator, "fetch", at_one)

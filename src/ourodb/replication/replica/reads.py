@@ -19,6 +19,7 @@ from ourodb.replication.messages import (
     REVERSE,
     RangeRead,
     SlicesRead,
+    decode_keys_read,
     decode_range_read,
     decode_slices_read,
     encode,
@@ -29,6 +30,7 @@ from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.chunk import (
     Chunk,
     Named,
+    read_keys,
     read_range,
     read_row,
     reading_named,
@@ -394,6 +396,37 @@ def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now
     return command
 
 
+class KeysCommand(RangeCommand):
+    """The rows of a bundle on the ring, by their whole keys. It reads what ``rows_command`` does, but as bare records
+    if the rows allow that. Replicas whose records are the same bytes then agree without any being decoded.
+    """
+
+    __slots__ = ("keys",)
+
+    verb = Verb.READ_KEYS
+
+    def __init__(self, rows: TableRows, keys: list[bytes], now_s: int) -> None:
+        start, end = _position_in(min(keys), rows), next_position(_position_in(max(keys), rows))
+        super().__init__(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES)
+        self.kind = RequestClass.READ
+        self.keys = keys
+
+    def body(self, *, digest: bool) -> bytes:
+        return encode((self.now_s, self.rows.table.incarnation, self.keys))
+
+    def run(self) -> Chunk | Wait:
+        found = read_keys(self.rows, self.keys)
+        return finish(self.running()) if found is None else found
+
+    def running(self) -> SlicedWork[Chunk | Wait]:
+        positions = [_position_in(key, self.rows) for key in self.keys]
+        return rows_command(self.rows, positions, self.keys, self.now_s).running()
+
+
+def _position_in(key: bytes, rows: TableRows) -> bytes:
+    return key[4 : rows.keys.position_end(key)]
+
+
 def _chunk_of(row: Mutation | Wait | None) -> Chunk | Wait:
     if row is None:
         return Chunk([])
@@ -413,6 +446,9 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
         UnknownIncarnation: this node has no such table.
     """
     command: ReadCommand
+    if verb == Verb.READ_KEYS:
+        now_s, incarnation, keys = decode_keys_read(body)
+        return KeysCommand(rows.known(incarnation), keys, now_s), False
     if verb == Verb.READ_ROW:
         flags, now_s, incarnation, position, clustering_key = decode_row_read(body)
         command = RowCommand(rows.known(incarnation), position, clustering_key, now_s)

@@ -133,6 +133,7 @@ class Replica:
             Verb.REPAIR: self.on_repair,
             Verb.HINT: self.on_hints,
             Verb.READ_ROW: lambda *request: self.on_read(Verb.READ_ROW, *request),
+            Verb.READ_KEYS: lambda *request: self.on_read(Verb.READ_KEYS, *request),
             Verb.READ_SLICES: lambda *request: self.on_read(Verb.READ_SLICES, *request),
             Verb.READ_RANGE: lambda *request: self.on_read(Verb.READ_RANGE, *request),
         }
@@ -215,10 +216,15 @@ class Replica:
         is_compiled: bool,
     ) -> bool:
         """Whether ``knows`` holds for every mutation."""
-        return all(
-            self.knows(mutation.incarnation, epoch, again, refuse, mutation.position, is_compiled=is_compiled)
-            for mutation in mutations
-        )
+        # Between nodes at the same epoch, all mutations of one table fare alike.
+        is_level = epoch == self._peers.epoch and (self.fence is None or epoch >= self.fence.epoch)
+        known = -1
+        for mutation in mutations:
+            if not is_level or mutation.incarnation != known:
+                known = mutation.incarnation
+                if not self.knows(known, epoch, again, refuse, mutation.position, is_compiled=is_compiled):
+                    return False
+        return True
 
     def on_hints(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         """Apply the mutations that this node missed; drop those of tables that are gone."""
