@@ -168,7 +168,7 @@ def pin(server: Server) -> None:
 def measure(processes: int, arguments: argparse.Namespace, turn_s: float) -> Results:
     """The medians of each load and client on a new ring. With one process, all clients are alike."""
     results = {}
-    with ouro(processes, arguments.durability, arguments.build) as server:
+    with ouro(processes, arguments.durability, arguments.build and arguments.build.resolve()) as server:
         pin(server)
         options = replace(TABLE, hosts=server.hosts, keys=arguments.keys, connections=processes * CONNECTIONS)
         create(options)
@@ -237,6 +237,8 @@ def main() -> int:
     arguments = parser.parse_args()
     if not 2 <= arguments.cores <= cores or arguments.runs < 1:
         parser.error(f"it takes one run and two cores at least, and this process may use {cores}")
+    if arguments.build is not None and not (arguments.build / "ourodb").is_dir():
+        parser.error(f"{arguments.build} has no package ourodb; `make compiled` makes build/compiled")
     counts = [count for count in (1, 2, 3, 4, 8, 16, 32) if count < arguments.cores] + [arguments.cores]
     turns = len(arguments.loads) * (1 + len(arguments.clients) * (len(counts) - 1)) * arguments.runs
     gc.disable()

@@ -203,6 +203,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             has_ring=False,
             after=(up(CORES, CORES), "test -d ouro-data"),
         ),
+        "ouro serve --cores 1": Does(has_ring=False, after=(up(1, 1), "test -f ouro-data/CURRENT")),
         "ouro serve --cores 4": Does("9042-9045", has_ring=False, after=(up(4, 4),)),
         "--core-addresses": Does(after=("ouro shell 10.0.0.13 -e 'SELECT * FROM system.local'",)),
     },

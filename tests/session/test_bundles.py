@@ -125,6 +125,39 @@ def test_replicas_that_lack_rows_get_them_before_the_responses(rings: Any, bundl
     assert all(keys.are_on(ring, 0) + keys.are_on(ring, repaired))
 
 
+@pytest.mark.parametrize("asked", [0, 1])
+@pytest.mark.parametrize("where", ["k = ?", "k = ? AND c > 0"])
+def test_a_deletion_that_one_replica_has_missed_hides_its_bare_records(
+    where: str, asked: int, rings: Any, bundled: Bundled
+) -> None:
+    ring, keys = rings(3), Keys()
+    table = f"ks.wide{keys.all[0]}"
+    ring.done(0, f"CREATE TABLE {table} (k int, c int, v blob, PRIMARY KEY (k, c))")
+    ring.run_for(1)
+    pipeline = Pipeline(ring, asked)
+    assert (
+        pipeline.run(f"INSERT INTO {table} (k, c, v) VALUES (?, 1, ?)", keys.rows, Consistency.ALL) == WRITTEN
+    )
+    ring.fate = fate_of(HOLD, Verb.WRITE, Verb.WRITE_ALL, to=(0,))
+    assert Pipeline(ring, 1).run(f"DELETE FROM {table} WHERE {where}", keys.keys[:1]) == [None]
+    reads = pipeline.start(
+        f"SELECT v FROM {table} WHERE k = ? AND c = 1", keys.keys[::-1] * 2, Consistency.ALL
+    )
+    assert pipeline.results(reads) == [*keys.found[:0:-1], []] * 2
+    assert bundled.of(pipeline, reads) == [2 * COUNT] * 2 * COUNT
+    ring.let_in()
+
+
+def test_requests_that_queue_form_whole_bundles(rings: Any, bundled: Bundled) -> None:
+    pipeline = Pipeline(rings(3))
+    reads = pipeline.start(SELECT, Keys().keys * (limits.REQUESTS_PER_PASS // COUNT + 2))
+    assert not any(pipeline.results(reads))
+    first = limits.REQUESTS_PER_TURN
+    assert bundled.of(pipeline, reads) == [first] * first + [limits.BUNDLE_REQUESTS_MAX] * (
+        len(reads) - first
+    )
+
+
 def test_another_replica_stands_in_for_a_slow_one(rings: Any, bundled: Bundled) -> None:
     ring, keys = rings(3), Keys()
     pipeline = Pipeline(ring)

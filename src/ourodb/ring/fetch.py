@@ -38,6 +38,7 @@ from ourodb.replication.routes import Route
 from ourodb.ring.fetch_context import FetchContext
 from ourodb.ring.read_repair import ReadRepair, stand_in
 from ourodb.schema.tombstone_gc import comparable_s
+from ourodb.storage.bare import with_partitions
 from ourodb.storage.chunk import (
     ELEMENTS_AT_ONCE,
     Chunk,
@@ -46,7 +47,6 @@ from ourodb.storage.chunk import (
     decoding_chunk,
     merge_partitions,
     shortest,
-    with_partitions,
 )
 from ourodb.storage.families import DATA
 from ourodb.storage.meaning import DIGEST_BYTES, dropped_from, lacking

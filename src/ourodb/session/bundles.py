@@ -37,7 +37,8 @@ from ourodb.session.plans import outdated
 from ourodb.session.preparing import Preparing
 from ourodb.session.session import Session
 from ourodb.session.statements import PreparedStatement, PreparedStatements
-from ourodb.storage.chunk import bare_rows, rows_of
+from ourodb.storage.bare import bare_rows
+from ourodb.storage.chunk import rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.row import Wait

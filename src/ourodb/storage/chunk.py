@@ -95,7 +95,7 @@ class Chunk:
         partitions: in the order of the read, each with its records in order of key; empty ones are left out.
         end: how far the chunk covers the read; None: completely.
         visited: the keys and empty slices that this node examined for it; 0 for another node's chunk.
-        bare: in place of ``partitions``, the record of each key that ``read_keys`` was given; usually None.
+        bare: in place of ``partitions``, the record of each key that was asked for (``storage.bare``); usually None.
     """
 
     __slots__ = ("bare", "end", "partitions", "visited")
@@ -402,46 +402,6 @@ def reading_named(
             return Chunk(partitions, (position, bound))
         yield len(keys)
     return Chunk(partitions)
-
-
-def read_keys(rows: TableRows, keys: list[bytes]) -> Chunk | Wait | None:
-    """Read a few rows by their whole keys, as bare records. Returns None unless each row is one small record."""
-    if rows.is_multicell or rows.table.has_static_multicell:
-        return None
-    wanted = keys
-    if rows.use.has_headers:
-        wanted = keys + [key[: rows.keys.position_end(key)] + HEADER_BYTE for key in keys]
-    found = rows.store.get_all(DATA, wanted, limits.BUNDLE_BYTES_MAX)
-    records: list[bytes | None] = []
-    cold: dict[bytes, None] = {}
-    size = 0
-    for at, record in enumerate(found):
-        if isinstance(record, bytes):
-            size += len(record)
-            if at >= len(keys) or size > limits.BUNDLE_BYTES_MAX:
-                return None
-            records.append(record)
-        elif record is not None:
-            cold[wanted[at]] = None
-        elif at < len(keys):
-            records.append(None)
-    if cold:
-        return wait_for(rows.store, cold)
-    chunk = Chunk([])
-    chunk.bare = records
-    return chunk
-
-
-def with_partitions(rows: TableRows, keys: list[bytes], records: list[bytes | None]) -> Chunk:
-    """Return the chunk that has the bare records of these keys as partitions, as ``reading_named`` gives it."""
-    by_position: dict[bytes, list[KeyedRecord]] = {}
-    for key, record in sorted(dict(zip(keys, records, strict=True)).items()):
-        if record is not None:
-            size = rows.keys.position_end(key)
-            by_position.setdefault(key[4:size], []).append((key[size:], record))
-    return Chunk(
-        [Mutation(rows.table.incarnation, position, writes) for position, writes in by_position.items()]
-    )
 
 
 def _get_named(rows: TableRows, named: Sequence[Named], bytes_max: int) -> Chunk | Wait | None:
@@ -874,27 +834,6 @@ def rows_of(rows: TableRows, partitions: Sequence[Mutation]) -> TableRows:
     store = cast("Store", _ChunkStore(rows.use.incarnation, partitions))
     has_headers = any(partition.writes[0][0][0] != ROW for partition in partitions if partition.writes)
     return rows.over(store, TableUse(rows.use.incarnation, rows.use.gc_grace_s, has_headers=has_headers))
-
-
-class _BareStore:
-    """Implements the reads by key of ``ports.FrozenStore``, with the bare records of a chunk."""
-
-    __slots__ = ("_records",)
-
-    def __init__(self, keys: list[bytes], records: list[bytes | None]) -> None:
-        self._records = {key: records[at] for at, key in enumerate(keys)}
-
-    def get(self, family: int, key: bytes) -> bytes | None:
-        return self._records[key]
-
-    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
-        return [self._records[key] for key in keys]
-
-
-def bare_rows(rows: TableRows, keys: list[bytes], records: list[bytes | None]) -> TableRows:
-    """As ``rows_of``, for the bare records of these keys. No other key can be read."""
-    use = TableUse(rows.use.incarnation, rows.use.gc_grace_s, has_headers=False)
-    return rows.over(cast("Store", _BareStore(keys, records)), use)
 
 
 def live_row(

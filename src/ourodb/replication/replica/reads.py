@@ -27,10 +27,10 @@ from ourodb.replication.messages import (
 from ourodb.replication.peers import RequestClass
 from ourodb.schema.tombstone_gc import comparable_s
 from ourodb.storage.apply import UnknownIncarnation
+from ourodb.storage.bare import read_keys
 from ourodb.storage.chunk import (
     Chunk,
     Named,
-    read_keys,
     read_range,
     read_row,
     reading_named,
