@@ -35,8 +35,6 @@ class Fence:
         epoch: of the last stage or relevant schema change; a request from this epoch on is never refused.
     """
 
-    __slots__ = ("_base", "_keyspaces", "_move", "_ranges", "_stages", "epoch")
-
     def __init__(self, view: ClusterView) -> None:
         self._base = view.moved
         self._move: tuple[int, int] | None = None
@@ -50,7 +48,7 @@ class Fence:
         """Record the stages and schema changes of a new view."""
         before, self._keyspaces = self._keyspaces, view.schema.keyspaces
         if not before.keys() <= self._keyspaces.keys():
-            # A request for a dropped keyspace must not reach a new one of the same name.
+            # A coordinator that asks for a table of a dropped keyspace is told that it is behind.
             self.epoch = max(self.epoch, view.epoch)
         self.epoch = max(self.epoch, *[each.redefined_at for each in self._keyspaces.values()])
         move = view.move
