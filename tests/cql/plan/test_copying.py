@@ -4,6 +4,7 @@ back, tombstones are miscounted, or damaged bytes crash the node.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -14,6 +15,7 @@ from tests.storage.tables import COUNTERS, PLAIN, WIDE
 
 from ourodb.cql.analysis.row_values import row_value
 from ourodb.cql.plan import row_encoding
+from ourodb.schema.model import ColumnKind, DroppedColumn
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import ROW
 from ourodb.storage.record import NEVER, is_plain
@@ -112,6 +114,15 @@ def test_which_selections_have_a_copier() -> None:
         assert has_copier(PLAIN, selection) == (False, False)
     assert has_copier(PLAIN, "v", "GROUP BY p") == has_copier(PLAIN, "sum(v)", "GROUP BY p") == (False, False)
     assert has_copier(WIDE, "v") == has_copier(COUNTERS, "n") == (False, False)
+
+
+def test_the_past_is_copied_unless_the_table_had_other_columns() -> None:
+    dropped = {"x": DroppedColumn("x", PLAIN.columns["v"].type, ColumnKind.REGULAR, 0, 9)}
+    for table in (PLAIN, replace(PLAIN, dropped=dropped)):
+        bench = Bench(table)
+        keyspace = replace(bench.schema.keyspaces["ks"], consistency="global")
+        bench.schema = replace(bench.schema, keyspaces={"ks": keyspace})
+        assert (bench.plan("SELECT v FROM t AS OF ?").copier is None) == bool(table.dropped)
 
 
 def test_a_column_that_is_selected_many_times_is_not_copied() -> None:
