@@ -207,6 +207,13 @@ def get_each(store: Store, family: int, keys: list[bytes], bytes_max: int) -> li
     return values
 
 
+ScanSlice = Callable[[bytes, bytes, bool, int], Iterator[tuple[bytes, bytes]]]
+"""(start, end, reverse, about how many pairs the reader wants) -> what ``Store.scan`` gives in the family DATA.
+
+A store that caches the slices of partitions has this as its method ``scan_slice``.
+"""
+
+
 def value_of(store: Store | FrozenStore, family: int, key: bytes) -> bytes | None:
     """Return a key's value, or None. It is a scan, which waits for the disk where ``Store.get`` says LATER."""
     return next((value for _, value in store.scan(family, key, key + b"\x00")), None)

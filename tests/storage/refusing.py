@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from tests.durability.folders import HandScheduler
 from tests.sim.talkers import talkers
 
+from ourodb import limits
 from ourodb.ports import Store
 from ourodb.storage.rocks import RocksStore
 
@@ -46,9 +47,9 @@ class StallingEngine:
 
 
 @contextmanager
-def on_disk(path: Path) -> Iterator[RefusingStore]:
+def on_disk(path: Path, row_cache_bytes: int = limits.FETCHED_BYTES_MAX) -> Iterator[RefusingStore]:
     scheduler = HandScheduler()
-    store = RocksStore(path / "store", scheduler)
+    store = RocksStore(path / "store", scheduler, row_cache_bytes=row_cache_bytes)
     whole = store._db
     store._db = engine = StallingEngine(whole)
 

@@ -75,6 +75,7 @@ class ReplicatedRows:
         self._first = first
         self._place: Permit | None = None
         self._is_place_used = False
+        self._has_asked_for_rest = False
         self._started: dict[bytes, AnyFetch] = {}
         """The prefetches of partitions that the stream hasn't reached yet."""
         self._visited_unpaused = 0
@@ -114,6 +115,14 @@ class ReplicatedRows:
             yield PAUSE
         self.waiting = None
         self._is_place_used = True
+
+    def _next_rows_max(self, rows_max: int, copying: Copying | None) -> int:
+        """Return the size of a further chunk. A long page asks once for just its rest; dead rows may need more."""
+        most = limits.CHUNK_KEYS_PER_PASS
+        if copying is not None and copying.wanted < most < self._rows_max and not self._has_asked_for_rest:
+            self._has_asked_for_rest = True
+            return copying.wanted + 1
+        return min(max(rows_max * GROWTH, self._rows_max), limits.CHUNK_ROWS_MAX)
 
     def _routes(self) -> KeyspaceRoutes:
         return self.context.routing.of(self.rows.table.keyspace)
@@ -209,7 +218,7 @@ class ReplicatedRows:
                 self._meet_unread_ranges(watch, position, chunk)
             slices = rest
             yield from self._take_place()
-            rows_max = min(rows_max * GROWTH, limits.CHUNK_ROWS_MAX)
+            rows_max = self._next_rows_max(rows_max, copying)
 
     def scan(
         self,
@@ -323,7 +332,7 @@ class ReplicatedRows:
             if self._routes().epoch != scan.route.epoch:
                 return count
             yield from self._take_place()
-            rows_max = min(rows_max * GROWTH, limits.CHUNK_ROWS_MAX)
+            rows_max = self._next_rows_max(rows_max, scan.copying)
             scan.fetch = self._start(self._range(scan.low, scan.high, slices, now_s, rows_max), scan.route)
 
     def _scan_partial(

@@ -322,6 +322,15 @@ CACHED_RECORDS_MAX: Final = 1 << 18
 CACHED_RECORD_BYTES_MAX: Final = 16 * 1024
 """A longer record is cached only for a caller that has waited for it: copying it costs more than finding it."""
 
+CACHED_SLICE_BYTES_MAX: Final = 128 * KIB
+"""A longer slice isn't cached, and neither is one of more than ROWS_PER_STEP rows."""
+
+SPAN_KEYS_MAX: Final = 2_048
+"""Cached slices that overlap are joined up to this many rows, which each join copies."""
+
+CACHED_SPANS_MAX: Final = 1 << 14
+"""Separate slices in the row cache. Each write looks its key up among them."""
+
 DIRECT_GET_NS: Final = 30_000
 """What a get may take on average in a store that outgrows memory: about what a reader thread adds to a request."""
 

@@ -20,12 +20,12 @@ This is the data plane: what it costs is one join and one checksum for a frame, 
 from __future__ import annotations
 
 import struct
-import zlib
 from collections.abc import Sequence
 from typing import Final
 
 import lz4.block
 
+from ourodb.checksum import crc32
 from ourodb.limits import PEER_COMPRESS_BYTES_MIN, PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX
 from ourodb.peer.faults import BrokenBytes
 
@@ -42,7 +42,6 @@ _header = struct.Struct("<IIII").unpack_from
 _pack_lengths = struct.Struct("<II").pack
 _pack_length = struct.Struct("<I").pack
 _length = struct.Struct("<I").unpack_from
-_crc32 = zlib.crc32
 
 
 class FrameEncoder:
@@ -70,8 +69,8 @@ class FrameEncoder:
                 expanded = len(body)
                 body = block
         length = len(body)
-        header_crc = _crc32(_pack_lengths(length, expanded), self._chain)
-        self._chain = body_crc = _crc32(body, header_crc)
+        header_crc = crc32(_pack_lengths(length, expanded), self._chain)
+        self._chain = body_crc = crc32(body, header_crc)
         return _pack_header(length, expanded, header_crc, body_crc) + body
 
 
@@ -124,7 +123,7 @@ class FrameDecoder:
         needed = HEADER_BYTES
         while offset + HEADER_BYTES <= size:
             length, expanded, header_crc, body_crc = _header(data, offset)
-            if _crc32(data[offset : offset + 8], self._chain) != header_crc:
+            if crc32(data[offset : offset + 8], self._chain) != header_crc:
                 return self._break(messages, "the checksum of a frame's header is wrong")
             limit = self._body_bytes_max
             if length > limit or expanded > limit or expanded > length * _EXPANSION_MAX:
@@ -135,7 +134,7 @@ class FrameDecoder:
                 needed = HEADER_BYTES + length
                 break
             body = data[start:end]
-            if _crc32(body, header_crc) != body_crc:
+            if crc32(body, header_crc) != body_crc:
                 return self._break(messages, "the checksum of a frame's body is wrong")
             if expanded:
                 try:

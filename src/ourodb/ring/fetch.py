@@ -165,7 +165,10 @@ class Fetch:
                 link = links.get(node)
                 if link is None or not link.send(DATA_LANE, message):
                     self._give_up(node)
-        if me in self._pending:
+        if me in self._pending and self._reads_side_by_side():
+            # The requests leave at the end of this pass.
+            context.writes.slicer.add(self._reading_here(), self._failed_here)
+        elif me in self._pending:
             self._read_here()
         if not self.is_done and self.command.rows.table.options.speculative_retry.upper() == "ALWAYS":
             self._speculate()
@@ -239,17 +242,21 @@ class Fetch:
 
         self._context.peers.later(gone)
 
+    def _reads_side_by_side(self) -> bool:
+        """Whether this node reads and hashes its chunk while the other replicas do, since that takes long."""
+        return self._required > 1 and self.command.is_long and not self.command.is_sliced
+
+    def _failed_here(self, error: Exception) -> None:
+        self._failed(self._context.peers.me, reason_of(error), str(error))
+
     def _read_here(self) -> None:
-        me = self._context.peers.me
         try:
             if self.command.is_sliced:
-                self._context.writes.slicer.begin(
-                    self._reading_here(), lambda error: self._failed(me, reason_of(error), str(error))
-                )
+                self._context.writes.slicer.begin(self._reading_here(), self._failed_here)
                 return
             chunk = self.command.run()
         except OuroError as error:
-            self._failed(me, reason_of(error), str(error))
+            self._failed_here(error)
             return
         self._have_read_here(chunk)
 
@@ -280,7 +287,8 @@ class Fetch:
         partitions = chunk.partitions
         if self._required < 2 or self.command.is_of_names:
             return None
-        if len(partitions) != 1 or len(partitions[0].writes) <= ELEMENTS_AT_ONCE:
+        is_large = len(partitions) == 1 and len(partitions[0].writes) > ELEMENTS_AT_ONCE
+        if not is_large and not self._reads_side_by_side():
             return None
         return (yield from true_digesting(self.command, chunk))
 

@@ -251,6 +251,9 @@ def reading_slices(
 ) -> SlicedWork[Chunk]:
     """``read_slices``, in slices of work."""
     room = _Room(rows_max, bytes_max, keys_max)
+    if len(slices) == 1 and bytes_max <= limits.FIRST_CHUNK_BYTES and not rows.is_multicell:
+        # One more shows whether the chunk ends early.
+        room.wanted = rows_max + 1
     writes, bound = yield from _reading_partition(rows, position, slices, reverse, now_s, room)
     partitions = [Mutation(rows.table.incarnation, position, writes)] if writes else []
     return Chunk(partitions, None if bound is None else (position, bound), room.visited)
@@ -456,9 +459,10 @@ class _Room:
     Attributes:
         rows, bytes, keys: what remains for rows.
         bytes_above, keys_above: how much of that headers, static elements and range tombstones may take.
+        wanted: for ``TableRows.pairs_in``; only the first chunk of one slice has it.
     """
 
-    __slots__ = ("_keys_max", "bytes", "bytes_above", "keys", "keys_above", "rows")
+    __slots__ = ("_keys_max", "bytes", "bytes_above", "keys", "keys_above", "rows", "wanted")
 
     def __init__(self, rows: int, bytes: int, keys: int) -> None:
         self.rows = rows
@@ -467,6 +471,7 @@ class _Room:
         self.keys = keys
         self.keys_above = keys // 2
         self._keys_max = keys
+        self.wanted = 0
 
     def take_above(self, keys: int, size: int) -> None:
         """Charge the keys and bytes of headers, static elements or range tombstones."""
@@ -533,7 +538,7 @@ def _reading_partition(
     bound = None
     base = rows.use.incarnation + position
     if rows.use.has_headers:
-        scan = rows.store.scan(DATA, base + HEADER_BYTE, base + RANGE_TOMBSTONE_BYTE)
+        scan = rows.pairs_in(base + HEADER_BYTE, base + RANGE_TOMBSTONE_BYTE, False, room.wanted)
         above = [(key[len(base) :], record) for key, record in scan]
         room.take_above(len(above), _size(above))
         has_ranges = bool(above) and above[0][0] == HEADER_BYTE and above[0][1][1] & HEADER_RANGES
@@ -602,7 +607,7 @@ def _reading_rows(
             break
         is_first = False
         known = len(found)
-        pairs = rows.store.scan(DATA, base + low, base + high, reverse=reverse)
+        pairs = rows.pairs_in(base + low, base + high, reverse, room.wanted)
         if not multicell:
             if _take_rows(pairs, size - 1, room, found):
                 bound = found[-1][0][1:] if reverse else found[-1][0][1:] + LAST

@@ -33,6 +33,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakSet
@@ -330,6 +331,37 @@ class RocksStore:
             stored = self._forward(self._columns[family].iter(options), start, end)
         return overlaid(stored, waiting, reverse=reverse) if waiting else stored
 
+    def scan_slice(
+        self, start: bytes, end: bytes, reverse: bool, wanted: int
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """A ``ports.ScanSlice``."""
+        if self._dirty:
+            try:
+                self._write_pending()
+            except Overloaded:
+                return self.scan(DATA, start, end, reverse=reverse)
+        found = self._cache.slices.find(start, end, reverse, wanted)
+        if found is not None:
+            cached, low, high = found
+            # The engine's iterator is made now, to see the same moment; it seeks only if the reader gets that far.
+            return chain(cached, self.scan(DATA, low, high, reverse=reverse)) if low < high else cached
+        stored = self.scan(DATA, start, end, reverse=reverse)
+        if start >= end or not self._cache.slices.admits():
+            return stored
+        # A few more than are wanted, since some may be dead.
+        most, room = min(wanted + wanted // 8, limits.ROWS_PER_STEP), limits.CACHED_SLICE_BYTES_MAX
+        pairs: list[tuple[bytes, bytes]] = []
+        for key, record in stored:
+            pairs.append((key, record))
+            room -= len(key) + len(record)
+            if room < 0 or len(pairs) >= most:
+                if room < 0 or len(pairs) < wanted:
+                    return chain(pairs, stored)
+                start, end = (key, end) if reverse else (start, key + b"\x00")
+                break
+        self._cache.keep_slice(start, end, pairs[::-1] if reverse else pairs)
+        return chain(pairs, stored)
+
     def frozen(self) -> FrozenEngine:
         waiting: dict[int, dict[bytes, bytes | None]] = {}
         if self._dirty:
@@ -404,8 +436,9 @@ class RocksStore:
         except Exception as error:
             raise self._told(error) from error
         for family, key in keys:
-            if family == DATA and key in self._cached:
+            if family == DATA:
                 self._cache.forget(key)
+                self._cache.slices.forget(key)
         for key in self._fetching:
             if (DATA, key) in keys:
                 self._overtaken[key] = None

@@ -7,6 +7,8 @@ in; a write replaces the record of a key that is there.
 A hit changes nothing, and the oldest keys leave first. A full cache admits only one of several keys that it is offered.
 So a key that is read often soon gets in, and reads that spread over far more keys than fit pay for few evictions.
 
+Slices have a part of their own (``slice_cache``), which may grow to half of the memory that no waiting caller needs.
+
 Only the loop's thread uses it.
 
 Source: Qureshi et al. 2007, "Adaptive insertion policies for high performance caching" (bimodal insertion).
@@ -18,11 +20,10 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.ports import LATER, Later
+from ourodb.storage.slice_cache import ADMITS_ONE_IN, SliceCache
 
 ENTRY_BYTES: Final = 160
 """What CPython needs beside the bytes of key and record: two objects, and their place in a partly empty dict."""
-
-ADMITS_ONE_IN: Final = 16
 
 EVICTED_BYTES: Final = 256 * 1024
 EVICTED_KEYS: Final = 1024
@@ -35,13 +36,15 @@ class RowCache:
     Attributes:
         records: None for a key that the engine doesn't have. Callers only read it.
         size_bytes: the memory that they take.
+        slices: callers add to them through ``keep_slice``.
     """
 
-    __slots__ = ("_bytes_max", "_is_full", "_passed_over", "records", "size_bytes")
+    __slots__ = ("_bytes_max", "_is_full", "_passed_over", "records", "size_bytes", "slices")
 
     def __init__(self, bytes_max: int) -> None:
         self.records: dict[bytes, bytes | None] = {}
         self.size_bytes = 0
+        self.slices = SliceCache(max(bytes_max - limits.FETCHED_BYTES_MAX, 0) // 2)
         self._bytes_max = bytes_max
         self._is_full = False
         self._passed_over = 0
@@ -61,8 +64,17 @@ class RowCache:
         self.forget(key)
         self._add(key, record)
 
+    def keep_slice(self, low: bytes, high: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
+        """As ``SliceCache.keep``; records make room for it."""
+        self.slices.keep(low, high, pairs)
+        if self._excess_bytes() > 0:
+            self._evict()
+
     def follow(self, written: dict[bytes, bytes | None]) -> None:
         """Take over what the engine has written; None deletes."""
+        if self.slices.size_bytes:
+            for key in written:
+                self.slices.forget(key)
         records = self.records
         grown = 0
         for key, record in written.items():
@@ -76,7 +88,7 @@ class RowCache:
             records[key] = record
             grown += length if old is None else length - len(old)
         self.size_bytes += grown
-        if self.size_bytes > self._bytes_max:
+        if self._excess_bytes() > 0:
             self._evict()
 
     def forget(self, key: bytes) -> None:
@@ -86,20 +98,24 @@ class RowCache:
 
     def clear(self) -> None:
         self.records.clear()
+        self.slices.clear()
         self.size_bytes = 0
         self._is_full = False
 
     def _add(self, key: bytes, record: bytes | None) -> None:
         self.records[key] = record
         self.size_bytes += _size(key, record)
-        if self.size_bytes > self._bytes_max or len(self.records) > limits.CACHED_RECORDS_MAX:
+        if self._excess_bytes() > 0 or len(self.records) > limits.CACHED_RECORDS_MAX:
             self._evict()
+
+    def _excess_bytes(self) -> int:
+        return self.size_bytes + self.slices.size_bytes - self._bytes_max
 
     def _evict(self) -> None:
         """Let the oldest keys go until there is room for some more; the newest stays."""
         self._is_full = True
         records = self.records
-        excess_bytes = self.size_bytes - self._bytes_max + EVICTED_BYTES
+        excess_bytes = self._excess_bytes() + EVICTED_BYTES
         excess_keys = len(records) - limits.CACHED_RECORDS_MAX + EVICTED_KEYS
         others = len(records) - 1
         leaving: list[bytes] = []

@@ -18,7 +18,7 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.errors import OuroError, StoreError
-from ourodb.ports import LATER, FrozenStore, Later, Store, value_of
+from ourodb.ports import LATER, FrozenStore, Later, ScanSlice, Store, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
 from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_plain
@@ -366,6 +366,7 @@ class TableRows:
         "_incarnation",
         "_known",
         "_multicell",
+        "_scan_slice",
         "_static_multicell",
         "_tombstones",
         "at_us",
@@ -389,6 +390,7 @@ class TableRows:
         self.keys = keys or TableKeys(table)
         self._tombstones = tombstones
         self._get = store.get
+        self._scan_slice: ScanSlice | None = getattr(store, "scan_slice", None)
         self._incarnation = use.incarnation
         self._known = known_columns(table)
         self._multicell = may_have_elements(table)
@@ -650,6 +652,12 @@ class TableRows:
         if static_alone and not any_row and partition.static is not None:
             yield LiveRow(partition, None, None, {})
 
+    def pairs_in(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Iterator[tuple[bytes, bytes]]:
+        """Scan keys of one partition, of which the reader wants about so many; with 0 it bypasses the row cache."""
+        if self._scan_slice is None or wanted <= 0:
+            return self.store.scan(DATA, start, end, reverse=reverse)
+        return self._scan_slice(start, end, reverse, wanted)
+
     def _ranges(
         self, partition: LivePartition, start: bytes, end: bytes, reverse: bool
     ) -> RangeCursor | None:
@@ -680,7 +688,8 @@ class TableRows:
         pause_in = pause_every
         for start, end in reversed(slices) if reverse else slices:
             ranges = self._ranges(partition, start, end, reverse)
-            pairs = self.store.scan(DATA, base + start, base + end, reverse=reverse)
+            wanted = 0 if copying is None or len(slices) > 1 else copying.wanted
+            pairs = self.pairs_in(base + start, base + end, reverse, wanted)
             if copying is not None and ranges is None:
                 view = ScanView(self.keys, known, False, now_s, ALL_ROWS, False, UNWATCHED)
                 pause_in = yield from copied_rows(pairs, view, copying, partition, pause_every, pause_in)

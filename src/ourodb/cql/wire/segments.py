@@ -21,12 +21,12 @@ Source: native_protocol_v5.spec, section 2; CASSANDRA-15299; org.apache.cassandr
 from __future__ import annotations
 
 import struct
-import zlib
 from collections.abc import Sequence
 from typing import Final
 
 import lz4.block
 
+from ourodb.checksum import crc32
 from ourodb.errors import ProtocolError
 from ourodb.limits import SEGMENT_PAYLOAD_BYTES_MAX
 
@@ -34,7 +34,7 @@ CRC24_INITIAL: Final = 0x875060
 CRC24_POLYNOMIAL: Final = 0x1974F0B
 assert SEGMENT_PAYLOAD_BYTES_MAX == (1 << 17) - 1
 
-CRC32_INITIAL: Final = zlib.crc32(b"\xfa\x2d\x55\xca")
+CRC32_INITIAL: Final = crc32(b"\xfa\x2d\x55\xca")
 
 _LENGTH_BITS: Final = 17
 _LENGTH_MASK: Final = SEGMENT_PAYLOAD_BYTES_MAX
@@ -50,7 +50,6 @@ _header_lz4 = struct.Struct("<Q").unpack_from
 _pack_header_lz4 = struct.Struct("<Q").pack
 _crc32_of = struct.Struct("<I").unpack_from
 _pack_crc32 = struct.Struct("<I").pack
-_crc32 = zlib.crc32
 
 Payload = tuple[bytes, bool]
 """(payload, uncompressed; whether it is self-contained)"""
@@ -140,7 +139,7 @@ class SegmentDecoder:
                 needed = end + _TRAILER_BYTES - offset
                 break
             payload = data[start:end]
-            crc = _crc32(payload, CRC32_INITIAL)
+            crc = crc32(payload, CRC32_INITIAL)
             (expected,) = _crc32_of(data, end)
             if crc != expected:
                 self.error = _crc_mismatch("body", expected, crc)
@@ -175,7 +174,7 @@ class SegmentDecoder:
                 needed = end + _TRAILER_BYTES - offset
                 break
             payload = data[start:end]
-            crc = _crc32(payload, CRC32_INITIAL)
+            crc = crc32(payload, CRC32_INITIAL)
             (expected,) = _crc32_of(data, end)
             if crc != expected:
                 self.error = _crc_mismatch("body", expected, crc)
@@ -232,7 +231,7 @@ def encode_segment(payload: bytes, self_contained: bool, compressed: bool) -> tu
             bits |= _SELF_CONTAINED_PLAIN
         crc = _P0[bits & 0xFF] ^ _P1[bits >> 8 & 0xFF] ^ _P2[bits >> 16]
         header = (bits | crc << 24).to_bytes(6, "little")
-    return header, payload, _pack_crc32(_crc32(payload, CRC32_INITIAL))
+    return header, payload, _pack_crc32(crc32(payload, CRC32_INITIAL))
 
 
 def encode_segments(envelopes: Sequence[bytes], compressed: bool) -> bytes:
