@@ -114,6 +114,9 @@ TURNS_MS: Final = 10
 REQUESTS_PER_TURN: Final = 16
 """Queued requests of one client that start before the next client's turn."""
 
+SLICES_DECLINED: Final = 32
+"""Requests of a statement that take the ordinary way after a bundle has read part of a slice in vain."""
+
 BUNDLE_REQUESTS_MAX: Final = 64
 BUNDLE_BYTES_MAX: Final = 128 * KIB
 """Of the requests that recipes bind at once, and so of a bundle (``session.bundles``)."""

@@ -19,16 +19,18 @@ import structlog
 from ourodb import limits
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
-from ourodb.coordinator.read import encoded_row
+from ourodb.coordinator.read import encoded_row, tombstone_failure
 from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
+from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipe import Recipe, bind
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
+from ourodb.cql.wire.requests import decode_execute
 from ourodb.errors import UNDONE, OuroError, Outdated, Overloaded, ReadTimeout, RequestError, WriteTimeout
 from ourodb.observe.metrics import Tally
-from ourodb.ports import LATER, MICROS, Clock
+from ourodb.ports import LATER, MICROS, Clock, Random
 from ourodb.replication.replica.reads import rows_command
 from ourodb.replication.replica.writes import as_request_error
 from ourodb.replication.routes import KeyspaceRoutes, Route
@@ -37,12 +39,14 @@ from ourodb.session.compiler import Compiler
 from ourodb.session.plans import outdated
 from ourodb.session.preparing import Preparing
 from ourodb.session.session import Session
+from ourodb.session.slices import read_slice
 from ourodb.session.statements import PreparedStatement, PreparedStatements
 from ourodb.storage.chunk import rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
+from ourodb.storage.tombstones import TooManyTombstones
 
 log = structlog.get_logger()
 
@@ -167,6 +171,7 @@ class Bundles:
         signposts: Signposts,
         rows: Rows,
         clock: Clock,
+        random: Random,
     ) -> None:
         self._compiler = compiler
         self._prepared = prepared
@@ -175,6 +180,9 @@ class Bundles:
         self._signposts = signposts
         self._rows = rows
         self._clock = clock
+        self._random = random
+        self._slices_left = 0
+        """How many more slices the present ``start`` may begin: admission looks at the time only between two."""
         self._next_us: Callable[[], int] = coordinator.peers.timestamps.next_us
         self._recipe_of: Callable[[bytes], Recipe | None] = self._find_recipe
 
@@ -189,6 +197,7 @@ class Bundles:
         except Exception as error:
             _log_if_bug(error)
             return at
+        self._slices_left = limits.REQUESTS_PER_TURN
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
             statement = self._prepared.get(id)
             assert statement is not None
@@ -216,6 +225,9 @@ class Bundles:
         if not isinstance(plan, (SelectPlan, ModificationPlan)) or plan.warnings:
             return None
         self._prepared.touch(id)
+        if isinstance(plan, SelectPlan) and plan.recipe is None:
+            plan.slices_to_decline = max(plan.slices_to_decline - 1, 0)
+            return None if plan.slices_to_decline else plan.slice_recipe
         return plan.recipe
 
     def _parts(self, bundle: Bundle, metadata_id: bytes) -> list[tuple[Route, Bundle]]:
@@ -288,8 +300,17 @@ class Bundles:
 
     def _read(self, bundle: Bundle, plan: SelectPlan, route: Route) -> list[Request]:
         """Start reads. Returns those that have to wait until the client has taken some of its responses."""
-        if bundle.session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
-            return bundle.requests
+        later: list[Request] = []
+        if plan.point is None:
+            count = min(len(bundle.requests), self._slices_left)
+            self._slices_left -= count
+            later = bundle.requests[count:]
+            del bundle.requests[count:], bundle.positions[count:], bundle.items[count:]
+        if not bundle.requests or bundle.session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+            return bundle.requests + later
+        return self._begin_reads(bundle, plan, route) + later
+
+    def _begin_reads(self, bundle: Bundle, plan: SelectPlan, route: Route) -> list[Request]:
         coordinator, rows, level = self._coordinator, self._rows.of(plan.table), bundle.level
         try:
             if coordinator.is_answered_here(route, level, len(bundle.requests)):
@@ -300,7 +321,7 @@ class Bundles:
                     route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
                 )
                 return []
-            if len(bundle.requests) > 1 and coordinator.takes_together(route):
+            if len(bundle.requests) > 1 and plan.point is not None and coordinator.takes_together(route):
                 command = rows_command(rows, bundle.positions, bundle.items, bundle.now_s)
                 fetch = coordinator.fetch(command, route, level)
                 bundle.will_come()
@@ -344,6 +365,8 @@ class Bundles:
         Args:
             until: the position from which on ``rows`` are incomplete; None: they are complete.
         """
+        if plan.point is None:
+            return self._answer_slices(bundle, plan, rows)
         session, positions, now_s = bundle.session, bundle.positions, bundle.now_s
         keys: list[bytes] = bundle.items
         try:
@@ -379,6 +402,38 @@ class Bundles:
         session.tallies.answered_all(bundle, count - len(declined))
         bundle.decline(declined)
         return bundle.requests[count:]
+
+    def _answer_slices(self, bundle: Bundle, plan: SelectPlan, rows: TableRows) -> list[Request]:
+        """As ``_answer``, from this node's rows."""
+        session, connection, peers = bundle.session, bundle.session.connection, self._coordinator.peers
+        metadata = plan.metadata(connection.version)
+        options = ExecuteOptions(self._clock, self._random, 0, bundle.now_s, version=connection.version)
+        answered: list[Request] = []
+        left: list[Request] = []
+        for at, request in enumerate(bundle.requests):
+            if at and connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+                left = bundle.requests[at:]
+                break
+            found: list[bytes] | None = None
+            try:
+                if not plan.slices_to_decline:
+                    parameters = decode_execute(connection.version, request[3]).parameters
+                    found = read_slice(plan, rows, bundle.positions[at], parameters, options)
+                    plan.slices_to_decline = limits.SLICES_DECLINED if found is None else 0
+            except TooManyTombstones as error:
+                # It is counted and logged already.
+                failure = tombstone_failure(plan.table, error, bundle.level, peers.packed_address(peers.me))
+                bundle.answer_to(request).error(failure)
+                continue
+            except Exception as error:
+                _log_if_bug(error)
+            if found is None:
+                bundle.decline([request])
+            else:
+                connection.send_result(request[0], metadata.rows(len(found), found, bundle.skips_metadata))
+                answered.append(request)
+        session.tallies.answered_all(bundle, len(answered))
+        return left
 
 
 def _resolved(

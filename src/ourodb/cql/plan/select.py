@@ -214,6 +214,9 @@ class SelectPlan:
         table_hash: a hash of the table's name and key types; paging states with another one are refused.
         point: the fast path to one row, or None.
         recipe: finds that row's key in an EXECUTE, or None.
+        slice_recipe: finds the partition in an EXECUTE that reads slices of just one (``session.slices``), or None.
+        slices_to_decline: so many more requests aren't offered to it, since one has turned out to be long.
+        encode: makes a result row, if that has only plain columns; else None.
         is_long: the text is long, so it may name thousands of keys.
         called: the user-defined functions that it calls.
         tally: counts its executions; the session sets it.
@@ -222,11 +225,11 @@ class SelectPlan:
     __slots__ = (
         "_as_of",
         "_copier",
-        "_encode",
         "_is_copier_due",
         "_metadata",
         "called",
         "checked",
+        "encode",
         "hash",
         "is_long",
         "keys",
@@ -234,6 +237,8 @@ class SelectPlan:
         "partition_key_indexes",
         "point",
         "recipe",
+        "slice_recipe",
+        "slices_to_decline",
         "specs",
         "table",
         "table_hash",
@@ -276,12 +281,14 @@ class SelectPlan:
         self.table_hash = _hash(f"{table.keyspace}.{table.name}\0{_key_types(table)}")
         self.is_long = len(text) > LARGE_REQUEST_BYTES
         self._metadata: dict[int, RowsMetadata] = {}
-        self._encode = None if clause.plain is None else compile_columns(clause.plain)
+        self.encode = None if clause.plain is None else compile_columns(clause.plain)
         self._copier: RowCopier | None = None
         self._is_copier_due = self._as_of is None
         self.warnings = [*context.warnings, *_aggregation_warnings(self.checked)]
         self.point = None if self._as_of is not None or table.view_of else self._point()
         self.recipe = self._recipe()
+        self.slice_recipe = self._slice_recipe()
+        self.slices_to_decline = 0
 
     @property
     def copier(self) -> RowCopier | None:
@@ -322,8 +329,8 @@ class SelectPlan:
         command.now_s = options.now_s
         command.paging_state = options.paging_state
         command.page_size = max(options.page_size, 0)
-        command.limit = _bind_limit(checked.limit, values, options)
-        command.per_partition_limit = _bind_limit(checked.per_partition_limit, values, options)
+        command.limit = bind_limit(checked.limit, values, options)
+        command.per_partition_limit = bind_limit(checked.per_partition_limit, values, options)
         command.range = None
         command.positions = None
         if restrictions.is_range:
@@ -352,7 +359,7 @@ class SelectPlan:
                 # LIMIT counts result rows, of which there is just one.
                 command.limit = UNLIMITED
         else:
-            command.encode = self._encode or compile_values(
+            command.encode = self.encode or compile_values(
                 [each.bind(values, options) for each in checked.clause.selectables]
             )
         if checked.nearest is not None:
@@ -437,11 +444,26 @@ class SelectPlan:
             return None
         return recipe_of_read(self.keys, len(self.variables), partition, clustering)
 
+    def _slice_recipe(self) -> Recipe | None:
+        checked, restrictions = self.checked, self.checked.restrictions
+        partition = restrictions.partition_terms
+        if self.point is not None or self.encode is None or partition is None or not self.variables:
+            return None
+        if self.table.virtual or self.table.view_of or self.names_moment or self.called or self.is_long:
+            return None
+        if restrictions.needs_filtering or restrictions.uses_index or restrictions.is_range:
+            return None
+        if restrictions.token is not None or checked.per_partition_limit is not None or checked.sort_columns:
+            return None
+        if checked.is_aggregate or checked.is_distinct or checked.nearest is not None:
+            return None
+        return recipe_of_read(self.keys, len(self.variables), partition, ())
+
     def _point(self) -> PointPlan | None:
         checked = self.checked
         restrictions = checked.restrictions
         if (
-            self._encode is None
+            self.encode is None
             or not restrictions.names_one_row
             or restrictions.needs_filtering
             or checked.is_aggregate
@@ -456,7 +478,7 @@ class SelectPlan:
             return None
         position = restrictions.position
         assert position is not None
-        return PointPlan(_row_key(position, terms, self.keys, self.table), self._encode)
+        return PointPlan(_row_key(position, terms, self.keys, self.table), self.encode)
 
 
 def _has_fields(type: CqlType) -> bool:
@@ -517,7 +539,7 @@ def _positive(value: bytes | None) -> bool:
     return value is not None and int.from_bytes(value, "big", signed=True) > 0
 
 
-def _bind_limit(limit: BoundTerm | None, values: Sequence[Value], options: ExecuteOptions) -> int:
+def bind_limit(limit: BoundTerm | None, values: Sequence[Value], options: ExecuteOptions) -> int:
     if limit is None:
         return UNLIMITED
     try:

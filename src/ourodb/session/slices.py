@@ -1,0 +1,61 @@
+"""Reads the short slices of a bundle (``session.bundles``): from a request's values to its result rows in one step.
+
+The statement's ``slice_recipe`` has found the partition. The rows come from the stream that a ``Read`` would open, so
+deletions, expiry, static columns and the order mean the same. Left out is what only long reads need: a command, a
+paging state, steps. A slice that turns out to need one of them, or a warning, is declined and read anew. The next
+requests of its statement then take the ordinary way at once.
+"""
+
+from __future__ import annotations
+
+from ourodb import limits
+from ourodb.cql.plan.options import ExecuteOptions
+from ourodb.cql.plan.select import SelectPlan, bind_limit
+from ourodb.cql.wire.requests import QueryParameters
+from ourodb.storage.keys import ALL_ROWS
+from ourodb.storage.row import Pause
+from ourodb.storage.rows import TableRows
+from ourodb.storage.runs import RUN_BYTES_MAX, CopiedRows, Copying
+
+
+def read_slice(
+    plan: SelectPlan, rows: TableRows, position: bytes, parameters: QueryParameters, options: ExecuteOptions
+) -> list[bytes] | None:
+    """Return all rows of the result, or None to decline.
+
+    Raises:
+        InvalidRequest: a value is missing or wrong.
+        StoreError: as ``TableRows.read``.
+    """
+    checked, copier, encode = plan.checked, plan.copier, plan.encode
+    assert encode is not None
+    limit = bind_limit(checked.limit, parameters.values, options)
+    slices = checked.restrictions.slices(parameters.values, options)
+    most = min(limit, parameters.page_size) if parameters.page_size > 0 else limit
+    copying = None if copier is None else Copying(copier.copy, most)
+    watch = rows.watch()
+    found: list[bytes] = []
+    room = RUN_BYTES_MAX
+    for row in rows.read(
+        position,
+        options.now_s,
+        ALL_ROWS if slices is None else slices,
+        reverse=checked.is_reversed,
+        static_alone=slices is None,
+        pause_every=limits.ROWS_PER_STEP,
+        watch=watch,
+        copying=copying,
+    ):
+        if isinstance(row, Pause):
+            return None
+        for encoded in row.rows if isinstance(row, CopiedRows) else [encode(row)]:
+            found.append(encoded)
+            room -= len(encoded)
+        if room < 0 or limit > most <= len(found):
+            return None
+        if len(found) >= most:
+            del found[most:]
+            break
+        if copying is not None:
+            copying.wanted = most - len(found)
+    return None if watch.most else found
