@@ -39,7 +39,9 @@ class RowCache:
         slices: callers add to them through ``keep_slice``.
     """
 
-    __slots__ = ("_bytes_max", "_is_full", "_passed_over", "records", "size_bytes", "slices")
+    __slots__ = (
+        "_bytes_max", "_is_full", "_kept", "_kept_before", "_passed_over", "records", "size_bytes", "slices",
+    )  # fmt: skip
 
     def __init__(self, bytes_max: int) -> None:
         self.records: dict[bytes, bytes | None] = {}
@@ -48,6 +50,9 @@ class RowCache:
         self._bytes_max = bytes_max
         self._is_full = False
         self._passed_over = 0
+        self._kept: set[int] = set()
+        self._kept_before: set[int] = set()
+        """Two generations of the hashes of keys that ``keep`` got."""
 
     def offer(self, key: bytes, record: bytes | None) -> None:
         """Keep what the engine has returned for a key that isn't here, if that is worth it."""
@@ -63,6 +68,13 @@ class RowCache:
         """Keep a record of any size as the newest, for a request that has waited for it and will ask again."""
         self.forget(key)
         self._add(key, record)
+        if len(self._kept) == limits.FETCHED_KEYS_MAX:
+            self._kept_before, self._kept = self._kept, set()
+        self._kept.add(hash(key))
+
+    def was_kept(self, key: bytes) -> bool:
+        """Whether ``keep`` got this key lately, even if it has left since."""
+        return hash(key) in self._kept or hash(key) in self._kept_before
 
     def keep_slice(self, low: bytes, high: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
         """As ``SliceCache.keep``; records make room for it."""
