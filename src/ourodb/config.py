@@ -221,7 +221,7 @@ class Config:
     )
     row_cache_mb: int = _option(
         limits.ROW_CACHE_BYTES >> 20,
-        "Row cache size: memory for rows that were read by key, MiB. Under a memory limit the default is lower.",
+        "Row cache size: memory for rows and slices that were read, MiB. Under a memory limit the default is lower.",
         least=limits.FETCHED_BYTES_MAX >> 20,
         most=1 << 20,
     )

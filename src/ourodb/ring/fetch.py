@@ -3,7 +3,8 @@
 The nearest replica sends its records. The others send a digest, or their records if those are too short to be worth
 hashing. If all agree, the chunk is done. If not, the coordinator asks for the records behind the digests, merges them
 into the chunk, and sends each replica what it lacks *before* the client gets a response. So once a quorum read has
-returned a value, no later one returns an older value.
+returned a value, no later one returns an older value. A coordinator that is a replica reads a long chunk only after its
+requests have left, so that all replicas work at the same time.
 
 If a replica is slow (the table's ``speculative_retry``), the coordinator asks one more for its records and takes the
 first reply. A replica that fails or loses its connection is replaced at once. Repairs work alike: what one replica

@@ -37,5 +37,5 @@ keep old values for reads as of a time (``past``).
 
 RocksDB caches blocks, and the filters and indexes of data files in pieces of that size, so a key costs a few blocks
 however large its file is. Its compactions run at a lower priority than requests (``opening``). Records that
-were read by key are cached in front of it (``row_cache``).
+were read by key, and short slices, are cached in front of it (``row_cache``, ``slice_cache``).
 """
