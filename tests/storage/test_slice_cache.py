@@ -90,6 +90,9 @@ def test_slices_that_overlap_or_touch_serve_one_that_nobody_has_read() -> None:
     found = cache.find(KEYS[2], KEYS[28], False, 100)
     assert found is not None
     assert list(found[0]) == pairs[2:28]
+    at_once = SliceCache(BYTES_MAX)
+    at_once.keep(KEYS[0], KEYS[30], pairs[:30])
+    assert cache.size_bytes == at_once.size_bytes
 
 
 def test_slices_and_records_share_one_bound() -> None:

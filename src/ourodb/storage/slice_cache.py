@@ -30,20 +30,17 @@ class Span:
 
     Attributes:
         pairs: (key, record), in order. Compiled code would copy each tuple of a declared type.
+        pairs_bytes, size_bytes: the memory of the pairs, and of the whole span.
     """
 
-    __slots__ = ("high", "low", "pairs", "size_bytes")
+    __slots__ = ("high", "low", "pairs", "pairs_bytes", "size_bytes")
 
-    def __init__(self, low: bytes, high: bytes, pairs: list[Any]) -> None:
+    def __init__(self, low: bytes, high: bytes, pairs: list[Any], pairs_bytes: int) -> None:
         self.low = low
         self.high = high
         self.pairs = pairs
-        size_bytes = SPAN_BYTES + len(low) + len(high)
-        key: bytes
-        record: bytes
-        for key, record in pairs:
-            size_bytes += PAIR_BYTES + len(key) + len(record)
-        self.size_bytes = size_bytes
+        self.pairs_bytes = pairs_bytes
+        self.size_bytes = SPAN_BYTES + len(low) + len(high) + pairs_bytes
 
     def index_of(self, key: bytes) -> int:
         """Return how many of the pairs lie before a key."""
@@ -94,7 +91,7 @@ class SliceCache:
 
     def keep(self, low: bytes, high: bytes, pairs: list[Any]) -> None:
         """Keep all pairs that the engine has in [low, high) now. The list must not change afterwards."""
-        lows = self._lows
+        lows, pairs_bytes = self._lows, _bytes_of(pairs)
         met: list[Span] = []
         at = bisect_right(lows, high)
         while at and self._spans[lows[at - 1]].high >= low:
@@ -104,8 +101,11 @@ class SliceCache:
             first, last = met[-1], met[0]
             before, after = first.pairs[: first.index_of(low)], last.pairs[last.index_of(high) :]
             if len(before) + len(pairs) + len(after) <= limits.SPAN_KEYS_MAX:
+                for span in met:
+                    again = span.pairs[span.index_of(low) : span.index_of(high)]
+                    pairs_bytes += span.pairs_bytes - _bytes_of(again)
                 low, high, pairs = min(low, first.low), max(high, last.high), before + pairs + after
-        span = self._spans[low] = Span(low, high, pairs)
+        span = self._spans[low] = Span(low, high, pairs, pairs_bytes)
         lows.insert(at, low)
         self.size_bytes += span.size_bytes
         self._is_full = False
@@ -129,3 +129,7 @@ class SliceCache:
         span: Span = self._spans.pop(self._lows.pop(at))
         self.size_bytes -= span.size_bytes
         return span
+
+
+def _bytes_of(pairs: list[tuple[bytes, bytes]]) -> int:
+    return sum([len(key) + len(record) for key, record in pairs]) + PAIR_BYTES * len(pairs)
