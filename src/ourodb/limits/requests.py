@@ -112,7 +112,10 @@ TURNS_MS: Final = 10
 """How long one loop pass keeps starting queued requests, after the first REQUESTS_PER_PASS."""
 
 REQUESTS_PER_TURN: Final = 16
-"""Queued requests of one client that start before the next client's turn."""
+"""Queued requests of one client that start before the next client's turn, unless they form bundles."""
+
+SLICES_DECLINED: Final = 32
+"""Requests of a statement that take the ordinary way after a bundle has read part of a slice in vain."""
 
 BUNDLE_REQUESTS_MAX: Final = 64
 BUNDLE_BYTES_MAX: Final = 128 * KIB
@@ -324,6 +327,15 @@ CACHED_RECORDS_MAX: Final = 1 << 18
 
 CACHED_RECORD_BYTES_MAX: Final = 16 * 1024
 """A longer record is cached only for a caller that has waited for it: copying it costs more than finding it."""
+
+CACHED_SLICE_BYTES_MAX: Final = 128 * KIB
+"""A longer slice isn't cached, and neither is one of more than ROWS_PER_STEP rows."""
+
+SPAN_KEYS_MAX: Final = 2_048
+"""Cached slices that overlap are joined up to this many rows, which each join copies."""
+
+CACHED_SPANS_MAX: Final = 1 << 14
+"""Separate slices in the row cache. Each write looks its key up among them."""
 
 DIRECT_GET_NS: Final = 30_000
 """What a get may take on average in a store that outgrows memory: about what a reader thread adds to a request."""

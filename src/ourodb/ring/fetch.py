@@ -3,7 +3,8 @@
 The nearest replica sends its records. The others send a digest, or their records if those are too short to be worth
 hashing. If all agree, the chunk is done. If not, the coordinator asks for the records behind the digests, merges them
 into the chunk, and sends each replica what it lacks *before* the client gets a response. So once a quorum read has
-returned a value, no later one returns an older value.
+returned a value, no later one returns an older value. A coordinator that is a replica reads a long chunk only after its
+requests have left, so that all replicas work at the same time.
 
 If a replica is slow (the table's ``speculative_retry``), the coordinator asks one more for its records and takes the
 first reply. A replica that fails or loses its connection is replaced at once. Repairs work alike: what one replica
@@ -27,11 +28,18 @@ from ourodb.ports import NodeId
 from ourodb.replication.consistency import LOCAL_LEVELS
 from ourodb.replication.messages import Reason, client_code, decode_failure, reason_of
 from ourodb.replication.peers import RequestClass
-from ourodb.replication.replica.reads import RangeCommand, ReadCommand, true_digest, true_digesting
+from ourodb.replication.replica.reads import (
+    KeysCommand,
+    RangeCommand,
+    ReadCommand,
+    true_digest,
+    true_digesting,
+)
 from ourodb.replication.routes import Route
 from ourodb.ring.fetch_context import FetchContext
 from ourodb.ring.read_repair import ReadRepair, stand_in
 from ourodb.schema.tombstone_gc import comparable_s
+from ourodb.storage.bare import with_partitions
 from ourodb.storage.chunk import (
     ELEMENTS_AT_ONCE,
     Chunk,
@@ -165,7 +173,10 @@ class Fetch:
                 link = links.get(node)
                 if link is None or not link.send(DATA_LANE, message):
                     self._give_up(node)
-        if me in self._pending:
+        if me in self._pending and self._reads_side_by_side():
+            # The requests leave at the end of this pass.
+            context.writes.slicer.add(self._reading_here(), self._failed_here)
+        elif me in self._pending:
             self._read_here()
         if not self.is_done and self.command.rows.table.options.speculative_retry.upper() == "ALWAYS":
             self._speculate()
@@ -239,17 +250,21 @@ class Fetch:
 
         self._context.peers.later(gone)
 
+    def _reads_side_by_side(self) -> bool:
+        """Whether this node reads and hashes its chunk while the other replicas do, since that takes long."""
+        return self._required > 1 and self.command.is_long and not self.command.is_sliced
+
+    def _failed_here(self, error: Exception) -> None:
+        self._failed(self._context.peers.me, reason_of(error), str(error))
+
     def _read_here(self) -> None:
-        me = self._context.peers.me
         try:
             if self.command.is_sliced:
-                self._context.writes.slicer.begin(
-                    self._reading_here(), lambda error: self._failed(me, reason_of(error), str(error))
-                )
+                self._context.writes.slicer.begin(self._reading_here(), self._failed_here)
                 return
             chunk = self.command.run()
         except OuroError as error:
-            self._failed(me, reason_of(error), str(error))
+            self._failed_here(error)
             return
         self._have_read_here(chunk)
 
@@ -280,7 +295,8 @@ class Fetch:
         partitions = chunk.partitions
         if self._required < 2 or self.command.is_of_names:
             return None
-        if len(partitions) != 1 or len(partitions[0].writes) <= ELEMENTS_AT_ONCE:
+        is_large = len(partitions) == 1 and len(partitions[0].writes) > ELEMENTS_AT_ONCE
+        if not is_large and not self._reads_side_by_side():
             return None
         return (yield from true_digesting(self.command, chunk))
 
@@ -510,6 +526,14 @@ class Fetch:
         return True
 
     def _chunk_of(self, node: NodeId) -> Chunk | None:
+        """``_decoded``, in the form that can be hashed and merged."""
+        chunk, command = self._decoded(node), self.command
+        if chunk is None or chunk.bare is None:
+            return chunk
+        assert isinstance(command, KeysCommand)
+        return with_partitions(command.rows, command.keys, chunk.bare)
+
+    def _decoded(self, node: NodeId) -> Chunk | None:
         """Decode a node's reply. If it is corrupt, count the node as failed and return None."""
         answer = self._answers[node]
         if not isinstance(answer, bytes):
@@ -534,7 +558,7 @@ class Fetch:
             if chosen is None and not is_digest(answer):
                 chosen = node
         assert chosen is not None
-        chunk = self._chunk_of(chosen)
+        chunk = self._decoded(chosen)
         if chunk is not None:
             self._finish(chunk, None)
 

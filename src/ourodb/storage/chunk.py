@@ -24,6 +24,8 @@ from itertools import islice, pairwise
 from operator import attrgetter
 from typing import Final, cast
 
+import msgspec
+
 from ourodb import limits
 from ourodb.ports import LATER, Later, Store, get_each
 from ourodb.storage.apply import TableUse, wait_for
@@ -69,6 +71,11 @@ _POSITION: Final = attrgetter("position")
 WHOLE_OF_ONE: Final = b"\x00\x00\x00\x00\x01"
 """The prefix of an encoded chunk that has one partition and doesn't end early."""
 
+BARE: Final = b"\x02" * 16
+"""The prefix of an encoded chunk of bare records. It is as long as a digest, so that the chunk is longer."""
+_decode_records: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode
+_encode_records: Final = msgspec.msgpack.Encoder().encode
+
 ELEMENTS_AT_ONCE: Final = 4 * limits.SLICE_UNITS_MAX
 """Elements of one row that are read in one slice of work: each costs a quarter of what it costs to merge one."""
 
@@ -88,17 +95,21 @@ class Chunk:
         partitions: in the order of the read, each with its records in order of key; empty ones are left out.
         end: how far the chunk covers the read; None: completely.
         visited: the keys and empty slices that this node examined for it; 0 for another node's chunk.
+        bare: in place of ``partitions``, the record of each key that was asked for (``storage.bare``); usually None.
     """
 
-    __slots__ = ("end", "partitions", "visited")
+    __slots__ = ("bare", "end", "partitions", "visited")
 
     def __init__(self, partitions: list[Mutation], end: End | None = None, visited: int = 0) -> None:
         self.partitions = partitions
         self.end = end
         self.visited = visited
+        self.bare: list[bytes | None] | None = None
 
     def encode(self) -> bytes:
         """``u8 ends early | u32 partitions | mutations | [u32 length, position | u8 has bound | bound]``."""
+        if self.bare is not None:
+            return BARE + _encode_records(self.bare)
         partitions = self.partitions
         if len(partitions) == 1 and self.end is None:
             # The common case: one row that was read by its key.
@@ -125,7 +136,14 @@ def decode_chunk(buf: bytes) -> Chunk:
     """
     if buf.startswith(WHOLE_OF_ONE):
         return Chunk([decode_mutation(buf, len(WHOLE_OF_ONE))[0]])
-    return finish(decoding_chunk(buf))
+    if not buf.startswith(BARE):
+        return finish(decoding_chunk(buf))
+    chunk = Chunk([])
+    try:
+        chunk.bare = _decode_records(buf[len(BARE) :])
+    except msgspec.DecodeError as error:
+        raise CorruptRecord("a chunk has no records") from error
+    return chunk
 
 
 def decoding_chunk(buf: bytes) -> SlicedWork[Chunk]:
@@ -251,6 +269,9 @@ def reading_slices(
 ) -> SlicedWork[Chunk]:
     """``read_slices``, in slices of work."""
     room = _Room(rows_max, bytes_max, keys_max)
+    if len(slices) == 1 and bytes_max <= limits.FIRST_CHUNK_BYTES and not rows.is_multicell:
+        # One more shows whether the chunk ends early.
+        room.wanted = rows_max + 1
     writes, bound = yield from _reading_partition(rows, position, slices, reverse, now_s, room)
     partitions = [Mutation(rows.table.incarnation, position, writes)] if writes else []
     return Chunk(partitions, None if bound is None else (position, bound), room.visited)
@@ -456,9 +477,10 @@ class _Room:
     Attributes:
         rows, bytes, keys: what remains for rows.
         bytes_above, keys_above: how much of that headers, static elements and range tombstones may take.
+        wanted: for ``TableRows.pairs_in``; only the first chunk of one slice has it.
     """
 
-    __slots__ = ("_keys_max", "bytes", "bytes_above", "keys", "keys_above", "rows")
+    __slots__ = ("_keys_max", "bytes", "bytes_above", "keys", "keys_above", "rows", "wanted")
 
     def __init__(self, rows: int, bytes: int, keys: int) -> None:
         self.rows = rows
@@ -467,6 +489,7 @@ class _Room:
         self.keys = keys
         self.keys_above = keys // 2
         self._keys_max = keys
+        self.wanted = 0
 
     def take_above(self, keys: int, size: int) -> None:
         """Charge the keys and bytes of headers, static elements or range tombstones."""
@@ -533,7 +556,7 @@ def _reading_partition(
     bound = None
     base = rows.use.incarnation + position
     if rows.use.has_headers:
-        scan = rows.store.scan(DATA, base + HEADER_BYTE, base + RANGE_TOMBSTONE_BYTE)
+        scan = rows.pairs_in(base + HEADER_BYTE, base + RANGE_TOMBSTONE_BYTE, False, room.wanted)
         above = [(key[len(base) :], record) for key, record in scan]
         room.take_above(len(above), _size(above))
         has_ranges = bool(above) and above[0][0] == HEADER_BYTE and above[0][1][1] & HEADER_RANGES
@@ -602,7 +625,7 @@ def _reading_rows(
             break
         is_first = False
         known = len(found)
-        pairs = rows.store.scan(DATA, base + low, base + high, reverse=reverse)
+        pairs = rows.pairs_in(base + low, base + high, reverse, room.wanted)
         if not multicell:
             if _take_rows(pairs, size - 1, room, found):
                 bound = found[-1][0][1:] if reverse else found[-1][0][1:] + LAST
