@@ -14,10 +14,12 @@ import pytest
 from tests.cli import free_ports
 
 from ourodb import limits
-from ourodb.cli import core_count
+from ourodb.cli import core_count, serve
 from ourodb.cli.cores import planned
 from ourodb.cli.local import layout
+from ourodb.cli.local.ring import how_to_start
 from ourodb.config import OPTIONS, Config
+from ourodb.errors import ConfigurationProblem
 
 GIB = 1 << 30
 THREE = (3, "127.0.0.1,127.0.70.2,127.0.70.3")
@@ -77,6 +79,22 @@ def test_a_folder_keeps_its_processes(config: Config, monkeypatch: pytest.Monkey
     assert chosen(config) == (4, "")
     layout.save(config.data_path, layout.spread(3))
     assert chosen(config) == ONE
+
+
+def test_addresses_on_a_network_have_to_be_named_again(config: Config) -> None:
+    layout.save(config.data_path, planned(replace(config, cores=2, core_addresses="10.0.0.11,10.0.0.12")))
+    assert chosen(config) == ONE
+    assert "--cores 2 --core-addresses 10.0.0.11,10.0.0.12 --data" in how_to_start(config.data_path)
+    with pytest.raises(ConfigurationProblem, match="several nodes"):
+        serve._check_folder(config)
+
+
+def test_restored_cores_are_not_hidden_by_a_new_store(config: Config) -> None:
+    (config.data_path / "core1").mkdir(parents=True)
+    (config.data_path / "core1" / "CURRENT").touch()
+    assert chosen(config) == ONE
+    with pytest.raises(ConfigurationProblem, match="--cores N"):
+        serve._check_folder(config)
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "127.0.70.3"])

@@ -43,7 +43,9 @@ def with_cores(config: Config, given: Collection[str]) -> Config:
             return one
         addresses = [node.address for node in plan.nodes]
         if PLACES.isdisjoint(given) and len(set(addresses)) > 1:
-            return _at(config, addresses)
+            # Addresses on a network aren't remembered: the logins and certificates that went with them aren't either.
+            is_local = all(address.startswith("127.") for address in addresses)
+            return _at(config, addresses) if is_local else one
         return replace(config, cores=len(plan.nodes))
     if not _is_new(config):
         return one

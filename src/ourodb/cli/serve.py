@@ -19,7 +19,7 @@ from typing import NoReturn
 from ourodb.cli import rejoining
 from ourodb.cli.core_count import with_cores
 from ourodb.cli.folding import folded_errors, folded_output, say
-from ourodb.cli.local.layout import LayoutError, is_there
+from ourodb.cli.local.layout import LayoutError, holds_store, is_there
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED
 from ourodb.config import OPTIONS, Config, gathered, load
 from ourodb.errors import (
@@ -150,4 +150,10 @@ def _check_folder(config: Config) -> None:
     if is_there(config.data_path):
         raise ConfigurationProblem(
             f"{config.data_path} holds several nodes: start them with `ouro serve --cores`, or `ouro up`, as before"
+        )
+    cores = [folder for folder in config.data_path.glob("core*") if holds_store(folder)]
+    if cores and not holds_store(config.data_path):
+        raise ConfigurationProblem(
+            f"{config.data_path} holds the stores of several cores, but no record of their number:"
+            " start them with `ouro serve --cores N --secret @FILE`"
         )

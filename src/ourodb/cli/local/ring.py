@@ -226,5 +226,7 @@ def how_to_start(folder: Path) -> str:
         return f"ouro serve --data {shown(folder)} ..."
     plan = layout.load(folder)
     if plan.is_of_cores:
-        return f"ouro serve --cores {len(plan.nodes)} --data {shown(folder)} ..."
+        addresses = [node.address for node in plan.nodes]
+        apart = f" --core-addresses {','.join(addresses)}" if len(set(addresses)) > 1 else ""
+        return f"ouro serve --cores {len(plan.nodes)}{apart} --data {shown(folder)} ..."
     return "ouro up" if shown(folder) == layout.DEFAULT_FOLDER else f"ouro up --data {shown(folder)}"
