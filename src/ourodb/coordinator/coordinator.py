@@ -149,10 +149,9 @@ class Coordinator:
     def takes_together(self, route: Route) -> bool:
         """Whether unrelated rows on this route can share one operation.
 
-        A leader gives each write its own timestamp, and has its own way to share messages. An older release may stall
-        on many rows that aren't in memory.
+        An older release may stall on many rows that aren't in memory, and its leaders know no bundles.
         """
-        return route.range is None and self._has_bundles
+        return self._has_bundles
 
     # Writes
 
@@ -182,9 +181,14 @@ class Coordinator:
     def write_together(
         self, route: Route, mutations: list[Mutation], level: int, now_s: int, done: OnWritten
     ) -> None:
-        """Write unrelated mutations of one table that have the same replicas on the ring. Raises as ``write``."""
+        """Write unrelated mutations of one table that have the same route. Raises as ``write``.
+
+        After an error other than ``WriteTimeout`` it does no harm to write them again.
+        """
         if len(mutations) == 1:
             self.write(route.keyspace.name, mutations[0], level, now_s, done)
+        elif isinstance(route, RangeRoute):
+            self.range_writes.write_bundle(route, mutations, level, done)
         else:
             write_together(self.writing, mutations, route, level, now_s, done)
 

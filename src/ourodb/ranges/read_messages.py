@@ -34,6 +34,8 @@ class ReadQuestion(msgspec.Struct, array_like=True):
         reads: of each its number, and the verb and body that it has on the ring. Without any, the leader tells only
             where its log is.
         spans: for a question without reads: the leader first waits for the transactions with intents there.
+        bundles: for each read that is a bundle, by its number, the position of each request. The leader fails it if one
+            of these partitions has an intent; intents between them don't matter.
     """
 
     range: int
@@ -41,6 +43,7 @@ class ReadQuestion(msgspec.Struct, array_like=True):
     shown: int
     reads: Sequence[tuple[int, int, bytes]]
     spans: Sequence[Span] = ()
+    bundles: dict[int, Sequence[bytes]] = {}
 
 
 class ReadAnswer(msgspec.Struct, array_like=True):

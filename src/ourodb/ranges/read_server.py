@@ -31,7 +31,7 @@ from ourodb.ranges.read_messages import (
 )
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.replication.messages import NotLeading, encode_failure
-from ourodb.replication.replica.reads import ReadCommand, decode_command, end_of
+from ourodb.replication.replica.reads import RangeCommand, ReadCommand, decode_command, end_of
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.ring.fetch import Fetch
 
@@ -111,7 +111,7 @@ class _Answers:
                 partial(await_intents, self._range_replica, question.spans, self._read_all)
             )
         elif question.source == LEADER:
-            self._range_replica.read(self._read_all, len(question.reads))
+            self._range_replica.read(self._read_all, len(question.reads) - len(question.bundles))
         elif question.source == PAST:
             self._read_all(None)
         elif lacks_majority(client, range_) and (
@@ -129,11 +129,15 @@ class _Answers:
             self._send(error)
             return
         question = self._question
-        is_sampled = self._client.range_store.sampled.range == question.range
+        store = self._client.range_store
+        is_sampled = store.sampled.range == question.range
         is_plain = question.source == LEADER and not self._range_replica.intents.promises and not is_sampled
         self._will_send = True
         for number, verb, body in question.reads:
-            if is_plain:
+            if question.source == LEADER and number in question.bundles:
+                read = partial(self._read, number, verb, body)
+                store.admit_bundle(self._range_replica, question.bundles[number], read, None)
+            elif is_plain:
                 self._replica.read(verb, body, self._epoch, self, number)
             else:
                 self._look_into(number, verb, body)
@@ -167,6 +171,8 @@ class _Answers:
             self.fail(number, error)
 
     def _read_at_one(self, number: int, command: ReadCommand) -> None:
+        if isinstance(command, RangeCommand):
+            command.bundled = self._question.bundles.get(number, ())
         route = self._client.fetches.routing.find(command.rows.table.keyspace, command.position)
         fetch = self._reads.read(command, route, Consistency.ONE)
         if fetch.is_done:

@@ -44,7 +44,7 @@ from ourodb.ranges.replica.snapshot_fetch import SnapshotFetches
 from ourodb.ranges.replica.snapshot_source import SnapshotSource
 from ourodb.ranges.replica.split_replicas import SplitReplicas
 from ourodb.ranges.replica.truncated import Truncated
-from ourodb.replication.messages import NotLeading
+from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.replica import Handler, Replica
@@ -525,6 +525,35 @@ class RangeStore:
             replica.reach(at_us, confirmed)
         else:
             replica.read(confirmed)
+
+    def read_bundle(self, number: int, positions: Sequence[bytes], done: OnCommitted) -> None:
+        """``read`` for the partitions of a bundle's reads; see ``admit_bundle``."""
+        replica = self.replicas.get(number)
+        if replica is None:
+            done(NotLeading(0))
+        else:
+            replica.read(partial(self.admit_bundle, replica, positions, done), 0)
+
+    def admit_bundle(
+        self, replica: RangeReplica, positions: Sequence[bytes], done: OnCommitted, error: Exception | None
+    ) -> None:
+        """Let a bundle's reads go on, now that the leadership is confirmed; or pass on the ``error`` why it isn't.
+
+        If one of them would have to wait for an intent, ``done`` gets ``Aborted``, and each is read alone.
+        """
+        if error is None and replica.intents.hides_any(positions):
+            error = Aborted("a partition of the bundle has an intent")
+        if error is None:
+            self.count_bundle(replica, positions)
+        done(error)
+
+    def count_bundle(self, replica: RangeReplica, positions: Sequence[bytes]) -> None:
+        """Count and sample the requests of a bundle once it is served. Those of a refused one come again, alone."""
+        replica.requests += len(positions)
+        for position in positions:
+            if self.sampled.range != replica.range.id:
+                break
+            self.sampled.note(position)
 
     def leader_of(self, number: int) -> NodeId:
         """The leader of a range, as far as this node's replica knows; 0: unknown, or no replica is here."""

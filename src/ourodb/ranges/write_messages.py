@@ -6,6 +6,7 @@ leader answers whenever some items have ended, until all have. A leader that fai
 =============  =========================================================================================================
 ``bytes``      A plain write: encoded mutations, all or none. Without any, the range's log is to name the present epoch.
 ``Restore``    The same, but the mutations keep their timestamps.
+``Bundle``     Plain writes of one mutation each, all or none. The leader aborts it if one of them would have to wait.
 ``Command``    A change that depends on rows, or lies in several ranges (``ranges.transactions``).
 ``Resolve``    A transaction has ended: apply its intents, or remove them.
 ``Status``     Has a transaction committed? If it hasn't, it never will.
@@ -105,11 +106,17 @@ class Status(msgspec.Struct, array_like=True, tag=3):
     positions: Sequence[bytes]
 
 
+class Bundle(msgspec.Struct, array_like=True, tag=4):
+    """The encoded mutations of a client's bundle. Each is a write of its own, and gets a timestamp of its own."""
+
+    mutations: bytes
+
+
 class RangeWrite(msgspec.Struct, array_like=True):
     """The body of RANGE_WRITE."""
 
     range: int
-    items: Sequence[bytes | Restore | Command | Resolve | Status]
+    items: Sequence[bytes | Restore | Bundle | Command | Resolve | Status]
 
 
 class Part(msgspec.Struct, array_like=True):
@@ -162,7 +169,7 @@ class WriteAnswer(msgspec.Struct, array_like=True):
 
     Attributes:
         index, term: of the last entry that the leader has applied; 0: it doesn't say.
-        written: the plain writes and restores that took place.
+        written: the plain writes, restores and bundles that took place.
     """
 
     index: int

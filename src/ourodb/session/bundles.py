@@ -5,7 +5,7 @@ is divided by replicas. All that doesn't depend on the values then happens once 
 rights, the route, one message to each replica, one operation that counts the replies.
 
 A bundle has no meaning of its own. Whatever is wrong or rare, it *declines*: the request then takes the ordinary way
-through the processor, as if it had arrived alone. Only a write that was sent is never declined.
+through the processor, as if it had arrived alone. Only a write that may have taken place is never declined.
 """
 
 from __future__ import annotations
@@ -26,7 +26,16 @@ from ourodb.cql.plan.recipe import Recipe, bind
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
-from ourodb.errors import UNDONE, OuroError, Outdated, Overloaded, ReadTimeout, RequestError, WriteTimeout
+from ourodb.errors import (
+    UNDONE,
+    OuroError,
+    Outdated,
+    Overloaded,
+    ReadTimeout,
+    RequestError,
+    Unavailable,
+    WriteTimeout,
+)
 from ourodb.observe.metrics import Tally
 from ourodb.ports import LATER, MICROS, Clock
 from ourodb.replication.replica.reads import rows_command
@@ -274,15 +283,15 @@ class Bundles:
             session = bundle.session
             session.connection.send_voids(bundle.requests)
             session.tallies.answered_all(bundle, len(bundle.requests))
-        elif (
-            len(bundle.requests) == 1
-            or isinstance(error, (WriteTimeout, Overloaded, Outdated))
-            or bundle.epoch != self._compiler.epoch
-        ):
+        elif len(bundle.requests) == 1 or isinstance(error, (WriteTimeout, Overloaded, Outdated)):
             bundle.fail(error)
-        else:
-            # One damaged row must not fail the others. The timestamps stay, so writing twice does no harm.
+        elif bundle.epoch == self._compiler.epoch:
+            # One row that is damaged, or that a transaction holds, must not fail the others.
             self._write_each(bundle, None if isinstance(error, UNDONE) else error)
+        elif isinstance(error, Unavailable):
+            bundle.decline(bundle.requests)
+        else:
+            bundle.fail(error)
 
     # Reads
 

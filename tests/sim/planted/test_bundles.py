@@ -13,7 +13,6 @@ from tests.sim.planted.hunt import hunt
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.cql.wire.codes import Consistency
 from ourodb.ports import NodeId
-from ourodb.ranges.client.leader_reads import Confirmation
 from ourodb.ranges.replica.intents import Intents
 from ourodb.ranges.transactions import recovery
 from ourodb.replication.replica.reads import RangeCommand, ReadCommand
@@ -68,12 +67,12 @@ def test_a_bundle_of_quorum_reads_that_one_replica_answers() -> None:
 
 
 def intents_ignored(patch: pytest.MonkeyPatch) -> None:
-    has_intents = Confirmation._has_intents
+    hides_any = Intents.hides_any
 
-    def if_alone(self: Confirmation, intents: Intents) -> bool:
-        return len(self._positions) == 1 and has_intents(self, intents)
+    def if_alone(self: Intents, positions: list[bytes]) -> bool:
+        return len(positions) == 1 and hides_any(self, positions)
 
-    patch.setattr(Confirmation, "_has_intents", if_alone)
+    patch.setattr(Intents, "hides_any", if_alone)
 
 
 def intents_that_stay(patch: pytest.MonkeyPatch) -> None:

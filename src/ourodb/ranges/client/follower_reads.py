@@ -109,7 +109,7 @@ class StaleReplicaRequest(ReadRequest):
     def _stand_in(self) -> bool:
         if not self._request or not may_stand_in(self._client, self._range):
             return False
-        self._client.staleness.reads += 1
+        self._client.staleness.reads += len(self._left[0].bundled) or 1
         self._asked = NodeId(0)
         self._read_here(0, False)
         return True

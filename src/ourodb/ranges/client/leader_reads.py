@@ -11,10 +11,8 @@ from collections.abc import Callable
 from ourodb.errors import ReadTimeout, RequestError
 from ourodb.ports import NodeId
 from ourodb.ranges.client.requests import RangeClient
-from ourodb.ranges.replica.intents import Intents
 from ourodb.ranges.routes import RangeRoute
 from ourodb.replication.peers import RequestClass
-from ourodb.storage.keys import next_position
 
 Certain = Callable[[bool, RequestError | None], None]
 """Called with True if the rows can be read here now, with False if another node is to be asked, or with an error."""
@@ -43,11 +41,7 @@ class Confirmation:
         client = self._client
         client.staleness.will_ask(self._range)
         self._request = client.peers.begin(RequestClass.READ, self)
-        sampled = client.range_store.sampled
-        if sampled.range == self._range.id:
-            for position in self._positions:
-                sampled.note(position)
-        client.range_store.replicas[self._range.id].read(self._told, len(self._positions))
+        client.range_store.read_bundle(self._range.id, self._positions, self._told)
 
     def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
         return self.is_done
@@ -70,15 +64,8 @@ class Confirmation:
         client = self._client
         client.peers.end(self._request)
         replica = client.range_store.replicas.get(self._range.id)
-        if error is not None or replica is None or self._has_intents(replica.intents):
+        if error is not None or replica is None:
             self._done(False, None)
             return
         client.staleness.heard(self._range, self.started_ms, replica.position)
         self._done(True, None)
-
-    def _has_intents(self, intents: Intents) -> bool:
-        if intents.promises:
-            for position in self._positions:
-                if intents.hides(position, next_position(position), 0):
-                    return True
-        return False

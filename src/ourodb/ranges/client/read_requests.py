@@ -35,13 +35,19 @@ OnMoment = Callable[[int | RequestError], None]
 """Called with a time in microseconds, or with the reason why there is none."""
 
 
+def bundled_in(command: ReadCommand) -> Sequence[bytes]:
+    """The position of each request, if the command reads the rows of a bundle."""
+    return command.bundled if isinstance(command, RangeCommand) else ()
+
+
 class RangeFetch:
     """One chunk of a range, with the attributes that ``Fetch`` has for one of the ring."""
 
-    __slots__ = ("chunk", "command", "error", "has_moved", "is_done", "level", "wake")
+    __slots__ = ("bundled", "chunk", "command", "error", "has_moved", "is_done", "level", "wake")
 
     def __init__(self, command: ReadCommand, level: int) -> None:
         self.command = command
+        self.bundled = bundled_in(command)
         self.level = level
         self.chunk: Chunk | None = None
         self.error: RequestError | None = None
@@ -124,7 +130,8 @@ class ReadRequest:
             (number, int(fetch.command.verb), fetch.command.body(digest=False))
             for number, fetch in self._left.items()
         ]
-        question = ReadQuestion(self._range.id, self._source, self._shown, reads, self._spans)
+        bundles = {number: fetch.bundled for number, fetch in self._left.items() if fetch.bundled}
+        question = ReadQuestion(self._range.id, self._source, self._shown, reads, self._spans, bundles)
         if self._dialect is None:
             body = encode(question)
         else:
@@ -180,11 +187,13 @@ class ReadRequest:
     # This node's replica
 
     def _ask_here(self) -> None:
+        store = self._client.range_store
         for number, fetch in list(self._left.items()):
             command, told = fetch.command, partial(self._told_here, number)
-            self._client.range_store.read(
-                self._range.id, command.position, end_of(command), command.rows.at_us, told
-            )
+            if fetch.bundled:
+                store.read_bundle(self._range.id, fetch.bundled, told)
+            else:
+                store.read(self._range.id, command.position, end_of(command), command.rows.at_us, told)
 
     def _told_here(self, number: int, error: Exception | None) -> None:
         if self._asked != self._client.peers.me or number not in self._left:

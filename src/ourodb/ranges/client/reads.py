@@ -1,7 +1,8 @@
 """Chooses the replica that answers a read in a keyspace with leaders, and begins the request.
 
-Above ONE the leader answers, and the short reads that one pass of the loop brings for a range share a message. At ONE
-this node's replica answers while it is fresh (``staleness``); a node without a replica asks the nearest one.
+Above ONE the leader answers, and the short reads and the bundles that one pass of the loop brings for a range share a
+message. At ONE this node's replica answers while it is fresh (``staleness``); a node without a replica asks the nearest
+one.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from ourodb.ranges.client.follower_reads import (
     is_left_alone,
     lacks_majority,
 )
-from ourodb.ranges.client.read_requests import RangeFetch, ReadRequest
+from ourodb.ranges.client.read_requests import RangeFetch, ReadRequest, bundled_in
 from ourodb.ranges.routes import RangeRoute
 from ourodb.replication.consistency import quorum
 from ourodb.replication.peers import RequestClass
@@ -31,7 +32,7 @@ AT_ONE: Final = (Consistency.ONE, Consistency.LOCAL_ONE)
 """The levels at which a read may miss what was acknowledged a moment ago."""
 
 BATCH_READS_MAX: Final = 256
-"""In one message: the leader carries them out without a pause."""
+"""A message takes no further read once it has so many requests: the leader carries them out without a pause."""
 
 
 class RangeReads(Gathering[RangeFetch]):
@@ -57,7 +58,11 @@ class RangeReads(Gathering[RangeFetch]):
         is_short = command.kind == RequestClass.READ and not (command.is_sliced or command.is_long)
         if at_us:
             PastRequest(client, route, fetch, False).start()
-        elif is_short and client.fetches.reads_ranges and (replica is None or not replica.leads):
+        elif (
+            (is_short or fetch.bundled)
+            and client.fetches.reads_ranges
+            and (replica is None or not replica.leads)
+        ):
             self.add(route, fetch)
         else:
             ReadRequest(client, route, (fetch,), command.kind).start()
@@ -65,7 +70,8 @@ class RangeReads(Gathering[RangeFetch]):
 
     def _read_at_one(self, command: ReadCommand, route: RangeRoute, level: int) -> Fetch | RangeFetch:
         client = self._client
-        if self.reads_here(route, level) or self._reads_without_majority(command, route):
+        count = len(bundled_in(command)) or 1
+        if self.reads_here(route, level, count) or self._reads_without_majority(command, route, count):
             return Fetch(client.fetches, command, route, Consistency.ONE, (client.peers.me,)).start()
         fetch = RangeFetch(command, level)
         has_majority = route.alive >= quorum(len(route.replicas.nodes))
@@ -87,7 +93,7 @@ class RangeReads(Gathering[RangeFetch]):
             return True
         return False
 
-    def _reads_without_majority(self, command: ReadCommand, route: RangeRoute) -> bool:
+    def _reads_without_majority(self, command: ReadCommand, route: RangeRoute, count: int) -> bool:
         """Whether a replica that is cut off answers, though it can't tell how old it is, or has intents in other
         partitions that no leader will resolve.
         """
@@ -97,7 +103,7 @@ class RangeReads(Gathering[RangeFetch]):
             return False
         if client.range_store.replicas[range_.id].intents.hides(command.position, end_of(command), 0):
             return False
-        client.staleness.reads += 1
+        client.staleness.reads += count
         return True
 
     def _nearest(self, route: RangeRoute, has_majority: bool) -> NodeId:
@@ -117,7 +123,9 @@ class RangeReads(Gathering[RangeFetch]):
         return node if client.staleness.shown(range_) else NodeId(0)
 
     def _send(self, route: RangeRoute, wanted: Sequence[RangeFetch]) -> None:
-        for start in range(0, len(wanted), BATCH_READS_MAX):
-            ReadRequest(
-                self._client, route, wanted[start : start + BATCH_READS_MAX], RequestClass.READ
-            ).start()
+        start = count = 0
+        for end, fetch in enumerate(wanted, 1):
+            count += len(fetch.bundled) or 1
+            if count >= BATCH_READS_MAX or end == len(wanted):
+                ReadRequest(self._client, route, wanted[start:end], RequestClass.READ).start()
+                start, count = end, 0

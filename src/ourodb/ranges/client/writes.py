@@ -6,6 +6,9 @@ the same items go to its own server, unencoded.
 A node that doesn't lead says so, and names the leader if it knows one. The request then goes on alone. A request that a
 leader may have begun is never sent again: it would take place twice, the second time after other clients' writes. If
 the leader doesn't answer, the client is told that the outcome is unknown, in the form that drivers don't repeat.
+
+A bundle has one try. Where a single write would be sent again, the bundle ends with ``Unavailable``, and its sender
+writes each mutation alone. So a split, or a transaction that holds one partition, never has to divide a bundle.
 """
 
 from __future__ import annotations
@@ -35,9 +38,10 @@ from ourodb.ranges.client.batches import Gathering
 from ourodb.ranges.client.parts import Parts, apart, check_size, leaderless, unknown
 from ourodb.ranges.client.requests import RETRY_MS, RangeClient
 from ourodb.ranges.routes import RangeRoute
-from ourodb.ranges.write_messages import Job, Restore, WriteAnswer, decode_answer, encode
+from ourodb.ranges.write_messages import Bundle, Job, Restore, WriteAnswer, decode_answer, encode
 from ourodb.replication.messages import Aborted, Reason, client_code, decode_failure
 from ourodb.replication.peers import TIMEOUTS_MS, RequestClass
+from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.storage.mutation import Mutation
 
@@ -73,7 +77,7 @@ class Request:
     Attributes:
         item: as of ``write_messages``; a plain write is its mutations.
         positions: of the partitions that have to lie in the range; those of a plain write are found when needed.
-        done: called with the ``RequestError``, or with the ``Outcome``, which is None for plain writes and restores.
+        done: called with the ``RequestError``, or with the ``Outcome``, which is None for writes of mutations.
         kind: how long one leader is waited for, and how long another one is looked for.
         job: spares this node's own server to compile a command.
         may_repeat: it does no harm if two leaders carry it out.
@@ -153,6 +157,17 @@ class RangeWrites(Gathering[Request]):
         self.client.peers.check_room()
         self._write(route, mutations, level, done)
 
+    def write_bundle(self, route: RangeRoute, mutations: list[Mutation], level: int, done: OnWritten) -> None:
+        """Write unrelated mutations of one range. Raises as ``write``.
+
+        After any error but ``WriteTimeout``, none of them was written.
+        """
+        self.client.check(route, level, write=True)
+        self.client.peers.check_room()
+        request = Request(route, Bundle(encode_mutations(mutations)), (), level, RequestClass.WRITE, done)
+        request.may_restart = True
+        self.submit(request)
+
     def write_apart(
         self, changes: Mapping[RangeRoute, Sequence[Mutation]], level: int, done: OnWritten
     ) -> None:
@@ -182,7 +197,7 @@ class RangeWrites(Gathering[Request]):
         self.submit(Request(route, mutations, (), level, _kind(len(mutations), check_size(mutations)), done))
 
     def submit(self, request: Request) -> None:
-        """Send a plain write, a restore or a status in the words that all members know."""
+        """Send a write of mutations, or a status, in the words that all members know."""
         request.dialect = self.dialect
         self.add(request.route, request)
 
@@ -199,6 +214,9 @@ class RangeWrites(Gathering[Request]):
 
     def send_alone(self, request: Request) -> None:
         """Send a request that no leader has begun, by the ranges and the schema as they are now."""
+        if isinstance(request.item, Bundle):
+            request.done(leaderless(request.level))
+            return
         routing = self.client.fetches.routing
         if request.is_outdated is not None and routing.is_redefined(request.route) and request.is_outdated():
             # Also if the keyspace is gone, and has no route to look up.
@@ -364,9 +382,10 @@ class Message:
             request.asked_before = NodeId(0)
             self._retry(request, RETRY_MS, Unavailable(request.level, 1, 0, f"Nothing was written: {text}"))
         else:
-            request.done(self._refusal(reason, text, request.level))
+            request.done(self._refusal(reason, text, request))
 
-    def _refusal(self, reason: int, text: str, level: int) -> RequestError:
+    def _refusal(self, reason: int, text: str, request: Request) -> RequestError:
+        level = request.level
         if reason == Reason.ABORTED:
             return Aborted(text)
         if reason in (Reason.OVERLOADED, Reason.READ_ONLY):
@@ -377,7 +396,8 @@ class Message:
         if reason == Reason.TOO_MANY_TOMBSTONES:
             reasons = {self._writes.client.peers.packed_address(self._node): client_code(reason)}
             return ReadFailure(level, 0, 1, reasons, False, text)
-        return ServerError(text)
+        # A node that fails in the middle of a message may have queued the items before.
+        return unknown(level) if isinstance(request.item, Bundle) else ServerError(text)
 
     def _redirect(self, request: Request, leader: NodeId) -> None:
         """Ask the leader that the node has named, or another replica a little later."""
@@ -392,7 +412,9 @@ class Message:
     def _retry(self, request: Request, delay_ms: int, too_late: RequestError) -> None:
         client = self._writes.client
         request.until_ms = request.until_ms or self.started_ms + TIMEOUTS_MS[request.kind]
-        if client.peers.now_ms() + delay_ms >= request.until_ms:
+        if isinstance(request.item, Bundle):
+            request.done(too_late)
+        elif client.peers.now_ms() + delay_ms >= request.until_ms:
             client.refused += 1
             request.done(too_late)
         elif delay_ms:
@@ -415,5 +437,5 @@ def _kind(mutations: int, size: int) -> RequestClass:
 def _encoded(item: object) -> Sized:
     """Bytes, or a ``Raw``. That isn't bytes, though its stubs say so, and compiled code would check it."""
     if isinstance(item, (list, tuple)):
-        return b"".join([mutation.encode() for mutation in item])
+        return encode_mutations(item)
     return msgspec.Raw(encode(item))

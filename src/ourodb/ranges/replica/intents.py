@@ -186,6 +186,15 @@ class Intents:
         there = self.promises.get(position)
         return there is not None and any(each != transaction for each in there)
 
+    def hides_any(self, positions: Sequence[bytes]) -> bool:
+        """Whether an intent keeps one of these partitions from being read as it is now."""
+        if self.promises:
+            for position in positions:
+                there = self.promises.get(position)
+                if there is not None and any(promise.changes for promise in there.values()):
+                    return True
+        return False
+
     def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
         """Whether an intent keeps the partitions in [start, end) from being read as of a moment; 0: now.
 

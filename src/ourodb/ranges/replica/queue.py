@@ -59,6 +59,8 @@ class Change:
         waited_for: the partition that it had to wait for, if any, because a transaction held it.
         until_ms: the leader refuses it if its turn comes later; 0: it may wait for ever.
         making: computes ``mutations`` when its turn comes.
+        is_bundle: its mutations are unrelated writes. Each gets a timestamp of its own, and none may wait for another's
+            partition: the leader aborts the change instead.
     """
 
     __slots__ = (
@@ -66,6 +68,7 @@ class Change:
         "done",
         "grant",
         "holder",
+        "is_bundle",
         "keeps_times",
         "least_us",
         "making",
@@ -89,6 +92,7 @@ class Change:
         self.holder = holder
         self.least_us = least_us
         self.making = making
+        self.is_bundle = False
         self.at_us = 0
         self.grant = 0
         self.until_ms = 0
@@ -179,6 +183,10 @@ class Changes:
                     continue
                 # Those before it wait for this transaction, or for what others hold.
                 self.locks.keep(change.holder.transaction)
+            elif change.is_bundle:
+                if positions & blocked or not self.locks.let(positions, b""):
+                    change.tell(Aborted("a partition of the bundle is held"))
+                    continue
             elif positions & blocked or (self.locks and self._waits(change, positions, b"")):
                 held.append(change)
                 blocked |= positions
@@ -323,6 +331,8 @@ def entry_of(changes: Sequence[Change], head: Head) -> tuple[bytes, int, list[Mu
             # When it was made isn't in the log.
             mutation.stamped_at = -1
             made.append(mutation)
+            if change.is_bundle:
+                stamp += 1
         stamp += 1
     encoded = [mutation.encode() for mutation in made]
     return encode_changes(head._replace(stamp=stamp), encoded), stamp, made

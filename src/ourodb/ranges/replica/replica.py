@@ -543,9 +543,13 @@ class RangeReplica:
             message = msgspec.structs.replace(message, entries=known)
         self._driver.feed(raft.step(self._now_ms, sender, message))
 
-    def lead(self, change: Change) -> None:
-        """Queue a change, to be proposed at the end of this loop pass or once there is room."""
-        self.requests += 1
+    def lead(self, change: Change, count: int = 1) -> None:
+        """Queue a change, to be proposed at the end of this loop pass or once there is room.
+
+        Args:
+            count: the requests that it adds to the range's load.
+        """
+        self.requests += count
         self._changes.add(change)
         self._arm(self)
 
@@ -558,7 +562,7 @@ class RangeReplica:
         """Call ``done`` once all writes acknowledged so far can be read here, or with ``NotLeading``.
 
         Args:
-            count: the reads that ``done`` stands for.
+            count: the requests that it adds to the range's load.
         """
         self.requests += count
         self._reads.append(done)

@@ -16,6 +16,7 @@ from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.ranges.transactions.participant import Participant, Participants
 from ourodb.ranges.transactions.recovery import resolve, status
 from ourodb.ranges.write_messages import (
+    Bundle,
     Command,
     Job,
     Outcome,
@@ -96,6 +97,8 @@ class WriteServer:
                 answers.add(at, NotLeading(0))
             elif isinstance(item, (bytes, list, tuple)):
                 self.write(replica, item, partial(answers.written, at), keeps_times=False)
+            elif isinstance(item, Bundle):
+                self._write_bundle(replica, item, partial(answers.written, at))
             elif isinstance(item, Command):
                 job = jobs[at] if jobs else None
                 Participant(self._participants, replica, item, job, partial(answers.add, at)).begin()
@@ -112,14 +115,36 @@ class WriteServer:
     ) -> None:
         """Queue a plain write."""
         try:
-            mutations = decode_mutations(item) if isinstance(item, bytes) else item
-            for mutation in mutations:
-                self._participants.rows.known(mutation.incarnation)
+            mutations = self._mutations_of(item)
         except OuroError as error:
             done(error)
             return
         change = Change(mutations, self._store.loads.timed(done), keeps_times)
         self._store.lead(replica, change, mutations[0].position if mutations else b"")
+
+    def _write_bundle(self, replica: RangeReplica, item: Bundle, done: OnCommitted) -> None:
+        try:
+            mutations = self._mutations_of(item.mutations)
+        except OuroError as error:
+            done(error)
+            return
+        change = Change(mutations, self._store.loads.timed(partial(self._count, replica, mutations, done)))
+        change.is_bundle = True
+        replica.lead(change, 0)
+
+    def _count(
+        self, replica: RangeReplica, mutations: Sequence[Mutation], done: OnCommitted, error: Exception | None
+    ) -> None:
+        if error is None:
+            self._store.count_bundle(replica, [mutation.position for mutation in mutations])
+        done(error)
+
+    def _mutations_of(self, item: bytes | Sequence[Mutation]) -> Sequence[Mutation]:
+        """Raises OuroError if they can't be decoded, or one's table is gone."""
+        mutations = decode_mutations(item) if isinstance(item, bytes) else item
+        for mutation in mutations:
+            self._participants.rows.known(mutation.incarnation)
+        return mutations
 
 
 class Answers:
@@ -143,7 +168,7 @@ class Answers:
         self._bytes = 0
 
     def written(self, number: int, error: Exception | None) -> None:
-        """A plain write or a restore has ended."""
+        """A plain write, a restore or a bundle has ended."""
         if error is not None:
             self.add(number, error)
             return

@@ -225,9 +225,11 @@ class RangeCommand:
         nearest: return only the names of the rows with the nearest vectors, among those that any ``probes`` match.
         runs: return only the names of rows of a materialized view; the chunk may end before the range does.
         named: read only these rows of these partitions.
+        bundled: the position of each request, if the named rows are those of a bundle. The body doesn't have them.
     """
 
     __slots__ = (
+        "bundled",
         "bytes_max",
         "end",
         "kind",
@@ -270,6 +272,7 @@ class RangeCommand:
         self.runs = runs
         self.nearest = nearest
         self.named = named
+        self.bundled: Sequence[bytes] = ()
         self.names_last = names_last
         self.start = start
         self.end = end
@@ -390,7 +393,7 @@ def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now
     named: list[Named] = list(by_position.items())
     start, end = named[0][0], next_position(named[-1][0])
     command = RangeCommand(rows, start, end, (), now_s, bytes_max=limits.FIRST_CHUNK_BYTES, named=named)
-    command.kind = RequestClass.READ
+    command.kind, command.bundled = RequestClass.READ, positions
     return command
 
 

@@ -8,7 +8,7 @@ durable as configured.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Protocol
@@ -391,6 +391,6 @@ def _give(results: ReadResults, number: int, reply: bytes) -> None:
         results.give(number, reply)
 
 
-def encode_mutations(mutations: list[Mutation]) -> bytes:
+def encode_mutations(mutations: Sequence[Mutation]) -> bytes:
     """Encode mutations back to back."""
     return b"".join([mutation.encode() for mutation in mutations])
