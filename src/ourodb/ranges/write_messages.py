@@ -169,7 +169,7 @@ class WriteAnswer(msgspec.Struct, array_like=True):
 
     Attributes:
         index, term: of the last entry that the leader has applied; 0: it doesn't say.
-        written: the plain writes, restores and bundles that took place.
+        written: the plain writes, restores, bundles and resolves that took place.
     """
 
     index: int

@@ -788,16 +788,16 @@ class RangeReplica:
             # A range that was split off since, and has started here, takes changes only from its own log.
             has, is_awaited = self.range.has, self.is_awaited
             mutations = [each for each in mutations if has(each.position) or is_awaited(each.position)]
-        if not self._rows.apply_plain_keeping_past(mutations):
-            merged, entries = self.intents.split(still_there(mutations, self._rows))
-            wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
+        merged, entries = self.intents.split(mutations)
+        if not self._rows.apply_plain_keeping_past(merged):
+            wait = self._rows.apply_keeping_past(still_there(merged, self._rows), head.stamp // MICROS)
             if wait is not None:
                 self._ports.store.fetch(DATA, wait.key, self._driver.pause())
                 return False
-            if entries:
-                self._ports.store.apply(self.intents.writes(entries))
-                if self.intents.follow(entries):
-                    self.read_gate.look_again()
+        if entries:
+            self._ports.store.apply(self.intents.writes(entries))
+            if self.intents.follow(entries):
+                self.read_gate.look_again()
         self.applied_us = max(self.applied_us, head.stamp)
         before, self.epoch_applied = self.epoch_applied, max(self.epoch_applied, head.epoch)
         if self.range.since and before < head.epoch:

@@ -85,9 +85,9 @@ class Recovery:
         routes = routes_of(self._writes, partitions, skips_dropped=True)
         left = len(routes)
 
-        def told(outcome: Outcome | RequestError) -> None:
+        def told(outcome: Outcome | RequestError | None) -> None:
             nonlocal left
-            if isinstance(outcome, Outcome) and not outcome.has_intent:
+            if outcome is None or (isinstance(outcome, Outcome) and not outcome.has_intent):
                 left -= 1
                 if not left:
                     resolved()

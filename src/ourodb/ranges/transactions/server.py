@@ -103,7 +103,7 @@ class WriteServer:
                 job = jobs[at] if jobs else None
                 Participant(self._participants, replica, item, job, partial(answers.add, at)).begin()
             elif isinstance(item, Resolve):
-                resolve(replica, item, partial(answers.resolved, at))
+                resolve(replica, item, partial(answers.written, at))
             elif isinstance(item, Status):
                 status(replica, item, partial(answers.add, at))
             else:
@@ -168,16 +168,12 @@ class Answers:
         self._bytes = 0
 
     def written(self, number: int, error: Exception | None) -> None:
-        """A plain write, a restore or a bundle has ended."""
+        """An item has ended that has no ``Outcome`` to report."""
         if error is not None:
             self.add(number, error)
             return
         self._written.append(number)
         self._added(1)
-
-    def resolved(self, number: int, error: Exception | None) -> None:
-        """A ``Resolve`` has ended."""
-        self.add(number, error or Outcome())
 
     def add(self, number: int, result: Outcome | Exception) -> None:
         """An item has an outcome, or a decision, or has failed."""
