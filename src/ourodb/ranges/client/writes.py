@@ -77,7 +77,7 @@ class Request:
     Attributes:
         item: as of ``write_messages``; a plain write is its mutations.
         positions: of the partitions that have to lie in the range; those of a plain write are found when needed.
-        done: called with the ``RequestError``, or with the ``Outcome``, which is None unless the item is a command or a status.
+        done: called with the ``RequestError``, the ``Outcome`` of a command or a status, or else with None.
         kind: how long one leader is waited for, and how long another one is looked for.
         job: spares this node's own server to compile a command.
         may_repeat: it does no harm if two leaders carry it out.
