@@ -13,10 +13,17 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from ourodb.cql.types.base import MARSHAL, CqlType, Options, not_a_value, options_of, short, string
+from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short, string
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.types.native import NATIVE_TYPES
-from ourodb.cql.types.ordered import EMPTY, EMPTY_BYTES, NULL, NULL_BYTES, VALUE, VALUE_BYTES, bad_marker
+from ourodb.cql.types.ordered import (
+    EMPTY_BYTES,
+    NULL,
+    NULL_BYTES,
+    VALUE,
+    VALUE_BYTES,
+    decode_empty,
+)
 from ourodb.errors import InvalidRequest
 
 _INT: Final = struct.Struct(">i")
@@ -32,8 +39,6 @@ class _ComponentsType(CqlType):
     Attributes:
         components: types of the components.
     """
-
-    __slots__ = ("components",)
 
     components: tuple[CqlType, ...]
 
@@ -95,21 +100,18 @@ class _ComponentsType(CqlType):
         return b"".join(encoded)
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            offset += 1
-            parts: list[bytes | None] = []
-            for component in self.components:
-                if buf[offset] == NULL:
-                    parts.append(None)
-                    offset += 1
-                else:
-                    part, offset = component.decode_ordered(buf, offset)
-                    parts.append(part)
-            return join_components(parts), offset
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        offset += 1
+        parts: list[bytes | None] = []
+        for component in self.components:
+            if buf[offset] == NULL:
+                parts.append(None)
+                offset += 1
+            else:
+                part, offset = component.decode_ordered(buf, offset)
+                parts.append(part)
+        return join_components(parts), offset
 
     def _decode_components(self, value: bytes) -> list[Any]:
         parts = self.split(value)
@@ -139,19 +141,18 @@ class _ComponentsType(CqlType):
 class TupleType(_ComponentsType):
     """Always frozen. Objects: a sequence with None for nulls in, a tuple of full length out."""
 
-    __slots__ = ()
-
     def __init__(self, components: Sequence[CqlType]) -> None:
         self.components = tuple(component.frozen() for component in components)
         if not self.components:
             raise InvalidRequest("A tuple type needs at least one component")
         names = ", ".join(component.cql_name for component in self.components)
         bare_names = ",".join(component.bare_class_name for component in self.components)
+        options = b"".join(component.option for component in self.components)
         super().__init__(
             self.components,
             cql_name=f"frozen<tuple<{names}>>",
             class_name=f"{MARSHAL}TupleType({bare_names})",
-            options=options_of(short(0x31) + short(len(self.components)), self.components),
+            option=short(0x31) + short(len(self.components)) + options,
             normalizes=True,
             parts=self.components,
         )
@@ -184,8 +185,6 @@ class UserType(_ComponentsType):
         field_names: of the components, in order.
     """
 
-    __slots__ = ("_field_indexes", "field_names", "keyspace", "name")
-
     def __init__(
         self,
         keyspace: str,
@@ -212,7 +211,7 @@ class UserType(_ComponentsType):
             cql_name=f"frozen<{quoted_name}>" if frozen else quoted_name,
             class_name=f"{MARSHAL}FrozenType({bare})" if frozen else full,
             bare_class_name=bare,
-            options=_user_options(keyspace, name, self.field_names, parts),
+            option=_user_option(keyspace, name, self.field_names, parts),
             is_multicell=not frozen,
             normalizes=True,
             parts=parts,
@@ -276,11 +275,7 @@ def _class_name(keyspace: str, name: str, field_names: Sequence[str], class_name
     return f"{MARSHAL}UserType({','.join([keyspace, name.encode().hex(), *fields])})"
 
 
-def _user_options(keyspace: str, name: str, field_names: Sequence[str], types: Sequence[CqlType]) -> Options:
+def _user_option(keyspace: str, name: str, field_names: Sequence[str], types: Sequence[CqlType]) -> bytes:
     head = short(0x30) + string(keyspace) + string(name) + short(len(field_names))
-    fields = list(zip(field_names, types, strict=True))
-    v3, v4, v5 = (
-        head + b"".join(string(field) + type_.option_for(version) for field, type_ in fields)
-        for version in (3, 4, 5)
-    )
-    return v3, v4, v5
+    fields = zip(field_names, types, strict=True)
+    return head + b"".join(string(field) + type_.option for field, type_ in fields)

@@ -109,6 +109,8 @@ class RowCommand:
 
     verb = Verb.READ_ROW
     kind = RequestClass.READ
+    is_of_names = False
+    is_long = False
 
     def __init__(self, rows: TableRows, position: bytes, clustering_key: bytes, now_s: int) -> None:
         self.rows = rows
@@ -120,14 +122,6 @@ class RowCommand:
     @property
     def is_sliced(self) -> bool:
         return self.rows.is_multicell
-
-    @property
-    def is_of_names(self) -> bool:
-        return False
-
-    @property
-    def is_long(self) -> bool:
-        return False
 
     def body(self, *, digest: bool) -> bytes:
         return encode_row_read(
@@ -152,6 +146,7 @@ class SlicesCommand:
 
     verb = Verb.READ_SLICES
     kind = RequestClass.READ
+    is_of_names = False
 
     def __init__(
         self,
@@ -175,10 +170,6 @@ class SlicesCommand:
     @property
     def is_sliced(self) -> bool:
         return self.rows.is_multicell
-
-    @property
-    def is_of_names(self) -> bool:
-        return False
 
     @property
     def is_long(self) -> bool:
