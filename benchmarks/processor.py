@@ -64,7 +64,13 @@ class Row(NamedTuple):
 
     @property
     def variants(self) -> Sequence[str]:
-        return VARIANTS if self.durability == "periodic" else VARIANTS[:1]
+        return VARIANTS if self.durability == "periodic" and self.table in ("kv", "wide") else VARIANTS[:1]
+
+    @property
+    def table(self) -> str:
+        return {"range": "wide", "condition": "accounts", "counter": "counters"}.get(
+            self.options.workload, "kv"
+        )
 
 
 ROWS: Final = {
@@ -72,8 +78,12 @@ ROWS: Final = {
     "slices": Row(replace(KV, workload="range", reads=1.0), 5_000),
     "inserts": Row(replace(KV, reads=0.0), 50_000),
     "1kib": Row(replace(KV, keyspace="large", row_bytes=1024, reads=0.0), 25_000),
+    "conditions": Row(replace(KV, workload="condition", reads=0.0), 10_000),
+    "counters": Row(replace(KV, workload="counter", keys=20_000, reads=0.0), 30_000),
     "ring-reads": Row(replace(RING, reads=1.0), 20_000, 3),
     "ring-inserts": Row(replace(RING, reads=0.0), 20_000, 3),
+    "ring-conditions": Row(replace(RING, workload="condition", reads=0.0), 3_000, 3),
+    "ring-counters": Row(replace(RING, workload="counter", keys=20_000, reads=0.0), 15_000, 3),
     "group-reads": Row(replace(GROUP, reads=1.0), 20_000, 3, "group"),
     "group-inserts": Row(replace(GROUP, reads=0.0), 15_000, 3, "group"),
     "led-reads": Row(replace(LED, reads=1.0), 20_000, 3, "group", has_leaders=True),
@@ -100,13 +110,13 @@ class Side:
             options = replace(options, replication=f"{options.replication} AND consistency = 'global'")
         if variant == "roles":
             options = replace(options, user=USER[0], password=USER[1])
-        table = (options.keyspace, "kv" if options.workload == "kv" else "wide")
+        table = (options.keyspace, row.table)
         if table not in self._filled:
             create(options)
             if variant == "roles":
                 _grant(options)
             # The preload of a scan fills the same table sooner.
-            fill(self.server, options if options.workload == "kv" else replace(options, workload="scan"))
+            fill(self.server, replace(options, workload="scan") if row.table == "wide" else options)
             self._filled.add(table)
         if variant == "deletions" and table not in self._deleted:
             ask(options, *_deletions(options))

@@ -81,13 +81,14 @@ from ourodb.replication.replica.writes import Writes
 from ourodb.replication.timestamps import Timestamps
 from ourodb.replication.whereabouts import ChangeOfAddress, Search, Whereabouts
 from ourodb.ring.batch_log import Batches, best_keepers
-from ourodb.ring.counters import Counters, Shards
+from ourodb.ring.counters import Counters
 from ourodb.ring.former_member import HANDED_OVER, FormerMember, farewell, removal_of
 from ourodb.ring.handover import Taker, give_hints_away
 from ourodb.ring.hints import Hints
 from ourodb.ring.paxos.acceptor import Acceptor
 from ourodb.ring.paxos.context import PaxosContext
 from ourodb.ring.repair.repairs import Repairs
+from ourodb.ring.shards import Shards
 from ourodb.ring.streaming.cleaning import Cleaning
 from ourodb.ring.streaming.copying import Copying
 from ourodb.ring.streaming.salvage import Salvage, noted

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from itertools import permutations
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -16,7 +17,9 @@ from ourodb.storage.counter import SHARD_BYTES, increment, merge_shards, total
 from ourodb.storage.keys import ALL_ROWS
 from ourodb.storage.meaning import digest
 from ourodb.storage.memory import MemoryStore
+from ourodb.storage.merge import merge, merge_row_into
 from ourodb.storage.mutation import Mutation, MutationBuilder
+from ourodb.storage.record import COUNTER, TOMBSTONE, Row, decode_row, encode_row, is_of_counters
 from ourodb.storage.row import LiveRow
 from ourodb.storage.rows import Rows, TableRows
 
@@ -52,6 +55,30 @@ def merged(left: bytes | None, right: bytes | None) -> bytes | None:
     if left is None or right is None:
         return right if left is None else left
     return merge_shards(left, right)
+
+
+def test_the_fast_merge_of_counters_gives_the_bytes_of_the_general_one() -> None:
+    draw = Random(1)
+
+    def row() -> Row:
+        made = Row(deletion=(draw.randrange(-2, 3), NOW) if draw.random() < 0.1 else None)
+        for column_id in draw.choice(([1], [1], [1], [2], [1, 2])):
+            owners = sorted(draw.sample(NODES, draw.randrange(1, 4)))
+            shards = [
+                increment(None, node, 1, draw.randrange(-2, 3), draw.randrange(-2, 3)) for node in owners
+            ]
+            kind, at, value = (TOMBSTONE, NOW, b"") if draw.random() < 0.1 else (COUNTER, 0, b"".join(shards))
+            made.cells[column_id] = (draw.randrange(-2, 3), kind, at, value, 0)
+        return made
+
+    for _ in range(1_000):
+        left, right = row(), row()
+        stored, incoming = encode_row(left), encode_row(right)
+        kinds = {cell[1] for cell in right.cells.values()}
+        assert is_of_counters(incoming) == (kinds == {COUNTER} and right.deletion is None)
+        expected = decode_row(stored)
+        merge_row_into(expected, right)
+        assert merge(stored, incoming) == encode_row(expected) or stored == incoming
 
 
 def test_new_incarnation_begins_a_shard_of_its_own() -> None:

@@ -10,13 +10,14 @@ Source for results: ``ModificationStatement.buildCasResultSet``, ``CQL3CasReques
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from ourodb import limits
 from ourodb.cql.analysis.bound import ColumnSpec, column_spec
 from ourodb.cql.analysis.modifications import Modification, ModificationKind
 from ourodb.cql.analysis.operations import BallotCellIds, CellIds, ListCellIds
 from ourodb.cql.analysis.row_values import elements_joiner
+from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.modification import Changes, ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.types import BOOLEAN
@@ -30,8 +31,8 @@ from ourodb.storage.row import LivePartition, LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.time_slices import SlicedWork
 
-APPLIED = b"\x01"
-NOT_APPLIED = b"\x00"
+APPLIED: Final = b"\x01"
+NOT_APPLIED: Final = b"\x00"
 
 
 class Bound(NamedTuple):
@@ -123,6 +124,8 @@ class ConditionalWrites:
     def __init__(self, rows: Rows, list_cell_ids: ListCellIds) -> None:
         self._rows = rows
         self._list_cell_ids = list_cell_ids
+        self._applied = ("", "", 0), b""
+        """(keyspace, table, version), and the last body that said "applied"."""
 
     def changes(
         self,
@@ -148,7 +151,7 @@ class ConditionalWrites:
         ids = list_cell_ids or self._list_cell_ids
 
         def read_row(keys: TableKeys, position: bytes, clustering_key: bytes | None) -> LiveRow | None:
-            return _read(source, keys.table, position, clustering_key, options.now_s)
+            return _read(source(keys.table), position, clustering_key, options.now_s)
 
         try:
             for plan, values in statements:
@@ -209,6 +212,7 @@ class ConditionalWrites:
         unread: Sequence[Slice] = (),
         *,
         in_batch: bool,
+        position: bytes | None = None,
     ) -> CasDecision | Wait:
         """Evaluate the conditions and, if all hold, build the mutation. Nothing is written.
 
@@ -216,22 +220,27 @@ class ConditionalWrites:
             timestamp: the ballot's, for all cells and list elements.
             rows_of: see ``changes``.
             unread: the slices that may still hold the partition's first row; all rows if only named rows were read.
+            position: of the partition, if ``reads`` has found it.
         Returns:
             The decision, or a ``Wait``.
         Raises:
             InvalidRequest: the statements span partitions or tables, or a value is wrong.
         """
-        source = rows_of or self._rows.of
-        table, position = self.one_partition(statements, options)
+        table = statements[0].plan.table
+        if position is None:
+            _, position = self.one_partition(statements, options)
+        rows = self._rows.of(table) if rows_of is None else rows_of(table)
         try:
-            partition = _partition(source, table, position, options.now_s)
+            partition = _partition(rows, position, options.now_s)
             conditioned: dict[bytes, LiveRow | None] = {}
             asked: dict[bytes | None, str] = {}
             holds = True
             for plan, values in statements:
                 if plan.is_conditional:
-                    _check_mix(asked, plan, plan.row(values, options))
-                    if not _holds(source, plan, values, options, partition, conditioned):
+                    clustering = plan.row(values, options)
+                    clustering_key = None if clustering is None else plan.keys.clustering(clustering)
+                    _check_mix(asked, plan, clustering_key)
+                    if not _holds(rows, plan, clustering_key, values, options, partition, conditioned):
                         holds = False
         except _RowNeeded as needed:
             return needed.wait
@@ -244,7 +253,7 @@ class ConditionalWrites:
             if not conditioned:
                 # Only statics were asked about: the partition's first row shows that it exists.
                 is_unknown = tuple(unread) == ALL_ROWS
-                row = None if is_unknown else _first_row(source, table, position, options.now_s, seen)
+                row = None if is_unknown else _first_row(rows, position, options.now_s, seen)
                 if row is None and unread:
                     return CasDecision(None, CasResult([], []), unread)
                 shown = {} if row is None else {row.clustering_key or b"": row}
@@ -252,13 +261,29 @@ class ConditionalWrites:
         if unread and tuple(unread) != ALL_ROWS and any(plan.reads for plan, _ in statements):
             # The condition failed on the last try, so the first rows were read instead of those to change.
             return CasDecision(None, CasResult([], []), ())
+        applied = CasResult([applied_spec(table)], [[APPLIED]])
+        recipe = statements[0].plan.recipe_if_applied if len(statements) == 1 else None
+        mutation = None if recipe is None else recipe.mutation(statements[0].values, timestamp, options.now_s)
+        if mutation is not None:
+            if table.indexes:
+                check_indexed_values(statements[0].plan.keys, mutation)
+            return CasDecision(mutation, applied)
         changes = self.changes(statements, options, timestamp, rows_of, BallotCellIds(timestamp))
         if isinstance(changes, Wait):
             return changes
         mutations = changes.mutations()
         assert len(mutations) < 2, "one partition of one table"
-        applied = CasResult([applied_spec(table)], [[APPLIED]])
         return CasDecision(mutations[0] if mutations else None, applied)
+
+    def body(self, decision: CasDecision, version: int) -> bytes:
+        """Return the RESULT of conditional statements. Where they apply, it is the same each time for a table."""
+        result = decision.result
+        if decision.mutation is None:
+            return _encoded(result, version)
+        key = result.columns[0].keyspace, result.columns[0].table, version
+        if key != self._applied[0]:
+            self._applied = key, _encoded(result, version)
+        return self._applied[1]
 
     def one_partition(self, statements: Sequence[Bound], options: ExecuteOptions) -> tuple[Table, bytes]:
         """Return the partition that all statements write. Raises InvalidRequest if there are several."""
@@ -274,19 +299,18 @@ class ConditionalWrites:
 
 
 def _holds(
-    source: RowsOf,
+    rows: TableRows,
     plan: ModificationPlan,
+    clustering_key: bytes | None,
     values: Sequence[Value],
     options: ExecuteOptions,
     partition: LivePartition,
     conditioned: dict[bytes, LiveRow | None],
 ) -> bool:
-    clustering = plan.row(values, options)
     modification = plan.modification
     row = partition.static
-    if clustering is not None and _asks_for_row(modification):
-        clustering_key = plan.keys.clustering(clustering)
-        row = _read(source, plan.table, partition.position, clustering_key, options.now_s)
+    if clustering_key is not None and _asks_for_row(modification):
+        row = _read(rows, partition.position, clustering_key, options.now_s)
         conditioned[clustering_key] = row
     if modification.if_exists:
         return row is not None
@@ -311,8 +335,8 @@ def _no_row(keys: TableKeys, position: bytes, clustering_key: bytes | None) -> L
     raise AssertionError("a statement that needs no row asks for one")
 
 
-def _partition(source: RowsOf, table: Table, position: bytes, now_s: int) -> LivePartition:
-    partition = source(table).get_partition(position, now_s)
+def _partition(rows: TableRows, position: bytes, now_s: int) -> LivePartition:
+    partition = rows.get_partition(position, now_s)
     if isinstance(partition, Wait):
         raise _RowNeeded(partition)
     return partition
@@ -342,22 +366,18 @@ def _is_seen(row: LiveRow, seen: Container[int]) -> bool:
     return row.marker is not None or any(column_id in seen for column_id in (*row.cells, *row.elements))
 
 
-def _first_row(
-    source: RowsOf, table: Table, position: bytes, now_s: int, seen: Container[int]
-) -> LiveRow | None:
-    for row in source(table).read(position, now_s):
+def _first_row(rows: TableRows, position: bytes, now_s: int, seen: Container[int]) -> LiveRow | None:
+    for row in rows.read(position, now_s):
         # A partition of nothing but statics is a row, too.
         if isinstance(row, LiveRow) and row.clustering_key is not None and _is_seen(row, seen):
             return row
     return None
 
 
-def _read(
-    source: RowsOf, table: Table, position: bytes, clustering_key: bytes | None, now_s: int
-) -> LiveRow | None:
+def _read(rows: TableRows, position: bytes, clustering_key: bytes | None, now_s: int) -> LiveRow | None:
     if clustering_key is None:
-        return _partition(source, table, position, now_s).static
-    row = source(table).get_row(position, clustering_key, now_s)
+        return _partition(rows, position, now_s).static
+    row = rows.get_row(position, clustering_key, now_s)
     if isinstance(row, Wait):
         raise _RowNeeded(row)
     return row
@@ -368,15 +388,14 @@ def applied_spec(table: Table) -> ColumnSpec:
     return ColumnSpec(table.keyspace, table.name, "[applied]", BOOLEAN)
 
 
-def _check_mix(asked: dict[bytes | None, str], plan: ModificationPlan, row: tuple[bytes, ...] | None) -> None:
+def _check_mix(asked: dict[bytes | None, str], plan: ModificationPlan, clustering_key: bytes | None) -> None:
     """Reject conditions on one row that mix IF EXISTS, IF NOT EXISTS and tests of values."""
     modification = plan.modification
     if modification.conditions:
         kind = "IF conditions"
     else:
         kind = "IF EXISTS" if modification.if_exists else "IF NOT EXISTS"
-    key = None if row is None else plan.keys.clustering(row)
-    before = asked.setdefault(key, kind)
+    before = asked.setdefault(clustering_key, kind)
     if before == kind:
         return
     kinds = {before, kind}
@@ -441,7 +460,6 @@ def _value(
     return cell[0] if cell is not None else None
 
 
-def cas_body(result: CasResult, version: int) -> bytes:
-    """The RESULT of conditional statements."""
+def _encoded(result: CasResult, version: int) -> bytes:
     metadata = RowsMetadata([column.wire() for column in result.columns], version)
     return metadata.rows(len(result.rows), [encode_row(row) for row in result.rows])

@@ -16,43 +16,39 @@ atomic can't be about keyspaces of both kinds.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
 from ourodb import limits
 from ourodb.coordinator.cas import (
     Bound,
-    CasDecision,
-    CasResult,
     ConditionalWrites,
     RowsOf,
-    cas_body,
     distinct_plans,
 )
+from ourodb.coordinator.cas_round import CasRound, ReadModifyWrite
 from ourodb.coordinator.coordinator import Coordinator, read_level_of
 from ourodb.coordinator.pieces import Pieces
 from ourodb.cql.analysis.operations import BallotCellIds
 from ourodb.cql.plan.modification import Changes, CounterDelta, ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.wire.codes import BATCH_LOGGED, Consistency
-from ourodb.errors import CasWriteUnknown, InvalidRequest, OuroError, RequestError, WriteTimeout
+from ourodb.errors import InvalidRequest, OuroError, RequestError, WriteTimeout
 from ourodb.ports import MICROS
 from ourodb.ranges.client.parts import Parts
 from ourodb.ranges.replica.transaction_records import Place
 from ourodb.ranges.routes import RangeRoute
-from ourodb.ranges.transactions.gateway import Gateway, OnOutcome
+from ourodb.ranges.transactions.gateway import Gateway
 from ourodb.ranges.write_messages import Job, Outcome
-from ourodb.replication.consistency import misuse_of_commit, unavailable
+from ourodb.replication.consistency import misuse_of_commit
 from ourodb.replication.replica.reads import SlicesCommand
 from ourodb.replication.replica.writes import OnWritten, as_request_error
 from ourodb.ring.batch_log import Batches
 from ourodb.ring.counters import Counters
 from ourodb.ring.paxos.context import PaxosContext
-from ourodb.ring.paxos.proposer import Decision, Proposer
 from ourodb.schema.model import Table
-from ourodb.storage.chunk import Chunk, beyond, merge_partitions, rows_of
-from ourodb.storage.keys import ALL_ROWS, LAST, Slice, union
+from ourodb.storage.chunk import beyond, merge_partitions, rows_of
+from ourodb.storage.keys import LAST, Slice, union
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import TableRows
@@ -70,30 +66,6 @@ class Jobs(Protocol):
     def counting(self, deltas: Sequence[CounterDelta]) -> Job:
         """The job of increments in one partition."""
         ...
-
-
-@dataclass(slots=True)
-class ReadModifyWrite:
-    """Statements that read what they change.
-
-    Attributes:
-        timestamp: of the whole batch, or None.
-        batch_kind: None if they are no batch.
-        check_current: raises Outdated if the schema has changed under the statements.
-        done: the outcome's one row, if it has any, is the body of the client's RESULT.
-    """
-
-    bound: Sequence[Bound]
-    options: ExecuteOptions
-    timestamp: int | None
-    batch_kind: int | None
-    check_current: Callable[[], None]
-    done: OnOutcome
-
-    @property
-    def in_batch(self) -> bool:
-        """Whether the statements came as a batch."""
-        return self.batch_kind is not None
 
 
 class Modifier:
@@ -114,7 +86,7 @@ class Modifier:
         self._rows = self._writes.rows
         self._conditional = conditional
         self._paxos = paxos
-        self._counters = counters
+        self.counters = counters
         self._batches = batches
         self._gateway = gateway
         self._jobs = jobs
@@ -168,7 +140,7 @@ class Modifier:
         added = [(delta.keys.table.keyspace, delta) for delta in deltas]
         if_mixed = "A batch can't count both in keyspaces with leaders and in others"
         if not self._has_leaders([*dict(added), *dict(deletions)], if_mixed):
-            self._counters.add(added, deletions, level, options.timestamp_us, now_s, done)
+            self.counters.add(added, deletions, level, options.timestamp_us, now_s, done)
             return
         by_partition: dict[tuple[int, bytes], list[CounterDelta]] = {}
         for keyspace, delta in added:
@@ -356,104 +328,9 @@ class Modifier:
             )
         keyspace = self._coordinator.routes(request.bound[0].plan.table.keyspace).keyspace
         if not keyspace.has_leaders:
-            self._propose(request, ())
+            CasRound(self._coordinator, self._conditional, self._paxos, request, ()).start()
             return
         misuse = misuse_of_commit(options.consistency, keyspace)
         if misuse is not None:
             raise misuse
         self._run_command(request)
-
-    def _propose(self, request: ReadModifyWrite, unread: Sequence[Slice]) -> None:
-        """
-        Args:
-            unread: rows that an attempt before lacked, to be read instead of those that are named.
-        """
-        bound, options, in_batch = request.bound, request.options, request.in_batch
-        serial = options.serial_consistency
-        table, position, slices, rows_max, shows_first = self._conditional.reads(bound, options)
-        names_rows = rows_max > 1 and not unread
-        if unread:
-            slices, rows_max = unread, limits.CHUNK_ROWS_MAX
-        route = self._coordinator.route_of(table.keyspace, position)
-        misuse = misuse_of_commit(options.consistency, route.keyspace)
-        if misuse is not None:
-            raise misuse
-        command = SlicesCommand(self._rows.of(table), position, slices, options.now_s, rows_max=rows_max)
-
-        def left_of(chunk: Chunk) -> Sequence[Slice]:
-            if not names_rows:
-                return () if chunk.end is None else beyond(slices, chunk.end[1])
-            if chunk.end is not None:
-                raise InvalidRequest("The rows that the conditions are about are too many, or too large")
-            return ALL_ROWS if shows_first else ()
-
-        def decided(decision: object, error: RequestError | None) -> None:
-            if error is not None:
-                request.done(error)
-                return
-            assert isinstance(decision, CasDecision)
-            if decision.again is None:
-                request.done(Outcome((cas_body(decision.result, options.version),)))
-                return
-            try:
-                self._propose(request, decision.again)
-            except OuroError as problem:
-                request.done(as_request_error(problem))
-
-        if route.alone:
-            required = route.electorates(local_only=serial == Consistency.LOCAL_SERIAL)[0].required
-            if required > 1:
-                raise unavailable(serial, required, 1)
-            route.write_need(options.consistency)
-            unknown = CasWriteUnknown(serial, 0, 1)
-            self._decide_here(request, table, position, unknown)
-            return
-
-        def decide(chunk: Chunk, timestamp: int) -> Decision:
-            request.check_current()
-            source = self._over({table.incarnation: chunk.partitions})
-            decision = self._conditional.decide(
-                bound, options, timestamp, source, left_of(chunk), in_batch=in_batch
-            )
-            assert not isinstance(decision, Wait)
-            return Decision(decision.mutation, decision)
-
-        proposer = Proposer(
-            self._paxos,
-            route,
-            command,
-            decide,
-            decided,
-            serial_level=serial,
-            level=options.consistency,
-            is_read=False,
-        )
-        proposer.start()
-
-    def _decide_here(
-        self, request: ReadModifyWrite, table: Table, position: bytes, unknown: RequestError
-    ) -> None:
-        bound, options, in_batch = request.bound, request.options, request.in_batch
-        result: CasResult | None = None
-        paxos = self._paxos
-
-        def decide(timestamp: int) -> Mutation | Wait | None:
-            nonlocal result
-            decision = self._conditional.decide(bound, options, timestamp, in_batch=in_batch)
-            if isinstance(decision, Wait):
-                return decision
-            result = decision.result
-            return decision.mutation
-
-        def step() -> Wait | None:
-            return paxos.acceptor.decide_alone(table.incarnation, position, paxos.next_ballot, decide)
-
-        def done(error: RequestError | None) -> None:
-            if error is not None:
-                request.done(error)
-                return
-            assert result is not None
-            request.done(Outcome((cas_body(result, options.version),)))
-
-        again = partial(self.compare_and_set, request)
-        self._writes.run_once(step, done, unknown, again)

@@ -119,6 +119,7 @@ class Route:
     """
 
     __slots__ = (
+        "_electorates",
         "_needs",
         "_reads",
         "_routes",
@@ -165,6 +166,7 @@ class Route:
         # Errors that are raised again and again begin with an empty traceback each time, or it would grow.
         self._needs: dict[int, Need | RequestError] = {}
         self._reads: dict[int, tuple[NodeId, ...] | RequestError] = {}
+        self._electorates: dict[bool, tuple[Electorate, ...]] = {}
 
     def has_nodes_of(self, other: Route) -> bool:
         """Whether both routes lead to the same nodes."""
@@ -188,10 +190,13 @@ class Route:
         Args:
             local_only: only this node's data centre.
         """
-        first = self._electorate(self.replicas, self.keyspace, local_only)
-        if self.other is None:
-            return (first,)
-        return first, self._electorate(self.other, self.other_keyspace, local_only)
+        found = self._electorates.get(local_only)
+        if found is None:
+            found = (self._electorate(self.replicas, self.keyspace, local_only),)
+            if self.other is not None:
+                found += (self._electorate(self.other, self.other_keyspace, local_only),)
+            self._electorates[local_only] = found
+        return found
 
     def _electorate(self, set_: ReplicaSet, keyspace: Keyspace, local_only: bool) -> Electorate:
         factor = replicas(keyspace, self._routes.data_center if local_only else None)

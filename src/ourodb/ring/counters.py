@@ -6,6 +6,8 @@ it send the shard's new value, which is safe to merge many times, to the other r
 level is met. If the reply is lost, or the leader doesn't know whether the increment reached its disk, the client gets a
 timeout. Drivers retry on OVERLOADED, so the client gets that only if certainly nothing was added.
 
+A replica leads the increments of a bundle (``session.bundles``) itself, and sends their shards in one message.
+
 A node leads only partitions of which it is a complete replica: reads must find its shard, and it must know the last
 value that it gave that shard. So a node that gains ranges starts new shards: if it led these ranges earlier, other
 replicas may have newer values of its old shards than the node that it streams from.
@@ -25,7 +27,10 @@ import structlog
 
 from ourodb import limits
 from ourodb.cql.plan.modification import CounterDelta
+from ourodb.cql.plan.recipes import IncrementRecipe
+from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
+    UNDONE,
     OuroError,
     Outdated,
     Overloaded,
@@ -35,7 +40,7 @@ from ourodb.errors import (
     WriteTimeout,
 )
 from ourodb.peer.messages import FAILED, Verb
-from ourodb.ports import DATA, MICROS, Clock, Link, NodeId
+from ourodb.ports import DATA, MICROS, Link, NodeId
 from ourodb.replication.messages import (
     CoordinatorBehind,
     LeaderAlone,
@@ -48,94 +53,17 @@ from ourodb.replication.peers import RequestClass
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.replication.replica.writes import OnWritten, as_request_error, attempt
 from ourodb.replication.routes import Route
+from ourodb.ring.shards import Shards
 from ourodb.ring.write import Together, WriteContext, WriteOperation
-from ourodb.schema.model import Column, Table
-from ourodb.storage.counter import increment
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.mutation import Mutation, MutationBuilder
+from ourodb.storage.mutation import Mutation
 from ourodb.storage.row import Wait
-from ourodb.storage.rows import Rows, TableRows
+from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()
 
 
 _TIMED_OUT = struct.Struct(">HI")
 """The reply of a leader that timed out: ``u16 reason | u32 acknowledgements``."""
-
-
-class Shards:
-    """The shards that one incarnation of this node adds to."""
-
-    def __init__(self, rows: Rows, clock: Clock, node: bytes, incarnation: int) -> None:
-        """
-        Args:
-            node: 16 bytes, the host id.
-            incarnation: grows after each unclean stop, since the shard's last value may be lost.
-        """
-        self._rows = rows
-        self._clock = clock
-        self._node = node
-        self._incarnation = incarnation
-
-    def renew(self, incarnation: int) -> None:
-        """Add to new shards from now on."""
-        self._incarnation = incarnation
-
-    def add(
-        self, deltas: Sequence[CounterDelta], others: Sequence[Mutation], timestamp: int, now_s: int
-    ) -> list[Mutation] | Wait:
-        """Add all deltas and apply the other mutations in one atomic write.
-
-        Returns:
-            The mutations written, or a ``Wait`` if nothing could be done yet.
-        """
-        clock = max(self._clock.wall_us(), timestamp)
-        made = self.added(self._rows.of, deltas, self._node, self._incarnation, clock, now_s, timestamp)
-        if isinstance(made, Wait):
-            return made
-        mutations = [*others, *made]
-        wait = self._rows.apply_many(mutations, now_s)
-        return mutations if wait is None else wait
-
-    @staticmethod
-    def added(
-        rows_of: Callable[[Table], TableRows],
-        deltas: Sequence[CounterDelta],
-        node: bytes,
-        incarnation: int,
-        clock: int,
-        now_s: int,
-        timestamp: int | None = None,
-    ) -> list[Mutation] | Wait:
-        """Return the mutations that add the deltas to a node's shards, or a ``Wait``.
-
-        Args:
-            clock: the least clock of the new shards, in microseconds; also the cells' ``timestamp`` by default.
-        """
-        timestamp = clock if timestamp is None else timestamp
-        rows: dict[tuple[bytes, bytes, tuple[bytes, ...] | None], dict[int, tuple[Column, int]]] = {}
-        keys: dict[bytes, TableKeys] = {}
-        for delta in deltas:
-            keys[delta.keys.incarnation] = delta.keys
-            row = rows.setdefault((delta.keys.incarnation, delta.position, delta.clustering), {})
-            _, sum_so_far = row.get(delta.column.id, (delta.column, 0))
-            row[delta.column.id] = (delta.column, sum_so_far + delta.delta)
-        builders: dict[tuple[bytes, bytes], MutationBuilder] = {}
-        for (table, position, clustering), columns in rows.items():
-            table_keys = keys[table]
-            clustering_key = None if clustering is None else table_keys.clustering(clustering)
-            shards = rows_of(table_keys.table).get_shards(position, clustering_key, now_s)
-            if isinstance(shards, Wait):
-                return shards
-            builder = builders.get((table, position))
-            if builder is None:
-                builder = builders[table, position] = MutationBuilder(table_keys, position, timestamp, now_s)
-            built = builder.static_row() if clustering is None else builder.row(clustering)
-            for column, sum_of_deltas in columns.values():
-                stored = shards.get(column.id)
-                built.counter(column, increment(stored, node, incarnation, clock, sum_of_deltas))
-        made = [builder.build() for builder in builders.values()]
-        return [mutation for mutation in made if mutation is not None]
 
 
 class _Delta(msgspec.Struct, array_like=True):
@@ -244,6 +172,32 @@ class Counters:
         for key, partition in by_partition.items():
             self._add(_Addition(key[0], partition, level, timestamp), routes[key], together)
 
+    def add_together(
+        self,
+        recipe: IncrementRecipe,
+        amounts: list[Mutation],
+        route: Route,
+        level: int,
+        now_s: int,
+        done: OnWritten,
+    ) -> int:
+        """Lead the increments of a bundle, up to the first that is wrong or rare. Returns how many those are.
+
+        Unless they are none, ``done`` gets their outcome in a later pass. The others have had no effect.
+        """
+        if not route.reads_here or level == Consistency.ANY:
+            return 0
+        try:
+            unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
+            self._context.peers.check_room()
+        except RequestError:
+            return 0
+        written = self._shards.add_each(recipe, amounts, now_s)
+        if written:
+            added = done if route.alone else partial(self._replicate, written, route, level, done)
+            self._context.writes.run_once(_nothing, added, unknown, _nothing)
+        return len(written)
+
     def _add(self, addition: _Addition, route: Route, done: OnWritten) -> None:
         if not route.reads_here:
             self._have_led(addition, route, done)
@@ -282,9 +236,8 @@ class Counters:
         Args:
             again: restarts the addition after a wait; may raise.
         """
-        level, position = addition.level, addition.position
-        required = route.write_need(level).required
-        unknown = WriteTimeout(level, 0, required, "COUNTER")
+        level = addition.level
+        unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
         now_s = self._context.clock.wall_us() // MICROS
         written: list[Mutation] = []
 
@@ -295,22 +248,34 @@ class Counters:
             written.extend(outcome)
             return None
 
-        def added(error: RequestError | None) -> None:
-            if error is not None:
-                done(error)
-                return
-            (mutation,) = written
-            try:
-                now = self._routing.present(route, position)
-                need = now.write_need(level)
-            except RequestError:
-                # It has been added here, at least.
-                done(WriteTimeout(level, 1, required, "COUNTER"))
-                return
-            operation = WriteOperation(self._context, mutation, now, need, "COUNTER", done)
-            operation.send_as(Verb.WRITE, mutation.encode(), lambda written_here: written_here(None))
-
+        added = partial(self._replicate, written, route, level, done)
         self._context.writes.run_once(step, added, unknown, again)
+
+    def _replicate(
+        self, written: list[Mutation], route: Route, level: int, done: OnWritten, error: RequestError | None
+    ) -> None:
+        """Send shards to the present replicas of their partitions, once they are on this node's disk.
+
+        Args:
+            error: why they aren't.
+        """
+        if error is not None:
+            done(error)
+            return
+        # They have been added here, at least.
+        unknown = WriteTimeout(level, 1, route.write_need(level).required, "COUNTER")
+        try:
+            parts = self._routing.of(route.keyspace.name).divide([each.position for each in written])
+            needs = [now.write_need(level) for now in parts]
+        except RequestError:
+            done(unknown)
+            return
+        together = Together(
+            len(parts), lambda error: done(unknown if isinstance(error, UNDONE) else error), unknown
+        )
+        for (now, places), need in zip(parts.items(), needs, strict=True):
+            first, *others = [written[at] for at in places]
+            WriteOperation(self._context, first, now, need, "COUNTER", together).start_written(others)
 
     def _on_increments(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         peers = self._context.peers
@@ -357,6 +322,10 @@ class Counters:
             done(CoordinatorBehind("the coordinator has missed that reads go elsewhere"))
         else:
             done(OuroError("the leader of a counter must be one of its replicas"))
+
+
+def _nothing() -> None:
+    pass
 
 
 def _leaders(route: Route) -> list[tuple[NodeId, Link]]:

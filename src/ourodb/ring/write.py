@@ -167,6 +167,12 @@ class WriteOperation:
             (mutation,) = mutations
             self.send_as(Verb.WRITE, body, lambda done: writes.write(mutation, now_s, done))
 
+    def start_written(self, others: Sequence[Mutation]) -> None:
+        """As ``starting_with``, at once, for a few mutations that this node has on its disk already."""
+        self._others = others
+        body = finish(encoding_mutations(self._mutations))
+        self.send_as(Verb.WRITE_ALL if others else Verb.WRITE, body, lambda done: done(None))
+
     @property
     def _mutations(self) -> Sequence[Mutation]:
         return (self._mutation, *self._others)

@@ -23,6 +23,7 @@ from ourodb.coordinator.read import encoded_row
 from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.recipe import Recipe, bind
+from ourodb.cql.plan.recipes import IncrementRecipe
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
@@ -32,6 +33,7 @@ from ourodb.ports import LATER, MICROS, Clock
 from ourodb.replication.replica.reads import rows_command
 from ourodb.replication.replica.writes import as_request_error
 from ourodb.replication.routes import KeyspaceRoutes, Route
+from ourodb.ring.counters import Counters
 from ourodb.session.answer import Answer
 from ourodb.session.compiler import Compiler
 from ourodb.session.plans import outdated
@@ -164,6 +166,7 @@ class Bundles:
         prepared: PreparedStatements[Any],
         preparing: Preparing,
         coordinator: Coordinator,
+        counters: Counters,
         signposts: Signposts,
         rows: Rows,
         clock: Clock,
@@ -172,6 +175,7 @@ class Bundles:
         self._prepared = prepared
         self._preparing = preparing
         self._coordinator = coordinator
+        self._counters = counters
         self._signposts = signposts
         self._rows = rows
         self._clock = clock
@@ -199,10 +203,12 @@ class Bundles:
             parts = self._parts(bundle, metadata_id)
             left = [] if parts else bundle.decline_some()
             for route, part in parts:
-                if isinstance(plan, ModificationPlan):
+                if not isinstance(plan, ModificationPlan):
+                    left += self._read(part, plan, route)
+                elif plan.increments is None:
                     self._write(part, route)
                 else:
-                    left += self._read(part, plan, route)
+                    self._count(part, plan.increments, route)
             if left:
                 requests[end - len(left) : end] = left
                 end -= len(left)
@@ -216,6 +222,8 @@ class Bundles:
         if not isinstance(plan, (SelectPlan, ModificationPlan)) or plan.warnings:
             return None
         self._prepared.touch(id)
+        if isinstance(plan, ModificationPlan) and plan.increments is not None:
+            return plan.increments.recipe
         return plan.recipe
 
     def _parts(self, bundle: Bundle, metadata_id: bytes) -> list[tuple[Route, Bundle]]:
@@ -253,6 +261,16 @@ class Bundles:
             if bundle.has_come():
                 bundle.fail(as_request_error(error))
 
+    def _count(self, bundle: Bundle, recipe: IncrementRecipe, route: Route) -> None:
+        """Start increments. One that was added is never declined or sent again: it would count twice."""
+        count = 0
+        if self._coordinator.takes_together(route):
+            done = partial(self._written, bundle)
+            count = self._counters.add_together(recipe, bundle.items, route, bundle.level, bundle.now_s, done)
+        bundle.decline(bundle.requests[count:])
+        del bundle.requests[count:]
+        bundle.will_come()
+
     def _write_each(self, bundle: Bundle, doubt: RequestError | None) -> None:
         """Args:
         doubt: see ``Answer``.
@@ -278,6 +296,7 @@ class Bundles:
             len(bundle.requests) == 1
             or isinstance(error, (WriteTimeout, Overloaded, Outdated))
             or bundle.epoch != self._compiler.epoch
+            or bundle.statement.plan.is_counter
         ):
             bundle.fail(error)
         else:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from ourodb import limits
-from ourodb.coordinator.cas import Bound, CasResult, ConditionalWrites, RowsOf, cas_body, distinct_plans
+from ourodb.coordinator.cas import Bound, ConditionalWrites, RowsOf, distinct_plans
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.paging import PagingSeal
 from ourodb.coordinator.read import Read as Select
@@ -34,7 +34,7 @@ from ourodb.ports import MICROS, Clock, Random
 from ourodb.ranges.replica.transaction_records import Place
 from ourodb.ranges.write_messages import Command, Evaluation, Job, Read
 from ourodb.replication.messages import Aborted
-from ourodb.ring.counters import Shards
+from ourodb.ring.shards import Shards
 from ourodb.schema.model import Table
 from ourodb.session.plans import SchemaMismatch, is_current
 from ourodb.session.programs import Increments, Statements, decode, encode
@@ -88,7 +88,6 @@ class Evaluator:
         self.clock = clock
         self.compiling: Callable[[str, str | None], SlicedWork[Any]]
         self._random = random
-        self._applied = ("", "", 0), b""
         self._plans: StatementCache[Any] = StatementCache(text_max=KEPT_TEXT_MAX)
 
     def modifying(self, bound: Sequence[Bound], options: ExecuteOptions, in_batch: bool) -> Job:
@@ -184,13 +183,6 @@ class Evaluator:
         """As of ``Job``."""
         view = self.coordinator.cluster
         return options.epoch != view.epoch and not all(is_current(plan, view.schema) for plan in plans)
-
-    def applied(self, result: CasResult, version: int) -> bytes:
-        """``cas_body`` where the conditions hold, which is the same each time for a table."""
-        key = result.columns[0].keyspace, result.columns[0].table, version
-        if key != self._applied[0]:
-            self._applied = key, cas_body(result, version)
-        return self._applied[1]
 
     def source(self, reads: Sequence[Read], chunks: Sequence[Chunk], too_large: str) -> RowsOf:
         """The rows in these chunks; without reads, those in this node's store.
@@ -365,10 +357,8 @@ class ModificationJob:
         decision = conditional.decide(self._bound, options, UNNAMED_US, source, in_batch=self._in_batch)
         if isinstance(decision, Wait):
             return decision
-        if decision.mutation is None:
-            return Evaluation({}, (cas_body(decision.result, options.version),))
-        applied = evaluator.applied(decision.result, options.version)
-        return Evaluation(evaluator.by_place((decision.mutation,)), (applied,))
+        changes = {} if decision.mutation is None else evaluator.by_place((decision.mutation,))
+        return Evaluation(changes, (conditional.body(decision, options.version),))
 
 
 class CounterJob:

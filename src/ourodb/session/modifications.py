@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ourodb.coordinator.cas import Bound, ConditionalWrites, distinct_plans
+from ourodb.coordinator.cas_round import ReadModifyWrite
 from ourodb.coordinator.coordinator import Coordinator
-from ourodb.coordinator.modifier import Modifier, ReadModifyWrite
+from ourodb.coordinator.modifier import Modifier
 from ourodb.cql.plan.modification import Changes, ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.wire import codes
@@ -32,6 +33,7 @@ class Modifications:
         self._coordinator = coordinator
         self._conditional = conditional
         self._modifier = modifier
+        self.counters = modifier.counters
 
     def running(
         self,

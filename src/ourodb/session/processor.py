@@ -178,7 +178,14 @@ class QueryProcessor:
         self._spreading = Spreading(coordinator, scheduler)
         self._signposts = Signposts(coordinator)
         self.bundles = Bundles(
-            compiler, self.prepared, self.preparing, coordinator, self._signposts, rows, clock
+            compiler,
+            self.prepared,
+            self.preparing,
+            coordinator,
+            modifications.counters,
+            self._signposts,
+            rows,
+            clock,
         )
         self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)

@@ -32,6 +32,7 @@ from ourodb.sim.bounds import SIM_ABSENT_KEYS_MAX, SIM_WARM_KEYS_MAX
 from ourodb.sim.chance import Chance
 from ourodb.sim.loop import Loop
 from ourodb.sim.trace import Kind, Trace
+from ourodb.storage.families import DATA
 from ourodb.storage.memory import GatheredBatch, MemoryStore
 
 Undo = list[Write]
@@ -265,7 +266,7 @@ class SimStore:
 
     def get(self, family: int, key: bytes) -> bytes | None | Later:
         value = self._disk.content.get(family, key)
-        if (family, key) in (self._absent if value is None else self._warm):
+        if family != DATA or (family, key) in (self._absent if value is None else self._warm):
             return value
         if self._disk.is_late(is_there=value is not None):
             self.laters += 1

@@ -30,6 +30,7 @@ from ourodb.storage.record import (
     decode_range,
     encode_range,
     greatest_timestamp,
+    is_of_counters,
     is_plain,
     restamp,
 )
@@ -194,7 +195,7 @@ def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], 
         if not use.is_quiet or len(mutation.writes) != 1 or (keeps_past and use.past is None):
             return False
         suffix, record = mutation.writes[0]
-        if suffix[0] != ROW or not is_plain(record):
+        if suffix[0] != ROW or not (is_plain(record) or is_of_counters(record)):
             return False
         keys.append(use.incarnation + mutation.position + suffix)
     found = store.get_all(DATA, keys, CHUNK_BYTES_MAX)

@@ -24,11 +24,14 @@ from typing import Final
 
 SHARD_BYTES: Final = 36
 
-_SHARD = struct.Struct(">16sIqq")
-_CLOCK = struct.Struct(">q")
-_TOTAL = struct.Struct(">q")
-_COUNT_MASK = (1 << 64) - 1
-_COUNT_SIGN = 1 << 63
+_OWNER_BYTES: Final = 20
+
+_SHARD: Final = struct.Struct(">16sIqq")
+_CLOCK: Final = struct.Struct(">q")
+_TOTAL: Final = struct.Struct(">q")
+_clock_and_count: Final = struct.Struct(">20xqq").unpack
+_COUNT_MASK: Final = (1 << 64) - 1
+_COUNT_SIGN: Final = 1 << 63
 
 
 def total(value: bytes) -> bytes:
@@ -64,14 +67,15 @@ def merge_shards(left: bytes, right: bytes) -> bytes:
     """For each (node, incarnation) the shard with the greater clock, then the greater count."""
     if left == right:
         return left
-    shards: dict[tuple[bytes, int], tuple[int, int]] = {}
-    for node, incarnation, clock, count in _SHARD.iter_unpack(left):
-        shards[node, incarnation] = (clock, count)
-    for node, incarnation, clock, count in _SHARD.iter_unpack(right):
-        known = shards.get((node, incarnation))
-        if known is None or known < (clock, count):
-            shards[node, incarnation] = (clock, count)
-    return b"".join([_SHARD.pack(*key, *shards[key]) for key in sorted(shards)])
+    shards = {
+        left[at : at + _OWNER_BYTES]: left[at : at + SHARD_BYTES] for at in range(0, len(left), SHARD_BYTES)
+    }
+    for at in range(0, len(right), SHARD_BYTES):
+        owner, shard = right[at : at + _OWNER_BYTES], right[at : at + SHARD_BYTES]
+        known = shards.get(owner)
+        if known is None or _clock_and_count(known) < _clock_and_count(shard):
+            shards[owner] = shard
+    return b"".join(sorted(shards.values()))
 
 
 def surviving(value: bytes, deleted: int) -> bytes:

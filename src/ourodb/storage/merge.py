@@ -30,6 +30,7 @@ from ourodb.storage.record import (
     CorruptRecord,
     Header,
     Row,
+    counted_row,
     decode_element,
     decode_header,
     decode_row,
@@ -78,6 +79,10 @@ def merge_rows(stored: bytes, incoming: bytes) -> bytes:
         updated = updated_row(stored, incoming)
         if updated is not None:
             return updated
+    if not flags | stored_flags:
+        counted = counted_row(stored, incoming)
+        if counted is not None:
+            return counted
     if incoming == stored:
         return stored
     left = decode_row(stored)

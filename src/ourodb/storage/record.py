@@ -30,6 +30,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.errors import StoreError
+from ourodb.storage.counter import merge_shards
 
 ROW_FORMAT: Final = 1
 ELEMENT_FORMAT: Final = 2
@@ -278,6 +279,29 @@ def updated_row(stored: bytes, incoming: bytes) -> bytes | None:
 def is_plain(record: bytes) -> bool:
     """Whether a row record is UNIFORM without TTL, deletion or raw clustering: nothing in it will ever be due."""
     return record[0] == ROW_FORMAT and (record[1] == UNIFORM | MARKER or record[1] == UNIFORM)
+
+
+def is_of_counters(record: bytes) -> bool:
+    """Whether a record is a row with nothing but counters. Nothing in it will ever be due, either."""
+    if record[0] != ROW_FORMAT or record[1]:
+        return False
+    count = record[18] << 8 | record[19]
+    kinds = 20 + 2 * count
+    return all(record[kinds + _META_BYTES * at] == COUNTER for at in range(count))
+
+
+def counted_row(stored: bytes, incoming: bytes) -> bytes | None:
+    """Merge fast two rows that are the same one counter; return None if they aren't.
+
+    Args:
+        stored, incoming: row records without flags.
+    """
+    if incoming[18] or incoming[19] != 1 or incoming[22] != COUNTER or stored[18:23] != incoming[18:23]:
+        return None
+    newer = stored if greatest_timestamp(stored) > greatest_timestamp(incoming) else incoming
+    length_at = 22 + _META_BYTES
+    shards = merge_shards(stored[length_at + 4 :], incoming[length_at + 4 :])
+    return b"".join([newer[:length_at], _LENGTH.pack(len(shards)), shards])
 
 
 def greatest_timestamp(record: bytes) -> int:

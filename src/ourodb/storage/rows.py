@@ -43,7 +43,7 @@ from ourodb.storage.keys import (
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.past import Past, apart_where_ranges_meet
 from ourodb.storage.ranges import Fragment, RangeCursor, covering, overlapping
-from ourodb.storage.record import HEADER_STATIC, NEVER, ROW_FORMAT, decode_header, decode_row
+from ourodb.storage.record import HEADER_STATIC, NEVER, ROW_FORMAT, decode_header, decode_row, is_of_counters
 from ourodb.storage.resolve import (
     RESOLVED_AT_ONCE,
     StoredElement,
@@ -455,8 +455,8 @@ class TableRows:
         writes = mutation.writes
         if len(writes) == 1:
             suffix, record = writes[0]
-            # UNIFORM with or without MARKER, and nothing else.
-            if (record[1] == 3 or record[1] == 1) and record[0] == ROW_FORMAT:
+            # UNIFORM with or without MARKER, and nothing else; or counters.
+            if ((record[1] == 3 or record[1] == 1) and record[0] == ROW_FORMAT) or is_of_counters(record):
                 return apply_plain(self.store, self.use, mutation.position, suffix, record)
         return apply_all(self.store, ((self.use, mutation),), now_s)
 

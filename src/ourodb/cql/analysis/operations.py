@@ -158,13 +158,21 @@ class Operation:
         reads: it needs the column in ``UpdateParameters.lists``.
         term: the value of a plain ``column = value`` on a simple column, for plans that compile it further;
         else None.
+        sign: 1 or -1 if ``term`` is added to a counter instead; else 0.
     """
 
-    __slots__ = ("column", "execute", "reads", "term")
+    __slots__ = ("column", "execute", "reads", "sign", "term")
 
     def __init__(
-        self, column: Column, execute: Execute, *, reads: bool = False, term: BoundTerm | None = None
+        self,
+        column: Column,
+        execute: Execute,
+        *,
+        reads: bool = False,
+        term: BoundTerm | None = None,
+        sign: int = 0,
     ) -> None:
+        self.sign = sign
         self.column = column
         self.execute = execute
         self.reads = reads
@@ -409,7 +417,8 @@ def _counter(
         if sum_ is not None:
             return set_term(column, sum_)
         raise InvalidRequest(f"Invalid operation ({assignment}) for non counter column {column.name}")
-    evaluate = prepare(assignment.value, spec, context).evaluate
+    term = prepare(assignment.value, spec, context)
+    evaluate = term.evaluate
 
     def add(row: RowBuilder, parameters: UpdateParameters) -> None:
         value = evaluate(parameters.values, parameters.options)
@@ -426,7 +435,7 @@ def _counter(
             )
         parameters.counters.append((column, sign * delta))
 
-    return Operation(column, add)
+    return Operation(column, add, term=term, sign=sign)
 
 
 def _assign_element(

@@ -115,6 +115,7 @@ def _maker(update: ModificationPlan) -> Make | None:
     if (
         modification.kind is ModificationKind.DELETE
         or keys.normalizes
+        or update.is_counter
         or update.table.options.default_time_to_live
         or len({operation.column.id for operation in operations}) < len(operations)
         or any(each.term is None or each.column.kind is not ColumnKind.REGULAR for each in operations)

@@ -21,7 +21,7 @@ from ourodb.cql.analysis.operations import CellIds, UpdateParameters
 from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.recipes import recipe_of_write
+from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UNSET, Value
@@ -175,6 +175,8 @@ class ModificationPlan:
         changes_lists: their elements may be added or removed, twice if it is carried out twice.
         wishes: its USING TIMESTAMP only says where it stands among the statements of a batch: a leader gives the time.
         recipe: of a plain row, or None.
+        recipe_if_applied: of the row that it writes if its conditions hold, or None.
+        increments: the recipe of an update of one row's counters, or None.
         source: the text, and the keyspace for names that have none, of which a leader makes the same plan. In a batch
             that is one text, only the first statement has it, and stands for all.
         tally: counts its executions; set by the code that runs it for clients.
@@ -185,11 +187,13 @@ class ModificationPlan:
         "_partition_terms",
         "called",
         "changes_lists",
+        "increments",
         "keys",
         "modification",
         "partition_key_indexes",
         "reads",
         "recipe",
+        "recipe_if_applied",
         "source",
         "table",
         "tally",
@@ -214,8 +218,13 @@ class ModificationPlan:
             for operation in modification.operations
         )
         keyspace = context.schema.keyspaces.get(self.table.keyspace)
-        self.wishes = modification.timestamp is not None and keyspace is not None and keyspace.has_leaders
-        self.recipe = None if self.wishes else recipe_of_write(modification, keys, len(self.variables))
+        has_leaders = keyspace is not None and keyspace.has_leaders
+        self.wishes = modification.timestamp is not None and has_leaders
+        recipe = None if self.wishes else recipe_of_write(modification, keys, len(self.variables))
+        self.recipe = None if modification.is_conditional or self.table.is_counter else recipe
+        self.recipe_if_applied = recipe if modification.is_conditional else None
+        counts = self.table.is_counter and modification.kind is ModificationKind.UPDATE and not has_leaders
+        self.increments = IncrementRecipe(recipe, modification) if counts and recipe is not None else None
 
     @property
     def is_conditional(self) -> bool:

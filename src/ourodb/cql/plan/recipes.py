@@ -2,20 +2,48 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ourodb import limits
 from ourodb.cql.analysis.bound import BoundTerm, Constant, Marker
 from ourodb.cql.analysis.modifications import Modification, ModificationKind
+from ourodb.cql.analysis.operations import LONG_MIN
 from ourodb.cql.plan.recipe import DELETE, INSERT, READ, UPDATE, Recipe
 from ourodb.schema.model import ColumnKind
 from ourodb.storage.keys import TableKeys, composite_position, single_position
+from ourodb.storage.record import UniformShape, is_plain
 
 if TYPE_CHECKING:
     from ourodb.cql.plan.recipe import Source
 
 _KINDS = {ModificationKind.INSERT: INSERT, ModificationKind.UPDATE: UPDATE, ModificationKind.DELETE: DELETE}
+
+
+class IncrementRecipe:
+    """An UPDATE that adds to counters of one row.
+
+    Attributes:
+        recipe: makes a mutation whose cells hold the amounts. It is never stored: ``deltas`` reads its record.
+    """
+
+    __slots__ = ("_amounts", "_offset", "_signs", "recipe")
+
+    def __init__(self, recipe: Recipe, modification: Modification) -> None:
+        self.recipe = recipe
+        self._signs = sorted([(each.column.id, each.sign) for each in modification.operations])
+        self._offset = UniformShape([column_id for column_id, _ in self._signs]).values_offset
+        self._amounts = struct.Struct(">" + "4xq" * len(self._signs))
+
+    def deltas(self, record: bytes) -> dict[int, int] | None:
+        """Return what is added, by column id. Returns None if an amount is null, unset, empty or can't be negated."""
+        if not is_plain(record) or len(record) != self._offset + self._amounts.size:
+            return None
+        amounts = self._amounts.unpack_from(record, self._offset)
+        if LONG_MIN in amounts:
+            return None
+        return {column_id: sign * amounts[at] for at, (column_id, sign) in enumerate(self._signs)}
 
 
 def recipe_of_read(
@@ -26,11 +54,14 @@ def recipe_of_read(
 
 
 def recipe_of_write(modification: Modification, keys: TableKeys, markers: int) -> Recipe | None:
-    """Return the recipe of a statement that deletes a row, or sets simple columns of it; else None."""
+    """Return the recipe of a statement that deletes a row, or sets simple columns of it; else None.
+
+    The recipe ignores conditions, and takes the amount of an increment for the counter's value.
+    """
     key, kind = modification.key, _KINDS[modification.kind]
     if key is None or key.clustering is None or keys.normalizes:
         return None
-    if modification.is_conditional or keys.table.is_counter or (kind == DELETE and modification.operations):
+    if kind == DELETE and modification.operations:
         return None
     cells: dict[int, BoundTerm] = {}
     for operation in modification.operations:

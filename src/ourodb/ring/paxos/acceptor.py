@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from ourodb import limits
 from ourodb.errors import RequestError
 from ourodb.peer.messages import Verb
-from ourodb.ports import MICROS, Clock, Link, NodeId, Store, Write, value_of
+from ourodb.ports import MICROS, Clock, Later, Link, NodeId, Store, Write
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.reads import SlicesCommand, decode_command
@@ -37,9 +37,10 @@ from ourodb.ring.paxos.ballots import (
     settled_before,
     with_origin,
 )
-from ourodb.storage.chunk import Chunk, read_slices
+from ourodb.storage.chunk import Chunk, read_row, read_slices
 from ourodb.storage.clearing import Clearing
 from ourodb.storage.families import METADATA, PAXOS
+from ourodb.storage.keys import LAST
 from ourodb.storage.mutation import Mutation, decode_mutation
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows
@@ -224,7 +225,8 @@ class Acceptor:
         self._writes.run(step, done, sync=True, again=again)
 
     def _load(self, key: bytes) -> PaxosState:
-        found = value_of(self._store, METADATA, key)
+        found = self._store.get(METADATA, key)
+        assert not isinstance(found, Later)
         state = PaxosState() if found is None else decode_state(found)
         state.promised = max(state.promised, (self.forgotten_us, 0))
         return state
@@ -265,7 +267,18 @@ class Acceptor:
 def _read(request: Prepare, rows: Rows) -> Chunk | Wait:
     """Read the rows that a prepare asks for."""
     command, _ = decode_command(Verb.READ_SLICES, request.read, rows)
-    if not request.is_whole or not isinstance(command, SlicesCommand):
+    if not isinstance(command, SlicesCommand):
+        return command.run()
+    if len(command.slices) == 1:
+        start, end = command.slices[0]
+        # A get costs less than a scan. A serial read may name a prefix of the clustering key; a condition can't.
+        is_row = request.is_whole if start else not command.rows.table.clustering
+        if is_row and end == start + LAST and not command.rows.is_multicell:
+            row = read_row(command.rows, command.position, start)
+            # The scan reads a row that isn't in memory. During a wait the partition might move.
+            if not isinstance(row, Wait):
+                return Chunk([] if row is None else [row])
+    if not request.is_whole:
         return command.run()
     return read_slices(
         command.rows,

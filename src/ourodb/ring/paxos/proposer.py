@@ -459,7 +459,8 @@ class Proposer:
         # again could keep two proposers busy for ever.
         missed = newest.proposal if lagging else None
         try:
-            chunks = [decode_chunk(promise.chunk) for promise in promises.values()]
+            distinct = {promise.chunk: None for promise in promises.values()}
+            chunks = [decode_chunk(chunk) for chunk in distinct]
             if missed:
                 # A node that gains the range may know of a commit before it has the rows.
                 chunks.append(Chunk([decode_mutation(missed)[0]], None))
@@ -600,8 +601,8 @@ class Proposer:
         route = writing.routing.present(self._route, self._position)
         try:
             need, done = route.write_need(level), then
-        except Unavailable as unavailable:
-            unmet = WriteTimeout(level, 0, unavailable.required, "CAS")
+        except Unavailable as too_few:
+            unmet = WriteTimeout(level, 0, too_few.required, "CAS")
             need, done = route.write_need(Consistency.ANY), lambda error: then(unmet)
         return WriteOperation(writing, mutation, route, need, "CAS", done, written_at_us=self._origin[0])
 

@@ -1,0 +1,186 @@
+"""Carries out conditional statements on the ring: a round of Paxos, or one step where this node is the only replica.
+
+``coordinator.cas`` says what to read, and decides. A refusal may have to show a row that wasn't read; another round
+then reads that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from ourodb import limits
+from ourodb.coordinator.cas import Bound, CasDecision, ConditionalWrites
+from ourodb.coordinator.coordinator import Coordinator
+from ourodb.cql.plan.options import ExecuteOptions
+from ourodb.cql.wire.codes import LOCAL_SERIAL
+from ourodb.errors import CasWriteUnknown, InvalidRequest, OuroError, RequestError
+from ourodb.ranges.transactions.gateway import OnOutcome
+from ourodb.ranges.write_messages import Outcome
+from ourodb.replication.consistency import misuse_of_commit, unavailable
+from ourodb.replication.replica.reads import SlicesCommand
+from ourodb.replication.replica.writes import as_request_error
+from ourodb.ring.paxos.context import PaxosContext
+from ourodb.ring.paxos.proposer import Decision, Proposer
+from ourodb.schema.model import Table
+from ourodb.storage.chunk import Chunk, beyond, rows_of
+from ourodb.storage.keys import ALL_ROWS, Slice
+from ourodb.storage.mutation import Mutation
+from ourodb.storage.row import Wait
+from ourodb.storage.rows import TableRows
+
+
+@dataclass(slots=True)
+class ReadModifyWrite:
+    """Statements that read what they change.
+
+    Attributes:
+        timestamp: of the whole batch, or None.
+        batch_kind: None if they are no batch.
+        check_current: raises Outdated if the schema has changed under the statements.
+        done: the outcome's one row, if it has any, is the body of the client's RESULT.
+    """
+
+    bound: Sequence[Bound]
+    options: ExecuteOptions
+    timestamp: int | None
+    batch_kind: int | None
+    check_current: Callable[[], None]
+    done: OnOutcome
+
+    @property
+    def in_batch(self) -> bool:
+        """Whether the statements came as a batch."""
+        return self.batch_kind is not None
+
+
+class CasRound:
+    """One attempt to decide the statements of a request."""
+
+    __slots__ = (
+        "_conditional", "_coordinator", "_decision", "_partitions", "_paxos", "_read", "_request", "_unread", "_writes",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        conditional: ConditionalWrites,
+        paxos: PaxosContext,
+        request: ReadModifyWrite,
+        unread: Sequence[Slice],
+    ) -> None:
+        """
+        Args:
+            unread: rows that an attempt before lacked, to be read instead of those that are named.
+        Raises:
+            InvalidRequest: as ``ConditionalWrites.reads``.
+        """
+        self._coordinator = coordinator
+        self._conditional = conditional
+        self._paxos = paxos
+        self._writes = paxos.writing.writes
+        self._request = request
+        self._unread = unread
+        self._read = conditional.reads(request.bound, request.options)
+        self._partitions: list[Mutation] = []
+        """What a quorum has stored."""
+        self._decision: CasDecision | None = None
+        """Of the only replica."""
+
+    def start(self) -> None:
+        """Raises a RequestError only if nothing was begun."""
+        read, options = self._read, self._request.options
+        serial, level = options.serial_consistency, options.consistency
+        route = self._coordinator.route_of(read.table.keyspace, read.position)
+        misuse = misuse_of_commit(level, route.keyspace)
+        if misuse is not None:
+            raise misuse
+        if route.alone:
+            required = route.electorates(local_only=serial == LOCAL_SERIAL)[0].required
+            if required > 1:
+                raise unavailable(serial, required, 1)
+            route.write_need(level)
+            self._writes.run_once(self._step, self._stepped, CasWriteUnknown(serial, 0, 1), self._start_anew)
+            return
+        rows_max = limits.CHUNK_ROWS_MAX if self._unread else read.rows_max
+        rows, slices = self._writes.rows.of(read.table), self._unread or read.slices
+        command = SlicesCommand(rows, read.position, slices, options.now_s, rows_max=rows_max)
+        Proposer(
+            self._paxos,
+            route,
+            command,
+            self._decide,
+            self._decided,
+            serial_level=serial,
+            level=level,
+            is_read=False,
+        ).start()
+
+    def _start_anew(self, unread: Sequence[Slice] = ()) -> None:
+        self._request.check_current()
+        CasRound(self._coordinator, self._conditional, self._paxos, self._request, unread).start()
+
+    def _decided(self, decision: object, error: RequestError | None) -> None:
+        request = self._request
+        if error is not None:
+            request.done(error)
+            return
+        assert isinstance(decision, CasDecision)
+        if decision.again is None:
+            request.done(Outcome((self._conditional.body(decision, request.options.version),)))
+            return
+        try:
+            self._start_anew(decision.again)
+        except OuroError as problem:
+            request.done(as_request_error(problem))
+
+    # Through Paxos
+
+    def _decide(self, chunk: Chunk, timestamp: int) -> Decision:
+        request = self._request
+        request.check_current()
+        self._partitions = chunk.partitions
+        decision = self._conditional.decide(
+            request.bound,
+            request.options,
+            timestamp,
+            self._rows_of,
+            self._left_of(chunk),
+            in_batch=request.in_batch,
+            position=self._read.position,
+        )
+        assert not isinstance(decision, Wait)
+        return Decision(decision.mutation, decision)
+
+    def _rows_of(self, table: Table) -> TableRows:
+        return rows_of(self._writes.rows.of(table), self._partitions)
+
+    def _left_of(self, chunk: Chunk) -> Sequence[Slice]:
+        """Return the slices that may still hold the partition's first row."""
+        read = self._read
+        if self._unread or read.rows_max == 1:
+            return () if chunk.end is None else beyond(self._unread or read.slices, chunk.end[1])
+        if chunk.end is not None:
+            raise InvalidRequest("The rows that the conditions are about are too many, or too large")
+        return ALL_ROWS if read.shows_first else ()
+
+    # On the only replica
+
+    def _step(self) -> Wait | None:
+        read, paxos = self._read, self._paxos
+        return paxos.acceptor.decide_alone(
+            read.table.incarnation, read.position, paxos.next_ballot, self._decide_here
+        )
+
+    def _decide_here(self, timestamp: int) -> Mutation | Wait | None:
+        request = self._request
+        decision = self._conditional.decide(
+            request.bound, request.options, timestamp, in_batch=request.in_batch, position=self._read.position
+        )
+        if isinstance(decision, Wait):
+            return decision
+        self._decision = decision
+        return decision.mutation
+
+    def _stepped(self, error: RequestError | None) -> None:
+        self._decided(self._decision, error)
