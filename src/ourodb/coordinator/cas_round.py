@@ -7,7 +7,6 @@ then reads that.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 
 from ourodb import limits
 from ourodb.coordinator.cas import Bound, CasDecision, ConditionalWrites
@@ -30,7 +29,6 @@ from ourodb.storage.row import Wait
 from ourodb.storage.rows import TableRows
 
 
-@dataclass(slots=True)
 class ReadModifyWrite:
     """Statements that read what they change.
 
@@ -41,17 +39,24 @@ class ReadModifyWrite:
         done: the outcome's one row, if it has any, is the body of the client's RESULT.
     """
 
-    bound: Sequence[Bound]
-    options: ExecuteOptions
-    timestamp: int | None
-    batch_kind: int | None
-    check_current: Callable[[], None]
-    done: OnOutcome
+    __slots__ = ("batch_kind", "bound", "check_current", "done", "in_batch", "options", "timestamp")
 
-    @property
-    def in_batch(self) -> bool:
-        """Whether the statements came as a batch."""
-        return self.batch_kind is not None
+    def __init__(
+        self,
+        bound: Sequence[Bound],
+        options: ExecuteOptions,
+        timestamp: int | None,
+        batch_kind: int | None,
+        check_current: Callable[[], None],
+        done: OnOutcome,
+    ) -> None:
+        self.bound = bound
+        self.options = options
+        self.timestamp = timestamp
+        self.batch_kind = batch_kind
+        self.in_batch = batch_kind is not None
+        self.check_current = check_current
+        self.done = done
 
 
 class CasRound:
