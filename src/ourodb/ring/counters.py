@@ -185,7 +185,7 @@ class Counters:
 
         Unless they are none, ``done`` gets their outcome in a later pass. The others have had no effect.
         """
-        if not route.reads_here or level == Consistency.ANY:
+        if route.range is not None or not route.reads_here or level == Consistency.ANY:
             return 0
         try:
             unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
