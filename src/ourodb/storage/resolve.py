@@ -264,6 +264,8 @@ def live_shards(row: Row | None, shadowed: int) -> dict[int, bytes]:
         return {}
     if row.deletion is not None:
         shadowed = max(shadowed, row.deletion[0])
+    if shadowed == NEVER:
+        return {column_id: cell[3] for column_id, cell in row.cells.items() if cell[1] == COUNTER}
     return {
         column_id: left
         for column_id, cell in row.cells.items()
