@@ -24,16 +24,6 @@ class SimClock:
         drift_ppm: parts per million that it runs fast; negative if it runs slow.
     """
 
-    __slots__ = (
-        "_local_ns",
-        "_loop",
-        "_mark_local_ns",
-        "_mark_ns",
-        "_read_ns",
-        "_wall_ahead_us",
-        "drift_ppm",
-    )
-
     def __init__(self, loop: Loop, *, drift_ppm: int = 0, offset_us: int = 0, uptime_ns: int = 0) -> None:
         """``offset_us`` is the wall clock's error, ``uptime_ns`` the monotonic clock's first reading."""
         self._loop = loop
@@ -54,11 +44,6 @@ class SimClock:
         if self._loop.now_ns == self._read_ns:
             return self._wall_ahead_us + self._local_ns // 1000
         return self._wall_ahead_us + self.monotonic_ns() // 1000
-
-    @property
-    def offset_us(self) -> int:
-        """The wall clock's current error."""
-        return self.wall_us() - EPOCH_US - self._loop.now_ns // 1000
 
     def real_ns(self, local_ns: int) -> int:
         """Return the virtual time in which this clock advances by ``local_ns``."""

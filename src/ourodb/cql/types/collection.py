@@ -18,15 +18,14 @@ from itertools import islice
 from operator import lt
 from typing import Any, Final
 
-from ourodb.cql.types.base import MARSHAL, CqlType, Options, not_a_value, options_of, short
+from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short
 from ourodb.cql.types.ordered import (
-    EMPTY,
     EMPTY_BYTES,
     END,
     END_BYTES,
     VALUE,
     VALUE_BYTES,
-    bad_marker,
+    decode_empty,
 )
 from ourodb.errors import InvalidRequest
 from ourodb.limits import SLICE_UNITS_MAX
@@ -46,10 +45,8 @@ class CollectionType(CqlType):
         element: type of the elements of a list or set, of the values of a map: what its cells hold.
     """
 
-    __slots__ = ("element",)
-
     def __init__(
-        self, kind: str, marshal_class: str, parts: tuple[CqlType, ...], options: Options, frozen: bool
+        self, kind: str, marshal_class: str, code: int, parts: tuple[CqlType, ...], frozen: bool
     ) -> None:
         if frozen:
             parts = tuple(part.frozen() for part in parts)
@@ -61,7 +58,7 @@ class CollectionType(CqlType):
             cql_name=f"frozen<{kind}<{names}>>" if frozen else f"{kind}<{names}>",
             class_name=f"{MARSHAL}FrozenType({bare})" if frozen else full,
             bare_class_name=bare,
-            options=options,
+            option=short(code) + b"".join(part.option for part in parts),
             is_multicell=not frozen,
             is_collection=True,
             allows_empty=False,
@@ -76,8 +73,6 @@ class CollectionType(CqlType):
 
 class _SequenceType(CollectionType):
     """What lists and sets share."""
-
-    __slots__ = ()
 
     _kind: str
     _brackets: str
@@ -122,18 +117,15 @@ class _SequenceType(CollectionType):
         return VALUE_BYTES + b"".join(elements) + END_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            decode = self.element.decode_ordered
-            elements = []
-            offset += 1
-            while buf[offset] != END:
-                element, offset = decode(buf, offset)
-                elements.append(element)
-            return join_collection(elements), offset + 1
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        decode = self.element.decode_ordered
+        elements = []
+        offset += 1
+        while buf[offset] != END:
+            element, offset = decode(buf, offset)
+            elements.append(element)
+        return join_collection(elements), offset + 1
 
     def _encode_elements(self, obj: Any) -> list[bytes]:
         if isinstance(obj, (str, bytes, Mapping)) or not isinstance(obj, Iterable):
@@ -144,13 +136,11 @@ class _SequenceType(CollectionType):
 class ListType(_SequenceType):
     """Objects: any iterable in, list out."""
 
-    __slots__ = ()
-
     _kind = "list"
     _brackets = "[]"
 
     def __init__(self, element: CqlType, *, frozen: bool = False) -> None:
-        super().__init__("list", "ListType", (element,), options_of(short(0x20), (element,)), frozen)
+        super().__init__("list", "ListType", 0x20, (element,), frozen)
 
     def frozen(self) -> ListType:
         return ListType(self.element, frozen=True) if self.is_multicell else self
@@ -167,13 +157,11 @@ class ListType(_SequenceType):
 class SetType(_SequenceType):
     """Objects: any iterable in, list in type order out."""
 
-    __slots__ = ()
-
     _kind = "set"
     _brackets = "{}"
 
     def __init__(self, element: CqlType, *, frozen: bool = False) -> None:
-        super().__init__("set", "SetType", (element,), options_of(short(0x22), (element,)), frozen)
+        super().__init__("set", "SetType", 0x22, (element,), frozen)
 
     def frozen(self) -> SetType:
         return SetType(self.element, frozen=True) if self.is_multicell else self
@@ -207,10 +195,8 @@ class MapType(CollectionType):
         key: type of the keys. That of the values is ``element``.
     """
 
-    __slots__ = ("key",)
-
     def __init__(self, key: CqlType, value: CqlType, *, frozen: bool = False) -> None:
-        super().__init__("map", "MapType", (key, value), options_of(short(0x21), (key, value)), frozen)
+        super().__init__("map", "MapType", 0x21, (key, value), frozen)
         self.key: CqlType = key.frozen() if frozen else key
 
     def frozen(self) -> MapType:
@@ -286,19 +272,16 @@ class MapType(CollectionType):
         return VALUE_BYTES + b"".join(entries) + END_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            decode_key, decode_value = self.key.decode_ordered, self.element.decode_ordered
-            entries = []
-            offset += 1
-            while buf[offset] != END:
-                key, offset = decode_key(buf, offset)
-                element, offset = decode_value(buf, offset)
-                entries.append((key, element))
-            return join_map(entries), offset + 1
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        decode_key, decode_value = self.key.decode_ordered, self.element.decode_ordered
+        entries = []
+        offset += 1
+        while buf[offset] != END:
+            key, offset = decode_key(buf, offset)
+            element, offset = decode_value(buf, offset)
+            entries.append((key, element))
+        return join_map(entries), offset + 1
 
 
 def split_collection(value: bytes, kind: str = "list") -> list[bytes]:

@@ -13,14 +13,13 @@ from ourodb.cql.types import civil
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value, quote_string
 from ourodb.cql.types.ordered import (
     COMPLEMENT,
-    EMPTY,
     EMPTY_BYTES,
     EMPTY_DESC,
     EMPTY_DESC_BYTES,
     VALUE,
     VALUE_DESC,
-    bad_marker,
     cut_short,
+    decode_empty,
 )
 from ourodb.cql.types.zones import AMBIGUOUS
 from ourodb.errors import InvalidRequest
@@ -50,18 +49,6 @@ class FixedIntegerType(SimpleType):
     Attributes:
         least, greatest: range of the objects.
     """
-
-    __slots__ = (
-        "_firsts",
-        "_firsts_desc",
-        "_heads",
-        "_heads_desc",
-        "_is_signed",
-        "_length",
-        "_size",
-        "greatest",
-        "least",
-    )
 
     wrong_length: ClassVar[str] = "Expected {length} or 0 byte int ({found})"
 
@@ -100,15 +87,12 @@ class FixedIntegerType(SimpleType):
         return EMPTY_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            end = offset + self._size
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            return self._firsts[buf[offset + 1]] + buf[offset + 2 : end], end
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        end = offset + self._size
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        return self._firsts[buf[offset + 1]] + buf[offset + 2 : end], end
 
     def encode_ordered_desc(self, value: bytes) -> bytes:
         if value:
@@ -116,15 +100,12 @@ class FixedIntegerType(SimpleType):
         return EMPTY_DESC_BYTES
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE_DESC:
-            end = offset + self._size
-            if end > len(buf):
-                raise cut_short(buf, offset)
-            return self._firsts_desc[buf[offset + 1]] + buf[offset + 2 : end].translate(COMPLEMENT), end
-        if marker == EMPTY_DESC:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE_DESC:
+            return decode_empty(buf, offset, EMPTY_DESC)
+        end = offset + self._size
+        if end > len(buf):
+            raise cut_short(buf, offset)
+        return self._firsts_desc[buf[offset + 1]] + buf[offset + 2 : end].translate(COMPLEMENT), end
 
     def compare(self, left: bytes, right: bytes) -> int:
         if left == right:
@@ -152,26 +133,22 @@ class FixedIntegerType(SimpleType):
 
 
 class TinyIntType(FixedIntegerType):
-    __slots__ = ()
     wrong_length = "Expected 1 byte for a tinyint ({found})"
 
 
 class SmallIntType(FixedIntegerType):
-    __slots__ = ()
     wrong_length = "Expected 2 bytes for a smallint ({found})"
 
 
 class BigIntType(FixedIntegerType):
     """bigint and counter."""
 
-    __slots__ = ()
     wrong_length = "Expected 8 or 0 byte long ({found})"
 
 
 class TimestampType(FixedIntegerType):
     """Objects: milliseconds since the Unix epoch."""
 
-    __slots__ = ()
     wrong_length = "Expected 8 or 0 byte long for date ({found})"
 
     def parse(self, text: str) -> bytes:
@@ -196,7 +173,6 @@ class TimestampType(FixedIntegerType):
 class DateType(FixedIntegerType):
     """Objects: days, unsigned, with the Unix epoch at 2**31."""
 
-    __slots__ = ()
     wrong_length = "Expected 4 byte long for date ({found})"
 
     def parse(self, text: str) -> bytes:
@@ -228,7 +204,6 @@ class DateType(FixedIntegerType):
 class TimeType(FixedIntegerType):
     """Objects: nanoseconds since midnight."""
 
-    __slots__ = ()
     wrong_length = "Expected 8 byte long for time ({found})"
 
     def encode(self, obj: Any) -> bytes:
@@ -271,11 +246,11 @@ def _hint(text: str) -> str:
     return f": {name} stands for several time zones; name a place, as in Europe/London, or the offset, as in +01:00"
 
 
-TINYINT: Final = TinyIntType("tinyint", "ByteType", 0x14, 1, since=4, allows_empty=False)
-SMALLINT: Final = SmallIntType("smallint", "ShortType", 0x13, 2, since=4, allows_empty=False)
+TINYINT: Final = TinyIntType("tinyint", "ByteType", 0x14, 1, allows_empty=False)
+SMALLINT: Final = SmallIntType("smallint", "ShortType", 0x13, 2, allows_empty=False)
 INT: Final = FixedIntegerType("int", "Int32Type", 0x09, 4)
 BIGINT: Final = BigIntType("bigint", "LongType", 0x02, 8)
 COUNTER: Final = BigIntType("counter", "CounterColumnType", 0x05, 8, is_counter=True)
 TIMESTAMP: Final = TimestampType("timestamp", "TimestampType", 0x0B, 8)
-DATE: Final = DateType("date", "SimpleDateType", 0x11, 4, signed=False, since=4, allows_empty=False)
-TIME: Final = TimeType("time", "TimeType", 0x12, 8, signed=False, since=4, allows_empty=False)
+DATE: Final = DateType("date", "SimpleDateType", 0x11, 4, signed=False, allows_empty=False)
+TIME: Final = TimeType("time", "TimeType", 0x12, 8, signed=False, allows_empty=False)
