@@ -45,7 +45,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -113,7 +113,7 @@ class Phase(IntEnum):
     COMMITTING = 4
 
 
-class Decision(NamedTuple):
+class Decision:
     """A statement's outcome, given the rows that it read.
 
     Attributes:
@@ -121,8 +121,11 @@ class Decision(NamedTuple):
         result: for the client, once the mutation is chosen.
     """
 
-    mutation: Mutation | None
-    result: object
+    __slots__ = ("mutation", "result")
+
+    def __init__(self, mutation: Mutation | None, result: object) -> None:
+        self.mutation = mutation
+        self.result = result
 
 
 Decide = Callable[[Chunk, int], Decision]
