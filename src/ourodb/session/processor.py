@@ -186,6 +186,7 @@ class QueryProcessor:
             self._signposts,
             rows,
             clock,
+            ports.random,
         )
         self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)
