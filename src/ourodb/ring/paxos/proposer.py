@@ -45,7 +45,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -113,7 +113,7 @@ class Phase(IntEnum):
     COMMITTING = 4
 
 
-class Decision(NamedTuple):
+class Decision:
     """A statement's outcome, given the rows that it read.
 
     Attributes:
@@ -121,8 +121,11 @@ class Decision(NamedTuple):
         result: for the client, once the mutation is chosen.
     """
 
-    mutation: Mutation | None
-    result: object
+    __slots__ = ("mutation", "result")
+
+    def __init__(self, mutation: Mutation | None, result: object) -> None:
+        self.mutation = mutation
+        self.result = result
 
 
 Decide = Callable[[Chunk, int], Decision]
@@ -459,7 +462,8 @@ class Proposer:
         # again could keep two proposers busy for ever.
         missed = newest.proposal if lagging else None
         try:
-            chunks = [decode_chunk(promise.chunk) for promise in promises.values()]
+            distinct = {promise.chunk: None for promise in promises.values()}
+            chunks = [decode_chunk(chunk) for chunk in distinct]
             if missed:
                 # A node that gains the range may know of a commit before it has the rows.
                 chunks.append(Chunk([decode_mutation(missed)[0]], None))
@@ -600,8 +604,8 @@ class Proposer:
         route = writing.routing.present(self._route, self._position)
         try:
             need, done = route.write_need(level), then
-        except Unavailable as unavailable:
-            unmet = WriteTimeout(level, 0, unavailable.required, "CAS")
+        except Unavailable as too_few:
+            unmet = WriteTimeout(level, 0, too_few.required, "CAS")
             need, done = route.write_need(Consistency.ANY), lambda error: then(unmet)
         return WriteOperation(writing, mutation, route, need, "CAS", done, written_at_us=self._origin[0])
 
