@@ -42,6 +42,8 @@ DELETED_SHARE: Final = 0.001
 """Of the rows of a table that has one in each partition."""
 WARM_UP_SHARE: Final = 0.1
 """Of a turn's requests."""
+TABLES: Final = {"kv": "kv", "unprepared": "kv", "range": "wide", "batch": "appended"}
+"""Of each workload."""
 
 KV: Final = Options(keyspace="small", connections=4, in_flight=64, timeout_s=30.0)
 RING: Final = replace(KV, connections=6, in_flight=43)
@@ -72,15 +74,20 @@ ROWS: Final = {
     "slices": Row(replace(KV, workload="range", reads=1.0), 5_000),
     "inserts": Row(replace(KV, reads=0.0), 50_000),
     "1kib": Row(replace(KV, keyspace="large", row_bytes=1024, reads=0.0), 25_000),
+    "unprepared": Row(replace(KV, workload="unprepared", reads=0.0), 40_000),
+    "unprepared-reads": Row(replace(KV, workload="unprepared", reads=1.0), 40_000),
+    "batches": Row(replace(KV, workload="batch", reads=0.0), 10_000),
     "ring-reads": Row(replace(RING, reads=1.0), 20_000, 3),
     "ring-inserts": Row(replace(RING, reads=0.0), 20_000, 3),
+    "ring-batches": Row(replace(RING, workload="batch", reads=0.0), 4_000, 3),
     "group-reads": Row(replace(GROUP, reads=1.0), 20_000, 3, "group"),
     "group-inserts": Row(replace(GROUP, reads=0.0), 15_000, 3, "group"),
     "led-reads": Row(replace(LED, reads=1.0), 20_000, 3, "group", has_leaders=True),
     "led-inserts": Row(replace(LED, reads=0.0), 15_000, 3, "group", has_leaders=True),
+    "led-batches": Row(replace(LED, workload="batch", reads=0.0), 3_000, 3, "group", has_leaders=True),
 }
 """``ring`` is three nodes with three replicas at QUORUM; ``group`` the same with an fsync before each acknowledgement;
-``led`` that in a keyspace with leaders."""
+``led`` that in a keyspace with leaders. A batch appends ten rows to one partition."""
 
 
 class Side:
@@ -100,13 +107,14 @@ class Side:
             options = replace(options, replication=f"{options.replication} AND consistency = 'global'")
         if variant == "roles":
             options = replace(options, user=USER[0], password=USER[1])
-        table = (options.keyspace, "kv" if options.workload == "kv" else "wide")
+        table = (options.keyspace, TABLES[options.workload])
         if table not in self._filled:
             create(options)
             if variant == "roles":
                 _grant(options)
-            # The preload of a scan fills the same table sooner.
-            fill(self.server, options if options.workload == "kv" else replace(options, workload="scan"))
+            if table[1] != "appended":
+                # The preload of a scan fills the same table sooner.
+                fill(self.server, replace(options, workload="kv" if table[1] == "kv" else "scan"))
             self._filled.add(table)
         if variant == "deletions" and table not in self._deleted:
             ask(options, *_deletions(options))
@@ -123,11 +131,11 @@ def _grant(options: Options) -> None:
 
 
 def _deletions(options: Options) -> list[str]:
-    if options.workload == "kv":
+    if TABLES[options.workload] == "kv":
         keys = range(0, options.keys, round(1 / DELETED_SHARE))
         return [f"DELETE FROM {options.keyspace}.kv WHERE key = {key}" for key in keys]
     partitions, middle = options.keys // options.rows_per_partition, options.rows_per_partition // 2
-    delete = f"DELETE FROM {options.keyspace}.wide WHERE partition ="
+    delete = f"DELETE FROM {options.keyspace}.{TABLES[options.workload]} WHERE partition ="
     return [
         f"{delete} 0",
         *(f"{delete} {partition} AND row = {middle}" for partition in range(1, partitions)),

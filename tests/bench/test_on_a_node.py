@@ -90,6 +90,12 @@ def test_a_scan_counts_each_row_once_and_starts_again(
     assert missing(measured(replace(options, keys=450, preload=False), 4)) == 1
 
 
+def test_each_batch_appends_ten_rows(options: Options) -> None:
+    options = replace(options, workload="batch", keys=20, rows_per_partition=10, slice_rows=5, columns=2)
+    measured(replace(options, reads=0.0, preload=False), 7)
+    assert len(rows(options, "row", "appended")) == 70
+
+
 def test_counters_hold_every_addition(options: Options) -> None:
     options = replace(options, workload="counter", keys=10, reads=0.0)
     measured(options, 50)

@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.harness.messages import encode_batch
 from tests.harness.virtual_ring import PATIENCE_S, Ring
 
 from ourodb.cluster.gossip.features import RELEASE_3
@@ -20,8 +21,8 @@ from ourodb.cql.wire.client_messages import (
     encode_prepare,
     encode_query,
 )
-from ourodb.cql.wire.codes import EXECUTE, PREPARE, QUERY, Consistency
-from ourodb.cql.wire.requests import QueryParameters
+from ourodb.cql.wire.codes import BATCH, BATCH_LOGGED, EXECUTE, PREPARE, QUERY, Consistency
+from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
 from ourodb.session.bundles import Bundle, Bundles
 from ourodb.sim.stream import ClientEnd
 
@@ -96,6 +97,21 @@ class Pipeline:
     def query(self, text: str, values: Sequence[Any], level: int, **parameters: Any) -> int:
         said = QueryParameters(level, False, encoded(values), **parameters)
         return self.add(QUERY, encode_query(self.version, text, said))
+
+    def batch(
+        self,
+        statements: Iterable[tuple[str, Sequence[Any]]],
+        level: int,
+        kind: int = BATCH_LOGGED,
+        **parameters: Any,
+    ) -> int:
+        """Add a BATCH of prepared statements, each with its values."""
+        prepared = [
+            BatchStatement(None, self.prepared[text].statement_id, encoded(values))
+            for text, values in statements
+        ]
+        said = QueryParameters(level, False, [], **parameters)
+        return self.add(BATCH, encode_batch(self.version, Batch(kind, prepared, said)))
 
     def end_segment(self) -> None:
         self._unsent += self._protocol.take_outgoing()

@@ -18,7 +18,16 @@ from tests.harness.virtual_ring import HOLD, LOSE, PASS, Fate, Ring, everything_
 from ourodb import limits
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.connection import ServerConnection
-from ourodb.errors import InvalidRequest, ReadTimeout, RequestError, StoreDamaged, Unavailable, WriteTimeout
+from ourodb.errors import (
+    InvalidRequest,
+    ReadTimeout,
+    RequestError,
+    StoreDamaged,
+    Unauthorized,
+    Unavailable,
+    Unprepared,
+    WriteTimeout,
+)
 from ourodb.peer.messages import Verb
 from ourodb.ranges.transactions.recovery import Recovery
 from ourodb.sim import ouro
@@ -336,6 +345,108 @@ def test_metrics_and_the_audit_log_count_each_request_once(
     assert noted == [(INSERT, True)] * COUNT + [(SELECT, False)] * COUNT + [(SELECT, True)] * 2 * COUNT
 
 
+def test_unprepared_statements_form_bundles_and_are_audited_with_their_own_texts(
+    bundled: Bundled, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config_of = ouro.config_of
+    monkeypatch.setattr(ouro, "config_of", lambda machine: replace(config_of(machine), audit="statements"))
+    ring, keys, entries = new_ring(1), Keys(), []
+    pipeline = Pipeline(ring)
+    ring.node(0).processor.journal.write = entries.append
+    inserts = [(f"INSERT INTO ks.t (k, v) VALUES ({key}, 0x{key:08x})", ()) for key in keys.all]
+    selects = [(SELECT.replace("?", str(key)), ()) for key in keys.all]
+    bound = [(SELECT, key) for key in keys.keys]
+
+    def run(asked: list[Any], expected: list[Any]) -> list[int]:
+        entries.clear()
+        streams = [pipeline.query(text, values, Consistency.ONE) for text, values in asked]
+        pipeline.send()
+        assert pipeline.results(streams) == expected
+        assert sorted(entry["statement"] for entry in entries) == sorted(text for text, _ in asked)
+        return bundled.of(pipeline, streams)
+
+    for asked, expected in ((inserts, WRITTEN), (selects, keys.found), (bound, keys.found)):
+        run(asked, expected)
+        assert run(asked, expected) == TOGETHER
+    ring.machines[0].disk.conditions.later_one_in = 2
+    ring.machines[0].process.store._warm.clear()
+    assert set(run(selects, keys.found)) == {0, COUNT}
+
+
+def test_a_query_that_is_declined_later_keeps_its_keyspace(bundled: Bundled) -> None:
+    ring, keys = new_ring(3), Keys()
+    ring.done(
+        0, "CREATE KEYSPACE other WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
+    )
+    ring.done(0, TABLE.replace("ks.", "other."))
+    pipeline = Pipeline(ring)
+    assert pipeline.run(INSERT, keys.rows, Consistency.ALL) == WRITTEN
+
+    def start(before: str, after: str) -> list[int]:
+        pipeline.query(f"USE {before}", (), Consistency.ONE)
+        streams = [
+            pipeline.query(f"SELECT v FROM t WHERE k = {key}", (), Consistency.ALL) for key in keys.all
+        ]
+        pipeline.query(f"USE {after}", (), Consistency.ONE)
+        pipeline.send()
+        return streams
+
+    assert pipeline.results(start("ks", "other")) == keys.found
+    assert pipeline.results(start("other", "ks")) == [[]] * COUNT
+    ring.fate = fate_of(HOLD, Verb.READ_RANGE)
+    streams = start("ks", "other")
+    assert ring.world.run_until(lambda: bundled.of(pipeline, streams) == TOGETHER, 1)
+    ring.done(0, "ALTER TABLE ks.t ADD w int")
+    ring.let_in()
+    assert pipeline.results(streams) == keys.found
+    assert bundled.of(pipeline, streams) == [0] * COUNT
+    assert pipeline.session.keyspace == "other"
+
+
+@pytest.mark.parametrize("layout", [(1, False), (3, False), (3, True)])
+def test_batches_of_one_partition_form_a_bundle(
+    layout: tuple[int, bool], bundled: Bundled, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config_of = ouro.config_of
+    monkeypatch.setattr(ouro, "config_of", lambda machine: replace(config_of(machine), audit="statements"))
+    ring, keys, entries = new_ring(layout[0], has_leaders=layout[1]), Keys(), []
+    ring.done(0, "CREATE TABLE ks.w (k int, c int, v int, PRIMARY KEY (k, c))")
+    insert, delete = "INSERT INTO ks.w (k, c, v) VALUES (?, ?, 7)", "DELETE FROM ks.w WHERE k = ? AND c = ?"
+    pipeline, processor = Pipeline(ring), ring.node(0).processor
+    ring.done(0, "CREATE TABLE ks.counted (k int PRIMARY KEY, v counter)")
+    counting = "UPDATE ks.counted SET v = v + ? WHERE k = ?"
+    pipeline.prepare(insert, delete, counting)
+    processor.journal.write = entries.append
+
+    def run(rows: Callable[[int], list[Any]]) -> tuple[list[Any], list[int]]:
+        streams = [pipeline.batch(rows(key), Consistency.QUORUM) for key in keys.all]
+        pipeline.send()
+        return pipeline.results(streams), bundled.of(pipeline, streams)
+
+    def of_one_partition(key: int) -> list[Any]:
+        return [(insert, (key, 3)), (delete, (key, 2)), (insert, (key, 2)), (insert, (key, 1))]
+
+    assert run(of_one_partition) == (WRITTEN, TOGETHER)
+    text = f"BEGIN BATCH {insert}; {delete}; {insert}; {insert}; APPLY BATCH"
+    assert [entry["statement"] for entry in entries] == [text] * COUNT
+    assert sum(processor.tallies.batch.counts) == COUNT
+    found = pipeline.run("SELECT c, v FROM ks.w WHERE k = ?", keys.keys)
+    assert found == [[encoded((1, 7)), encoded((3, 7))]] * COUNT
+
+    assert run(lambda key: [(insert, (key, 1)), (insert, (key + 1, 1))]) == (WRITTEN, [0] * COUNT)
+    assert {type(error) for error in run(lambda key: [(counting, (bytes(8), key))] * 2)[0]} == {
+        InvalidRequest
+    }
+    forgotten = pipeline.prepared[delete].statement_id
+    processor.prepared.remove(forgotten)
+    assert {(type(error), error.statement_id) for error in run(of_one_partition)[0]} == {
+        (Unprepared, forgotten)
+    }
+    pipeline.prepare(delete)
+    pipeline.session.user = processor.user("nobody")
+    assert {type(error) for error in run(of_one_partition)[0]} == {Unauthorized}
+
+
 @pytest.mark.parametrize("layout", [(1, False), (3, False), (3, True)])
 def test_bundles_leave_no_garbage(rings: Any, layout: tuple[int, bool]) -> None:
     """As ``test_no_garbage`` has it for single requests."""
@@ -350,6 +461,8 @@ def test_bundles_leave_no_garbage(rings: Any, layout: tuple[int, bool]) -> None:
                 pipeline = pipelines[number % len(pipelines)]
                 assert pipeline.run(INSERT, keys.rows) == WRITTEN
                 assert pipeline.run(SELECT, keys.keys) == keys.found
+                pipeline.query(SELECT.replace("?", str(number)), (), Consistency.ONE)
+                pipeline.batch([(INSERT, keys.rows[0])] * 2, Consistency.QUORUM)
                 pipeline.run(SELECT, keys.keys, Consistency.ONE)
             left.append(gc.collect(0))
     finally:

@@ -1,10 +1,11 @@
-"""Two clusters with one seed get the same random requests; one of them has no recipes, and so no bundles.
+"""Two clusters with one seed get the same random requests; one of them has no recipes and no shapes, and so no bundles.
 
 If this fails, what a client reads or leaves behind depends on whether its requests arrived together.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
 from typing import Any
@@ -13,10 +14,11 @@ import pytest
 from tests.harness.pipelines import Bundled, Pipeline, settled_ring
 
 from ourodb.cql.plan import modification, select
-from ourodb.cql.wire.codes import ERROR, Consistency
+from ourodb.cql.wire.codes import BATCH_COUNTER, BATCH_LOGGED, BATCH_UNLOGGED, ERROR, Consistency
 from ourodb.cql.wire.primitives import UNSET
 from ourodb.errors import RequestError
 from ourodb.session.access.users import Anybody
+from ourodb.session.shapes import Shapes
 from ourodb.sim.clock import EPOCH_US
 from ourodb.sim.ouro import copies
 from ourodb.sim.tasks import MS, S
@@ -72,6 +74,22 @@ AT_THE_END = (
     *[f"SELECT * FROM ks.{table}" for table in ("flat", "wide", "found", "by_v")],
     *[f"SELECT * FROM ks.found WHERE w = '{text.decode()}'" for text in TEXTS],
 )
+FORMS = ("prepared", "literals", "values", "batch")
+"""A statement comes as an EXECUTE, as a QUERY with literals or with bound values, or in a BATCH with others."""
+ODD_LITERALS = (
+    "''",
+    "'it''s'",
+    "'1'",
+    "2147483648",
+    "-0",
+    "1.0",
+    "0x01",
+    "1 /* 2 */",
+    "(1)",
+    "'",
+    "?",
+    "1, 2",
+)
 KEYS = 12
 BURSTS = 12
 BURST_NS = 250 * MS
@@ -107,8 +125,9 @@ LAYOUTS = {
 class Player:
     """Sends what its seed says, at times that don't depend on the cluster, so that cells expire alike in both."""
 
-    def __init__(self, layout: Layout, seed: int) -> None:
+    def __init__(self, layout: Layout, seed: int, forms: Sequence[str]) -> None:
         self.layout = layout
+        self.forms = forms
         self.draw = Random(seed)
         self.ring = ring = settled_ring(layout.nodes, seed)
         replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {min(layout.nodes, 3)}}}"
@@ -164,6 +183,7 @@ class Player:
         for _ in range(8):
             texts = draw.choice([[*WRITES], [*READS]])
             usual, level, skips = draw.choice(texts), draw.choice(self.layout.levels), draw.random() < 0.7
+            form = draw.choice(self.forms)
             for _ in range(draw.randrange(2, 20)):
                 text = usual if draw.random() < 0.9 else draw.choice([*MARKERS, *WITHOUT_RECIPES])
                 values = [self.value(letter, read if text in READS else written) for letter in MARKERS[text]]
@@ -173,7 +193,17 @@ class Player:
                     parameters["timestamp_us"] = (
                         EPOCH_US + self.next_ns // 1_000 - 100_000 * draw.randrange(5)
                     )
-                if draw.random() < 0.02:
+                if form == "batch" and text not in READS:
+                    del parameters["page_size"]
+                    values = [(text, values), *self.others_in_batch(text, values, written)]
+                    kind = draw.choices((BATCH_LOGGED, BATCH_UNLOGGED, BATCH_COUNTER), (25, 25, 1))[0]
+                    stream = pipeline.batch(values, level, kind, **parameters)
+                elif form == "literals":
+                    literals = [self.literal(*pair) for pair in zip(MARKERS[text], values, strict=True)]
+                    stream = pipeline.query(
+                        text.replace("?", "{}").format(*literals), (), level, **parameters
+                    )
+                elif form == "values" or draw.random() < 0.02:
                     stream = pipeline.query(text, values, level, **parameters)
                 else:
                     stream = pipeline.execute(text, values, level, skips, **parameters)
@@ -191,6 +221,26 @@ class Player:
             return draw.choice((None, UNSET))
         return draw.choice({"k": keys, "c": range(3), "v": range(4), "t": (0, 1, 2, 100), "w": TEXTS}[letter])
 
+    def literal(self, letter: str, value: Any) -> str:
+        if isinstance(value, int):
+            return str(value)
+        if value in TEXTS:
+            return f"'{value.decode()}'"
+        # With leaders a key has to stay among those that the burst may touch.
+        return "null" if value is None or letter == "k" else self.draw.choice(ODD_LITERALS)
+
+    def others_in_batch(self, first: str, values: list[Any], keys: Any) -> list[tuple[str, list[Any]]]:
+        """Nearly all of them write the first one's partition, and many the same row."""
+        draw, key = self.draw, values[MARKERS[first].index("k")]
+        table = first.partition("ks.")[2].split()[0]
+        alike = [text for text in WRITES if f"ks.{table} " in text]
+        others = []
+        for _ in range(draw.randrange(5)):
+            text = draw.choice(alike if draw.random() < 0.98 else [*MARKERS])
+            own = [key] if draw.random() < 0.98 else keys
+            others.append((text, [self.value(letter, own) for letter in MARKERS[text]]))
+        return others
+
     def responses(self) -> list[Any]:
         return [
             (*asked, self.pipelines[index].responses[stream]) for (index, stream), asked in self.asked.items()
@@ -205,24 +255,25 @@ class Player:
 def cases() -> list[Any]:
     usual = ("one node", "three", "one leader")
     return [
-        pytest.param(name, seed, marks=() if seed == 1 and name in usual else pytest.mark.thorough)
+        pytest.param(name, seed, marks=() if seed == 2 and name in usual else pytest.mark.thorough)
         for name in LAYOUTS
-        for seed in (1, 2)
+        for seed in (1, 2, 3)
     ]
 
 
 @pytest.mark.parametrize(("name", "seed"), cases())
 def test_bundles_change_no_response_and_no_row(name: str, seed: int) -> None:
-    layout = LAYOUTS[name]
+    layout, forms = LAYOUTS[name], FORMS[:1] if seed == 1 else FORMS
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(modification, "recipe_of_write", lambda *_: None)
         patch.setattr(select, "recipe_of_read", lambda *_: None)
+        patch.setattr(Shapes, "find", lambda *_: None)
         unbundled = Bundled(patch)
-        ordinary = Player(layout, seed)
+        ordinary = Player(layout, seed, forms)
         ordinary.play(BURSTS)
     with pytest.MonkeyPatch.context() as patch:
         bundled = Bundled(patch)
-        player = Player(layout, seed)
+        player = Player(layout, seed, forms)
         player.play(BURSTS)
 
     responses = player.responses()

@@ -30,10 +30,18 @@ from ourodb.bench.client import RECEIVE_BYTES, Client, connect
 from ourodb.bench.following import STARTUP, Ways
 from ourodb.bench.histogram import Histogram, Sparse
 from ourodb.bench.options import BenchError, Options
-from ourodb.bench.partitions import Scans
-from ourodb.bench.workload import INSERT, KIND_NAMES, PAGE, READ, SLICE, Operation, Source, Statements
+from ourodb.bench.partitions import Scans, batch_body
+from ourodb.bench.workload import BATCH, INSERT, KIND_NAMES, PAGE, READ, SLICE, Operation, Source, Statements
 from ourodb.bench.workloads import workload_of
-from ourodb.cql.wire.client_messages import ExecuteTemplate, Prepared, Rows, decode_response, encode_prepare
+from ourodb.cql.wire import codes
+from ourodb.cql.wire.client_messages import (
+    ExecuteTemplate,
+    Prepared,
+    Rows,
+    decode_response,
+    encode_parameters,
+    encode_prepare,
+)
 from ourodb.cql.wire.codes import EXECUTE, FLAG_CUSTOM_PAYLOAD, PREPARE, QUERY, RESULT
 from ourodb.cql.wire.frames import HEADER_BYTES, pack_header
 from ourodb.cql.wire.primitives import write_short_bytes
@@ -117,7 +125,7 @@ class Channel:
         self.fileno = client.socket.fileno()
         self.prepared = statements.by_kind
         self.encoders: list[Encoder] = [
-            _encoder(client.prepare(self.prepared[kind]), options)
+            (_batch_encoder if kind == BATCH else _encoder)(client.prepare(self.prepared[kind]), options)
             if kind in self.prepared
             else partial(_envelope, options.protocol, QUERY, b"")
             for kind in range(len(KIND_NAMES))
@@ -190,6 +198,15 @@ def _encoder(prepared: Prepared, options: Options) -> Encoder:
         return partial(_envelope, version, EXECUTE, head)
     parameters = QueryParameters(options.consistency_code, True, [])
     return ExecuteTemplate(version, *ids, len(prepared.markers), parameters).envelope
+
+
+def _batch_encoder(prepared: Prepared, options: Options) -> Encoder:
+    """Return the encoder of BATCHes that repeat a statement."""
+    statement = b"\x01" + write_short_bytes(prepared.statement_id) + len(prepared.markers).to_bytes(2, "big")
+    parameters = encode_parameters(options.protocol, QueryParameters(options.consistency_code, False, []))
+    return lambda stream, values: _envelope(
+        options.protocol, codes.BATCH, b"", stream, batch_body(statement, parameters, values)
+    )
 
 
 def _envelope(version: int, opcode: int, head: bytes, stream: int, rest: bytes) -> bytes:

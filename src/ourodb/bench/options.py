@@ -8,7 +8,18 @@ from dataclasses import dataclass
 from ourodb.cql.wire.codes import Consistency
 from ourodb.trust import NO_TLS, Trust
 
-WORKLOADS = ("kv", "wide", "range", "transfer", "condition", "append", "scan", "counter", "unprepared")
+WORKLOADS = (
+    "kv",
+    "wide",
+    "range",
+    "transfer",
+    "condition",
+    "append",
+    "scan",
+    "counter",
+    "unprepared",
+    "batch",
+)
 DISTRIBUTIONS = ("uniform", "zipf")
 COMPRESSIONS = ("none", "lz4")
 STAMP_BYTES = 16
@@ -154,15 +165,18 @@ class Options:
             raise BenchError("transfers aren't verified; SELECT sum(cents) tells whether all money is there")
         if self.workload == "condition" and self.verify:
             raise BenchError("conditional writes aren't verified; leave --verify out")
-        if self.workload in ("append", "scan", "counter") and self.verify:
+        if self.workload in ("append", "batch", "scan", "counter") and self.verify:
             raise BenchError(f"the workload {self.workload} isn't verified; leave --verify out")
         if self.workload == "transfer" and not 0 < self.apart < self.keys:
             raise BenchError(f"accounts that are {self.apart} apart need more than {self.keys} keys")
-        if self.workload in ("wide", "range", "append", "scan") and self.keys % self.rows_per_partition:
+        if (
+            self.workload in ("wide", "range", "append", "batch", "scan")
+            and self.keys % self.rows_per_partition
+        ):
             raise BenchError(
                 f"{self.keys} keys don't make whole partitions of {self.rows_per_partition} rows"
             )
-        if self.workload in ("range", "append") and self.slice_rows > self.rows_per_partition:
+        if self.workload in ("range", "append", "batch") and self.slice_rows > self.rows_per_partition:
             raise BenchError(
                 f"a partition has {self.rows_per_partition} rows, so a slice can't have {self.slice_rows}"
             )

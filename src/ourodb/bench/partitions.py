@@ -1,4 +1,4 @@
-"""Workloads on whole partitions: ``append`` makes them longer, and ``scan`` reads all of them.
+"""Workloads on whole partitions: ``append`` and ``batch`` make them longer, and ``scan`` reads all of them.
 
 An append numbers its row by the clock, so the row lies behind those of earlier runs. Appends have a table of their own,
 since scans and slices count on the rows of ``wide``.
@@ -13,12 +13,14 @@ import struct
 import time
 from collections import deque
 from dataclasses import replace
+from typing import Final
 
 from ourodb.bench import workload
 from ourodb.bench.options import BenchError, Options
-from ourodb.bench.workload import INSERT, PAGE, SLICE, Operation, Statements, Workload
+from ourodb.bench.workload import BATCH, INSERT, PAGE, SLICE, Operation, Statements, Workload
 from ourodb.cql.wire.client_messages import Rows, decode_response, encode_parameters
 from ourodb.cql.wire.codes import (
+    BATCH_UNLOGGED,
     RESULT,
     RESULT_ROWS,
     ROWS_METADATA_CHANGED,
@@ -28,6 +30,9 @@ from ourodb.cql.wire.codes import (
 from ourodb.cql.wire.primitives import Reader
 from ourodb.cql.wire.requests import QueryParameters
 
+BATCH_ROWS: Final = 10
+
+_BATCH_HEAD: Final = struct.pack(">BH", BATCH_UNLOGGED, BATCH_ROWS)
 _pack_key = struct.Struct(">iq").pack
 _pack_two_keys = struct.Struct(">iqiq").pack
 
@@ -37,6 +42,14 @@ def append_statements(options: Options) -> Statements:
     statements = workload.statements_of(replace(options, workload="range"), "appended")
     if SLICE in statements.by_kind:
         statements.by_kind[SLICE] = statements.by_kind[SLICE].replace("AND row >= ?", "ORDER BY row DESC")
+    return statements
+
+
+def batch_statements(options: Options) -> Statements:
+    """Return the CQL statements of ``batch``, which are those of ``append``."""
+    statements = append_statements(options)
+    if INSERT in statements.by_kind:
+        statements.by_kind[BATCH] = statements.by_kind[INSERT]
     return statements
 
 
@@ -56,6 +69,7 @@ class Appends(Workload):
     """Generates one process's appends, and reads of the newest rows."""
 
     _row = 0
+    _kind, _rows_at_once = INSERT, 1
 
     def draw(self, count: int) -> list[Operation]:
         """The next operations of the measured load; see ``Source``."""
@@ -67,12 +81,26 @@ class Appends(Workload):
             if chance() < reads:
                 operations.append((SLICE, key, _pack_key(8, key // rows)))
             else:
-                row += 1
-                operations.append(
-                    (INSERT, key, _pack_two_keys(8, key // rows, 8, row) + columns(make(key, row)))
-                )
+                values = b""
+                for _ in range(self._rows_at_once):
+                    row += 1
+                    values += _pack_two_keys(8, key // rows, 8, row) + columns(make(key, row))
+                operations.append((self._kind, key, values))
         self._row = row
         return operations
+
+
+class Batches(Appends):
+    """Appends several rows in a request. An operation has the values of one row after those of another."""
+
+    _kind, _rows_at_once = BATCH, BATCH_ROWS
+
+
+def batch_body(statement: bytes, parameters: bytes, values: bytes) -> bytes:
+    """Return an operation's unlogged BATCH. ``statement`` is what stands before the values of each row."""
+    size = len(values) // BATCH_ROWS
+    rows = [statement + values[at : at + size] for at in range(0, len(values), size)]
+    return b"".join([_BATCH_HEAD, *rows, parameters])
 
 
 class Scans(Workload):

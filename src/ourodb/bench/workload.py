@@ -37,7 +37,8 @@ TRANSFER: Final = 3
 CONDITION: Final = 4
 COUNT: Final = 5
 PAGE: Final = 6
-KIND_NAMES: Final = ("insert", "read", "slice", "transfer", "condition", "count", "page")
+BATCH: Final = 7
+KIND_NAMES: Final = ("insert", "read", "slice", "transfer", "condition", "count", "page", "batch")
 
 _POOL_BYTES: Final = 1 << 16
 _POOL_MASK: Final = _POOL_BYTES - 1

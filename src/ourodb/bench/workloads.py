@@ -17,6 +17,7 @@ _BY_NAME: Final[dict[str, tuple[Callable[[Options], Statements], type[Workload]]
     "condition": (transfers.statements_of, transfers.Transfers),
     "counter": (transfers.counter_statements, transfers.Counters),
     "append": (partitions.append_statements, partitions.Appends),
+    "batch": (partitions.batch_statements, partitions.Batches),
     "scan": (partitions.scan_statements, partitions.Scans),
     "unprepared": (literals.statements_of, literals.Literals),
 }

@@ -619,6 +619,7 @@ class Workload(enum.StrEnum):
     TRANSFER = "transfer"
     CONDITION = "condition"
     APPEND = "append"
+    BATCH = "batch"
     SCAN = "scan"
     COUNTER = "counter"
     UNPREPARED = "unprepared"
@@ -645,7 +646,8 @@ def bench(
         typer.Argument(
             help="kv: rows by key. wide: rows of wide partitions. range: slices of wide partitions."
             " transfer: money between two accounts, in transactions. condition: UPDATE ... IF."
-            " append: new rows at the end of partitions. scan: the whole table, in pages."
+            " append: new rows at the end of partitions. batch: ten of them in a BATCH."
+            " scan: the whole table, in pages."
             " counter: additions to counters. unprepared: kv with literals."
         ),
     ] = Workload.KV,

@@ -1,8 +1,9 @@
-"""Runs the prepared reads and writes of single rows that a client has sent together.
+"""Runs the reads and writes of single rows, and the batches of one partition, that a client has sent together.
 
 Recipes bind the requests (``cql.plan.recipe``). Those of one statement and one consistency level form a *bundle*, which
 is divided by replicas. All that doesn't depend on the values then happens once for a bundle: the check of the client's
-rights, the route, one message to each replica, one operation that counts the replies.
+rights, the route, one message to each replica, one operation that counts the replies. Unprepared statements of one
+shape count as one statement (``session.shapes``), and so do batches for one table.
 
 A bundle has no meaning of its own. Whatever is wrong or rare, it *declines*: the request then takes the ordinary way
 through the processor, as if it had arrived alone. Only a write that was sent is never declined.
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
@@ -22,7 +23,7 @@ from ourodb.coordinator.fetches import AnyFetch
 from ourodb.coordinator.read import encoded_row
 from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
-from ourodb.cql.plan.recipe import Recipe, bind
+from ourodb.cql.plan.recipe import Recipe, bind, bind_batch
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
@@ -37,16 +38,33 @@ from ourodb.session.compiler import Compiler
 from ourodb.session.plans import outdated
 from ourodb.session.preparing import Preparing
 from ourodb.session.session import Session
+from ourodb.session.shapes import Queries, Shapes
 from ourodb.session.statements import PreparedStatement, PreparedStatements
 from ourodb.storage.chunk import rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
+from ourodb.storage.mutation import Mutation
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
+
+if TYPE_CHECKING:
+    from ourodb.cql.plan.recipe import Bound
 
 log = structlog.get_logger()
 
 _SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
+
+
+class _Asked:
+    """A QUERY or a BATCH, whose text the audit log decodes if it needs it."""
+
+    def __init__(self, session: Session, request: Request) -> None:
+        self._session = session
+        self._request = request
+
+    @property
+    def text(self) -> str:
+        return self._session.text_of(self._request)
 
 
 class Bundle:
@@ -56,11 +74,12 @@ class Bundle:
         positions: of each request.
         items: the mutation of each write, or the key of each row that is read.
         epoch: of the schema that they were bound to.
+        keyspace: the session's, when they were bound.
     """
 
     __slots__ = (
-        "_waits", "epoch", "items", "level", "noted_ns", "now_s", "positions", "requests", "session", "since_ns",
-        "skips_metadata", "statement", "tally",
+        "_answered", "_noted", "_waits", "epoch", "items", "keyspace", "level", "noted_ns", "now_s", "positions",
+        "requests", "session", "since_ns", "skips_metadata", "statement", "tally",
     )  # fmt: skip
 
     def __init__(
@@ -83,10 +102,12 @@ class Bundle:
         self.positions = positions
         self.items = items
         self.epoch = statement.epoch
-        self.tally: Tally = statement.plan.tally
+        self.keyspace = session.keyspace
+        self.tally: Tally = session.tallies.batch if requests[0][1] == codes.BATCH else statement.plan.tally
         self.since_ns = session.begun_ns
         self.noted_ns = session.noted_ns
-        self._waits = 0
+        self._waits = self._noted = 0
+        self._answered = requests
 
     def divide(self, routes: KeyspaceRoutes) -> list[tuple[Route, Bundle]]:
         """Return a bundle for each set of replicas."""
@@ -129,7 +150,8 @@ class Bundle:
     def answer_to(self, request: Request) -> Answer:
         """Return the ``Answer`` of a request that leaves the bundle."""
         answer = Answer(self.session, request[0], request)
-        answer.since_ns, answer.tally, answer.about = self.since_ns, self.tally, self.statement
+        answer.since_ns, answer.tally, answer.about = self.since_ns, self.tally, self._about(request)
+        answer.keyspace = self.keyspace
         return answer
 
     def decline(self, requests: list[Request]) -> None:
@@ -151,8 +173,17 @@ class Bundle:
         for request in self.requests:
             self.answer_to(request).error(error)
 
+    def count(self, answered: list[Request]) -> None:
+        """Count the requests that the bundle has answered itself. ``note`` is then called for all of them, or none."""
+        self._answered = answered
+        self.session.tallies.answered_all(self, len(answered))
+
     def note(self, took_ns: int) -> None:
-        self.session.note(self.session, self.statement, took_ns, None)
+        self.session.note(self.session, self._about(self._answered[self._noted]), took_ns, None)
+        self._noted += 1
+
+    def _about(self, request: Request) -> object:
+        return self.statement if request[1] == codes.EXECUTE else _Asked(self.session, request)
 
 
 class Bundles:
@@ -163,6 +194,7 @@ class Bundles:
         compiler: Compiler,
         prepared: PreparedStatements[Any],
         preparing: Preparing,
+        shapes: Shapes,
         coordinator: Coordinator,
         signposts: Signposts,
         rows: Rows,
@@ -171,6 +203,7 @@ class Bundles:
         self._compiler = compiler
         self._prepared = prepared
         self._preparing = preparing
+        self._shapes = shapes
         self._coordinator = coordinator
         self._signposts = signposts
         self._rows = rows
@@ -184,19 +217,28 @@ class Bundles:
         Reads that would give the client too much at once are moved there, too.
         """
         version, now_s = session.connection.version, self._clock.wall_us() // MICROS
+        opcode = requests[at][1]
+        queries = Queries(self._shapes, version, session.keyspace) if opcode == codes.QUERY else None
         try:
-            end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
+            if queries is not None:
+                end, bound = bind(
+                    requests, at, version, queries.recipe_of, self._next_us, now_s, queries.as_execute
+                )
+            elif opcode == codes.BATCH:
+                end, bound = self._bind_batches(session, requests, at, now_s)
+            else:
+                end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
         except Exception as error:
             _log_if_bug(error)
             return at
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
-            statement = self._prepared.get(id)
+            statement = self._prepared.get(id) if queries is None else queries.statement_of(id)
             assert statement is not None
             plan = statement.plan
             if version < 5 and isinstance(plan, SelectPlan) and (plan.may_change or statement.turn):
                 skips_metadata = False
             bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
-            parts = self._parts(bundle, metadata_id)
+            parts = self._parts(bundle, metadata_id if queries is None else None)
             left = [] if parts else bundle.decline_some()
             for route, part in parts:
                 if isinstance(plan, ModificationPlan):
@@ -218,7 +260,45 @@ class Bundles:
         self._prepared.touch(id)
         return plan.recipe
 
-    def _parts(self, bundle: Bundle, metadata_id: bytes) -> list[tuple[Route, Bundle]]:
+    def _bind_batches(
+        self, session: Session, requests: list[Request], at: int, now_s: int
+    ) -> tuple[int, list[Bound]]:
+        """As ``bind``, for BATCHes of one table and one level. A client needs the same right for all of them."""
+        version, recipe_of = session.connection.version, partial(self._find_known_recipe, session)
+        first: tuple[bytes, int, Mutation] | None = None
+        mutations: list[Mutation] = []
+        records, room = 0, limits.BUNDLE_BYTES_MAX
+        while at + len(mutations) < len(requests) and records < limits.BUNDLE_REQUESTS_MAX:
+            _, opcode, flags, body, _ = requests[at + len(mutations)]
+            room -= len(body)
+            if opcode != codes.BATCH or flags & codes.FLAG_TRACING:
+                break
+            if len(body) > limits.LARGE_REQUEST_BYTES or room < 0:
+                break
+            batch = bind_batch(body, version, recipe_of, self._next_us, now_s)
+            if batch is None:
+                break
+            if first is None:
+                first = batch
+            elif batch[1] != first[1] or batch[2].incarnation != first[2].incarnation:
+                break
+            mutations.append(batch[2])
+            records += len(batch[2].writes)
+        if first is None:
+            return at, []
+        end, positions = at + len(mutations), [mutation.position for mutation in mutations]
+        return end, [(first[0], b"", first[1], False, requests[at:end], positions, mutations)]
+
+    def _find_known_recipe(self, session: Session, id: bytes) -> Recipe | None:
+        """The recipe of a plain write in a batch, unless the client has to prepare it again."""
+        statement = self._prepared.get(id)
+        if statement is None or self._find_recipe(id) is None:
+            return None
+        plan = statement.plan
+        is_taken = isinstance(plan, ModificationPlan) and self._preparing.is_known(statement, session, None)
+        return plan.recipe if is_taken else None
+
+    def _parts(self, bundle: Bundle, metadata_id: bytes | None) -> list[tuple[Route, Bundle]]:
         """Divide a bundle by replicas. Returns no part if it has to be declined."""
         session, plan = bundle.session, bundle.statement.plan
         connection = session.connection
@@ -271,9 +351,8 @@ class Bundles:
         if not bundle.has_come():
             return
         if error is None:
-            session = bundle.session
-            session.connection.send_voids(bundle.requests)
-            session.tallies.answered_all(bundle, len(bundle.requests))
+            bundle.session.connection.send_voids(bundle.requests)
+            bundle.count(bundle.requests)
         elif (
             len(bundle.requests) == 1
             or isinstance(error, (WriteTimeout, Overloaded, Outdated))
@@ -358,7 +437,7 @@ class Bundles:
             _log_if_bug(error)
             bundle.decline(bundle.requests)
             return []
-        connection, declined = session.connection, []
+        connection, answered, declined = session.connection, [], []
         metadata = plan.metadata(connection.version)
         one, none = metadata.rows(1, (), bundle.skips_metadata), metadata.rows(0, (), bundle.skips_metadata)
         for at in range(count):
@@ -376,7 +455,8 @@ class Bundles:
                     continue
                 row = resolved
             connection.send_result(request[0], none if row is None else one + row)
-        session.tallies.answered_all(bundle, count - len(declined))
+            answered.append(request)
+        bundle.count(answered)
         bundle.decline(declined)
         return bundle.requests[count:]
 

@@ -21,6 +21,7 @@ from ourodb.cql.wire.requests import (
     decode_prepare,
     decode_query,
     decode_register,
+    decoding_batch,
 )
 from ourodb.errors import (
     CqlSyntaxError,
@@ -31,6 +32,7 @@ from ourodb.errors import (
     ServerError,
     internal_error,
 )
+from ourodb.session.access.audit import Several
 from ourodb.session.admission import Admission, Intake
 from ourodb.session.answer import Answer
 from ourodb.session.knowledge import AsksForAnother
@@ -48,6 +50,8 @@ ANOTHER_MS: Final = 5
 
 ANEW_NS_MAX: Final = 10_000_000_000
 """For this long the session restarts a request whenever a schema change outdates it."""
+
+_BUNDLED: Final = (codes.EXECUTE, codes.QUERY, codes.BATCH)
 
 
 class ServedSession(Session):
@@ -98,7 +102,7 @@ class ServedSession(Session):
     def start(self, requests: list[Request], at: int) -> int:
         """Start at least one of the requests from ``at`` on. Returns where those begin that haven't started."""
         processor = self._processor
-        if requests[at][1] == codes.EXECUTE and self.begun_ns <= processor.vigil.until_ns:
+        if requests[at][1] in _BUNDLED and self.begun_ns <= processor.vigil.until_ns:
             end = processor.bundles.start(self, requests, at)
             if end > at:
                 self.requests += end - at
@@ -108,7 +112,13 @@ class ServedSession(Session):
 
     def carry_out(self, answer: Any) -> None:
         answer.tally = self.tally
-        self._carry_out(answer.request, answer, is_new=True)
+        self._carry_out_again(answer.request, answer, is_new=True)
+
+    def text_of(self, request: Request) -> str:
+        version, body = self.connection.version, request[3]
+        if request[1] == codes.QUERY:
+            return decode_query(version, body).statement
+        return Several(finish(decoding_batch(version, body)).statements, self._processor.prepared).text
 
     def handle(self, request: Request) -> None:
         """Run one request; its answer goes to ``connection``, now or later."""

@@ -1,7 +1,7 @@
 """Runs statements: from text and bound values to a response.
 
 Every statement is compiled into a plan (``compiler``), whose class says how it runs. There is one method for each kind
-of plan. Prepared reads and writes of single rows come here only if ``bundles`` declines them.
+of plan. Reads and writes of single rows come here only if ``bundles`` declines them.
 
 A plan is compiled against one ``Schema``. After the epoch changes, the processor checks the plan before its next use,
 and compiles the text again unless its tables are still the same objects.
@@ -178,7 +178,7 @@ class QueryProcessor:
         self._spreading = Spreading(coordinator, scheduler)
         self._signposts = Signposts(coordinator)
         self.bundles = Bundles(
-            compiler, self.prepared, self.preparing, coordinator, self._signposts, rows, clock
+            compiler, self.prepared, self.preparing, self._shapes, coordinator, self._signposts, rows, clock
         )
         self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from ourodb.cql.wire.connection import ServerConnection
+from ourodb.cql.wire.connection import Request, ServerConnection
 from ourodb.errors import Outdated, RequestError
 from ourodb.observe.metrics import Tallies
 from ourodb.session.access.users import User
@@ -100,6 +100,10 @@ class Session:
 
     def carry_out(self, answer: Any) -> None:
         """Run an ``Answer``'s request, which its bundle has declined (``dispatch``)."""
+        raise NotImplementedError
+
+    def text_of(self, request: Request) -> str:
+        """The statement of a valid QUERY or BATCH, as the audit log shows it (``dispatch``)."""
         raise NotImplementedError
 
     def begin_anew(self, answer: Any, outdated: Outdated) -> bool:

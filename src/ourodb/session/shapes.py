@@ -10,81 +10,83 @@ texts run its plan, with their literals as the bound values. That must change no
 - The plan must never use its text. Commands for leaders carry it, warnings about tombstones quote it, and paging states
   hold its hash. That leaves plain writes, and reads of one row.
 - A shape reports no error. A text with a wrong literal is compiled on its own.
+
+A text that comes with bound values is its own shape. If a shape's plan has a recipe, its QUERYs join bundles as the
+EXECUTEs of a prepared statement do (``Queries``).
 """
 
 from __future__ import annotations
 
-import re
-from typing import Any, Final
+import struct
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
-from ourodb import limits
 from ourodb.cql.analysis.fitting import test_constant
 from ourodb.cql.analysis.functions.core import Assignment
 from ourodb.cql.analysis.terms import parse_constant
+from ourodb.cql.plan.literals import lift, values_of
 from ourodb.cql.plan.modification import ModificationPlan
+from ourodb.cql.plan.recipe import Recipe
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import tokens_of
 from ourodb.cql.syntax.parser.terms import constant
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.native import NATIVE_TYPES
-from ourodb.cql.wire.codes import LOCAL_SERIAL, SERIAL
-from ourodb.cql.wire.primitives import Value
+from ourodb.cql.wire.codes import LOCAL_SERIAL, QUERY_VALUES, SERIAL
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import RequestError
-from ourodb.session.compiler import Compiler
+from ourodb.session.compiler import Compiler, is_long
 from ourodb.session.plans import SchemaMismatch
-from ourodb.session.statements import StatementCache
+from ourodb.session.statements import PreparedStatement, StatementCache
 from ourodb.storage.resolve import may_have_elements
 
-# A LIMIT stays in the shape, since a read of one row needs to know it.
-_split: Final = re.compile(
-    r"([ \t\r\n(,=])"
-    r"((?:'[^']*+')+|(?<!(?i:LIMIT) )-?[0-9][\w.+-]*+|[0-9A-Fa-f]{8}-[\w-]*+|(?i:true|false))"
-    r"(?![^ \t\r\n),;])",
-    re.ASCII,
-).split
+if TYPE_CHECKING:
+    from ourodb.cql.plan.literals import Conversion
+
+_pack_short: Final = struct.Struct(">H").pack
+_pack_int: Final = struct.Struct(">i").pack
+_pack_flags_count: Final = struct.Struct(">BH").pack
 
 
 class Shape:
-    """The plan of a shape; None if its texts can't share one."""
+    """A shape that was compiled.
 
-    def __init__(self, plan: SelectPlan | ModificationPlan | None) -> None:
-        self.plan = plan
-        self._markers = [] if plan is None else [(each.type, _kinds(each.type)) for each in plan.variables]
+    Attributes:
+        statement: has its plan, and no id; None if there is no plan to share.
+        recipe: of the plan, if bundles may use it.
+        conversions: for each marker; None if texts with literals can't share the plan.
+    """
 
-    def bind(self, literals: list[str], parameters: QueryParameters) -> bool:
-        """Make the literals the values of the request. Returns False if the text needs a plan of its own."""
-        plan = self.plan
-        if plan is None or len(literals) != len(self._markers):
-            return False
+    def __init__(self, statement: PreparedStatement[Any] | None, takes_literals: bool) -> None:
+        self.statement = statement
+        self.recipe: Recipe | None = None
+        self.conversions: tuple[Conversion, ...] | None = None
+        if statement is None:
+            return
+        plan = statement.plan
+        self.recipe = None if plan.warnings else plan.recipe
+        if takes_literals:
+            self.conversions = tuple([conversion_of(each.type) for each in plan.variables])
+
+    def bind(self, literals: list[bytes], parameters: QueryParameters) -> Any:
+        """Make the literals the values of the request, and return the plan; None if the text needs its own."""
+        if self.statement is None or self.conversions is None:
+            return None
+        plan = self.statement.plan
         if isinstance(plan, SelectPlan) and (
             parameters.page_size == 1
             or parameters.paging_state
             or parameters.consistency in (SERIAL, LOCAL_SERIAL)
         ):
             # These are read as pages (``Reads.run``).
-            return False
-        values: list[Value] = []
-        try:
-            tokens = tokens_of(" ".join(literals))
-            if tokens.texts != literals:
-                return False
-            for type_, kinds in self._markers:
-                literal = constant(tokens)
-                if literal is None or literal.kind not in kinds:
-                    return False
-                value = parse_constant(literal, type_)
-                if type_.validator is not None:
-                    type_.validator(value)
-                values.append(value)
-        except RequestError:
-            return False
+            return None
+        values = values_of(literals, self.conversions)
         # The compiler refuses an empty key, and that error is counted elsewhere than those of a running plan.
-        if b"" in values and any(values[index] == b"" for index in plan.partition_key_indexes):
-            return False
-        parameters.values = values
-        return True
+        if values is None or any(values[index] == b"" for index in plan.partition_key_indexes):
+            return None
+        parameters.values = [*values]
+        return plan
 
 
 class Shapes:
@@ -98,53 +100,126 @@ class Shapes:
         self._texts = texts
         self._shapes: StatementCache[Shape] = StatementCache()
 
+    def find(self, marked: str, keyspace: str | None) -> Shape | None:
+        """The shape with this text, if it was compiled for the present schema."""
+        return self._shapes.get(marked, keyspace, self._compiler.epoch)
+
     def plan_of(self, text: str, keyspace: str | None, parameters: QueryParameters) -> Any:
         """The plan of a QUERY. If it is a shape's, ``parameters`` get its values. Raises as ``Compiler.compile``."""
-        epoch = self._compiler.epoch
-        plan = self._texts.get(text, keyspace, epoch)
+        epoch, marked = self._compiler.epoch, text
+        literals: list[bytes] = []
+        if not (parameters.values or parameters.names is not None or is_long(text)):
+            lifted, literals = lift(text.encode())
+            marked = lifted.decode()
+        shape = self.find(marked, keyspace)
+        plan = shape.bind(literals, parameters) if shape is not None and literals else None
         if plan is not None:
             return plan
-        new = ""
-        if (
-            len(text) <= limits.CACHED_STATEMENT_BYTES_MAX
-            and not parameters.values
-            and parameters.names is None
-        ):
-            parts = _split(text)
-            if literals := parts[2::3]:
-                parts[2::3] = "?" * len(literals)
-                marked = "".join(parts)
-                shape = self._shapes.get(marked, keyspace, epoch)
-                if shape is None:
-                    new = marked
-                elif shape.bind(literals, parameters):
-                    return shape.plan
-        plan = self._compiler.compile(text, keyspace)
-        self._texts.offer(text, keyspace, epoch, plan)
-        if new and _ignores_text(plan) and self._shapes.wants(new, epoch):
-            self._shapes.keep(new, keyspace, Shape(self._compile(new, keyspace)))
+        plan = self._texts.get(text, keyspace, epoch)
+        if plan is None:
+            plan = self._compiler.compile(text, keyspace)
+            self._texts.offer(text, keyspace, epoch, plan)
+        if shape is None:
+            is_useful = _ignores_text(plan) if literals else getattr(plan, "recipe", None) is not None
+            if is_useful and self._shapes.wants(marked, epoch):
+                self._shapes.keep(marked, keyspace, self._compile(marked, keyspace, bool(literals)))
         return plan
 
-    def _compile(self, marked: str, keyspace: str | None) -> Any:
-        """The plan of a shape, or None if it might not mean what its texts mean."""
+    def _compile(self, marked: str, keyspace: str | None, is_lifted: bool) -> Shape:
         try:
             statement = self._compiler.parse(marked)
-            if _count_whole_values(statement) != marked.count("?"):
-                return None
+            is_whole = _count_whole_values(statement) == marked.count("?")
+            if is_lifted and not is_whole:
+                return Shape(None, False)
             plan = self._compiler.plan(statement, marked, keyspace)
         except (RequestError, SchemaMismatch):
-            return None
+            return Shape(None, False)
         is_native = all(each.type.cql_name in NATIVE_TYPES for each in plan.variables)
-        return plan if is_native and _ignores_text(plan) else None
+        takes_literals = is_whole and is_native and _ignores_text(plan)
+        return Shape(PreparedStatement(b"", marked, keyspace, plan, self._compiler.epoch), takes_literals)
 
 
-def _kinds(type_: CqlType) -> list[ast.ConstantKind]:
-    """The kinds of literals that a native type takes."""
-    return [
+class Queries:
+    """Presents some QUERYs of one session to ``recipe.bind`` as EXECUTEs, whose ids are the texts of their shapes."""
+
+    def __init__(self, shapes: Shapes, version: int, keyspace: str | None) -> None:
+        self._shapes = shapes
+        self._version = version
+        self._keyspace = keyspace
+        self._found: dict[bytes, Shape] = {}
+
+    def as_execute(self, body: bytes) -> bytes | None:
+        """The body of the EXECUTE that means the same as a QUERY's; None if there is none with a recipe."""
+        text_end = 4 + int.from_bytes(body[:4], "big")
+        # The level comes first, and the flag for values is in the last byte of the flags.
+        flags_at = text_end + (5 if self._version >= 5 else 2)
+        if flags_at >= len(body):
+            return None
+        id, flags = body[4:text_end], body[flags_at]
+        literals: list[bytes] | None = None
+        if not flags & QUERY_VALUES:
+            id, literals = lift(id)
+        shape = self._found.get(id) or self._find(id)
+        if shape is None:
+            return None
+        parts = [_pack_short(len(id)), id, b"\0\0" if self._version >= 5 else b""]
+        if literals is None:
+            parts.append(body[text_end:])
+            return b"".join(parts)
+        values = None if shape.conversions is None else values_of(literals, shape.conversions)
+        if values is None:
+            return None
+        parts.append(body[text_end:flags_at])
+        parts.append(_pack_flags_count(flags | QUERY_VALUES, len(values)))
+        for value in values:
+            parts.append(_pack_int(len(value)))
+            parts.append(value)
+        parts.append(body[flags_at + 1 :])
+        return b"".join(parts)
+
+    def recipe_of(self, id: bytes) -> Recipe | None:
+        """For an id that ``as_execute`` has made."""
+        return self._found[id].recipe
+
+    def statement_of(self, id: bytes) -> PreparedStatement[Any] | None:
+        """For an id that ``as_execute`` has made."""
+        return self._found[id].statement
+
+    def _find(self, id: bytes) -> Shape | None:
+        try:
+            shape = self._shapes.find(id.decode(), self._keyspace)
+        except UnicodeDecodeError:
+            return None
+        if shape is None or shape.recipe is None:
+            return None
+        self._found[id] = shape
+        return shape
+
+
+def conversion_of(type_: CqlType) -> Conversion:
+    """How literals become values of a native type."""
+    kinds = [
         kind
         for kind in ast.ConstantKind
         if test_constant(ast.Constant(kind, "0"), type_) is not Assignment.NOT
     ]
+    return type_.cql_name, partial(_value, type_, kinds)
+
+
+def _value(type_: CqlType, kinds: list[ast.ConstantKind], literal: bytes) -> bytes | None:
+    """The value that the compiler makes of a literal; None if it would refuse it, or the lexer would cut it."""
+    try:
+        text = literal.decode()
+        tokens = tokens_of(text)
+        found = constant(tokens) if tokens.texts == [text] else None
+        if found is None or found.kind not in kinds:
+            return None
+        value = parse_constant(found, type_)
+        if type_.validator is not None:
+            type_.validator(value)
+    except (RequestError, UnicodeDecodeError):
+        return None
+    return value
 
 
 def _ignores_text(plan: object) -> bool:

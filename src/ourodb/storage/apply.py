@@ -185,35 +185,40 @@ def apply_all(
 
 
 def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], *, keeps_past: bool) -> bool:
-    """The fast path of ``apply_all``: each mutation is one row without TTL or tombstones, in a table without indexes.
+    """The fast path of ``apply_all``: the mutations are rows without TTL or tombstones, in tables without indexes.
 
     Returns whether the mutations are applied; if not, none of them is.
     """
     keys: list[bytes] = []
     for use, mutation in changes:
-        if not use.is_quiet or len(mutation.writes) != 1 or (keeps_past and use.past is None):
+        if not use.is_quiet or (keeps_past and use.past is None):
             return False
-        suffix, record = mutation.writes[0]
-        if suffix[0] != ROW or not is_plain(record):
-            return False
-        keys.append(use.incarnation + mutation.position + suffix)
+        for suffix, record in mutation.writes:
+            if suffix[0] != ROW or not is_plain(record):
+                return False
+            keys.append(use.incarnation + mutation.position + suffix)
     found = store.get_all(DATA, keys, CHUNK_BYTES_MAX)
     if len(found) < len(keys):
         return False
     pending: dict[bytes, bytes] = {}
     writes: list[Write] = []
-    for at, (use, mutation) in enumerate(changes):
-        key, record = keys[at], mutation.writes[0][1]
-        stored = pending.get(key) or found[at]
-        if stored is not None and not isinstance(stored, bytes):
-            return False
-        merged = record if stored is None else merge(stored, record)
-        if merged != stored:
-            pending[key] = merged
-            writes.append((DATA, key, merged))
-            use.is_written = True
-            if keeps_past and use.past is not None:
-                writes.append(use.past.before(key, stored, greatest_timestamp(record)))
+    at = 0
+    for use, mutation in changes:
+        past = use.past if keeps_past else None
+        at_us = 0 if past is None else latest_of(mutation)
+        for _, record in mutation.writes:
+            key = keys[at]
+            stored = pending.get(key) or found[at]
+            at += 1
+            if stored is not None and not isinstance(stored, bytes):
+                return False
+            merged = record if stored is None else merge(stored, record)
+            if merged != stored:
+                pending[key] = merged
+                writes.append((DATA, key, merged))
+                use.is_written = True
+                if past is not None:
+                    writes.append(past.before(key, stored, at_us))
     if writes:
         store.apply(writes)
     return True

@@ -10,13 +10,16 @@ import gc
 import struct
 import sys
 import tracemalloc
+from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
 import pytest
 from tests.cql.plan.selecting import NOW_S, CountingRandom, FixedClock
+from tests.harness.messages import decode_batch, encode_batch
 from tests.harness.native import twins
 from tests.schema.script import SIMPLE, Script
 
@@ -33,7 +36,7 @@ from ourodb.cql.types import join_collection, join_map
 from ourodb.cql.types.composite import join_components
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.primitives import UNSET, write_short_bytes, write_value
-from ourodb.cql.wire.requests import decode_execute
+from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters, decode_execute
 from ourodb.errors import RequestError
 from ourodb.storage.keys import TableKeys, single_position
 from ourodb.storage.mutation import Mutation
@@ -273,15 +276,22 @@ def request_of(statements: list[Statement], number: int, version: int, draw: Ran
     )
 
 
-def bound_by(twin: int, statements: list[Statement], requests: list[Any], start: int, version: int) -> Any:
+def recipe_in(statements: list[Statement], twin: int, id: bytes) -> Any:
+    return statements[int(id)].recipes[twin] if id.isdigit() and int(id) < len(statements) else None
+
+
+def bound_by(
+    twin: int,
+    statements: list[Statement],
+    requests: list[Any],
+    start: int,
+    version: int,
+    as_execute: Any = None,
+) -> Any:
     """What ``bind`` returns, and the next timestamp."""
-
-    def recipe_of(id: bytes) -> Any:
-        return statements[int(id)].recipes[twin] if id.isdigit() and int(id) < len(statements) else None
-
-    stamps = count(1_000)
+    stamps, recipe_of = count(1_000), partial(recipe_in, statements, twin)
     bind = twins("ourodb.cql.plan.recipe")[twin].bind
-    end, bound = bind(requests, start, version, recipe_of, stamps.__next__, NOW_S)
+    end, bound = bind(requests, start, version, recipe_of, stamps.__next__, NOW_S, as_execute)
     return end, [(*each[:6], [*map(plain, each[6])]) for each in bound], next(stamps)
 
 
@@ -372,6 +382,73 @@ def test_a_request_that_is_cut_is_left_and_a_flipped_one_is_bound_alike(
             )
 
 
+def batches(statements: list[Statement], seed: int, number: int) -> list[tuple[int, bytes]]:
+    """(version, body) of BATCHes whose ids are the numbers of statements. Most are of one partition."""
+    draw, made = Random(seed), []
+    for _ in range(number):
+        version, table = draw.choice((3, 4, 5)), draw.choice(statements).plan.table
+        alike = [at for at, each in enumerate(statements) if each.plan.table is table]
+        writes = [at for at in alike if isinstance(statements[at].plan, ModificationPlan)] or alike
+        parts = []
+        for _ in range(draw.choice((0, 1, 2, 2, 3, 3, 8))):
+            at = draw.choice(writes if draw.random() < 0.96 else draw.choice((alike, range(len(statements)))))
+            markers = zip(statements[at].markers, statements[at].plan.variables, strict=True)
+            values = [
+                value_of(kind, Random(draw.random() < {"p": 0.02, "c": 0.5}[spec.name[0]]), 0)
+                if spec.name[0] in "pc"
+                else value_of(kind, draw, 0.05)
+                for kind, spec in markers
+            ]
+            parts.append(BatchStatement(None, str(at).encode(), values))
+        said = QueryParameters(draw.randrange(11), False, [], timestamp_us=draw.choice((None, 5)))
+        said.serial_consistency = draw.choices((codes.SERIAL, codes.LOCAL_SERIAL, 1), (20, 20, 1))[0]
+        body = encode_batch(version, Batch(draw.choices((0, 1, 2), (20, 20, 1))[0], parts, said))
+        at = draw.choice((draw.randrange(len(body)), len(body) - 1 - draw.randrange(6)))
+        flipped = body[:at] + bytes([body[at] ^ 1 << draw.randrange(8)]) + body[at + 1 :]
+        made.append((version, draw.choice((body, body, body, body, body[:at], flipped, flipped))))
+    return made
+
+
+def batch_bound_by(twin: int, statements: list[Statement], version: int, body: bytes) -> Any:
+    bind_batch = twins("ourodb.cql.plan.recipe")[twin].bind_batch
+    found = bind_batch(body, version, partial(recipe_in, statements, twin), lambda: 1_000, NOW_S)
+    return found and (*found[:2], plain(found[2]))
+
+
+def test_both_twins_bind_a_batch_as_the_decoder_and_the_plans_would(statements: list[Statement]) -> None:
+    rows = Counter[int]()
+    for version, body in batches(statements, 7, 2_000):
+        found = batch_bound_by(0, statements, version, body)
+        assert found == batch_bound_by(1, statements, version, body), (version, body)
+        rows[0 if found is None else min(len(found[2][2]), 2)] += 1
+        if found is not None:
+            batch, changes = decode_batch(version, body), Changes()
+            said = batch.parameters
+            timestamp = 1_000 if said.timestamp_us is None else said.timestamp_us
+            options = ExecuteOptions(FixedClock(), CountingRandom(), timestamp, NOW_S)
+            for one in batch.statements:
+                statements[int(one.statement_id)].plan.add_to(changes, one.values, options, None, None)
+            (mutation,) = changes.mutations()
+            assert found == (batch.statements[0].statement_id, said.consistency, plain(mutation))
+            assert batch.kind != codes.BATCH_COUNTER
+    assert min(rows[0], rows[1], rows[2]) > 100
+
+
+@pytest.mark.parametrize("twin", [0, 1])
+def test_queries_are_bound_as_the_executes_that_they_stand_for(
+    statements: list[Statement], twin: int
+) -> None:
+    other = {codes.EXECUTE: codes.QUERY, codes.QUERY: codes.EXECUTE}
+    for version, requests in pipelines(statements, 8, 40):
+        queries = [(each[0], other[each[1]], each[2], each[3][::-1], None) for each in requests]
+        found = bound_by(twin, statements, queries, 0, version, lambda body: body[::-1] or None)
+        expected = bound_by(twin, statements, requests, 0, version)
+        assert found[::2] == expected[::2]
+        for one, like in zip(found[1], expected[1], strict=True):
+            assert (one[:4], one[5:]) == (like[:4], like[5:])
+            assert one[4] == [queries[requests.index(request)] for request in like[4]]
+
+
 @pytest.fixture(scope="module")
 def insert() -> Statement:
     script = new_script()
@@ -405,7 +482,7 @@ def test_a_bundle_is_bounded(insert: Statement, twin: int) -> None:
 
 
 def test_the_twin_in_c_keeps_no_reference_and_no_memory(statements: list[Statement]) -> None:
-    asked = pipelines(statements, 5, 40)
+    asked, batched = pipelines(statements, 5, 40), batches(statements, 5, 100)
     module = twins("ourodb.cql.plan.recipe")[1]
     draw = Random(6)
     writes = [each for each in statements if isinstance(each.plan, ModificationPlan)]
@@ -420,6 +497,10 @@ def test_the_twin_in_c_keeps_no_reference_and_no_memory(statements: list[Stateme
             start = 0
             while start < len(requests):
                 start = max(bound_by(1, statements, requests, start, version)[0], start + 1)
+            queries = [(0, codes.QUERY, 0, request[3], None) for request in requests]
+            bound_by(1, statements, queries, 0, version, lambda body: body + b"\0")
+        for version, body in batched:
+            batch_bound_by(1, statements, version, body)
         for recipe, some in values:
             recipe.mutation(some, 1, NOW_S)
         request = 0, codes.EXECUTE, 0, b"\0\0\0\1\1\0\1" + write_value(b"key"), None

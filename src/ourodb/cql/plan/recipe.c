@@ -6,6 +6,7 @@ enum { READ, INSERT, UPDATE, DELETE };
 
 /* cql/wire/codes.py */
 enum { EXECUTE = 0x0A, FLAG_TRACING = 0x02, SERIAL = 8, LOCAL_SERIAL = 9, CONSISTENCY_MAX = 10 };
+enum { QUERY = 0x07, BATCH_UNLOGGED = 1, PREPARED = 1 };
 enum { VALUES = 0x01, SKIP_METADATA = 0x02, PAGE_SIZE = 0x04, SERIAL_CONSISTENCY = 0x10, TIMESTAMP = 0x20 };
 
 /* storage/keys.py and storage/record.py */
@@ -19,7 +20,7 @@ enum { HEAD_BYTES = 18, TTL_BYTES = 12, MARKER_BYTES = 20, CELL_BYTES = 21 };
 /* What a step returns. FAILED comes with an exception. */
 typedef enum { FAILED = -1, NOT_MINE, DONE } Outcome;
 
-static PyObject *Mutation, *OuroError, *Unset, *row_byte, *header_byte;
+static PyObject *Mutation, *merge, *OuroError, *Unset, *row_byte, *header_byte;
 static Py_ssize_t requests_max, bytes_max, request_bytes_max, ttl_max;
 
 enum { IS_NULL = -1, IS_UNSET = -2 };
@@ -243,10 +244,8 @@ static PyObject *row_record(const Recipe *recipe, const Value *values, Stamp sta
     return record;
 }
 
-/* None if the request isn't a recipe's. */
-static PyObject *mutation_of(
-    const Recipe *recipe, const Value *values, PyObject *position, PyObject *suffix, Stamp stamp, PyObject *now_s
-) {
+/* The (suffix, record) of a write; None if the request isn't a recipe's. */
+static PyObject *write_of(const Recipe *recipe, const Value *values, PyObject *suffix, Stamp stamp) {
     Value ttl = value_of(&recipe->sources[recipe->cells_end], values);
     Value timestamp = value_of(&recipe->sources[recipe->cells_end + 1], values);
     if (timestamp.size != IS_UNSET) stamp.timestamp = timestamp.size == 8 ? (int64_t)get64(timestamp.at) : NEVER;
@@ -259,9 +258,18 @@ static PyObject *mutation_of(
     if (!record || record == Py_None) return record;
     PyObject *write = PyTuple_Pack(2, deletes_partition ? header_byte : suffix, record);
     Py_DECREF(record);
-    PyObject *writes = write ? PyList_New(1) : NULL;
+    return write;
+}
+
+/* None if the request isn't a recipe's. */
+static PyObject *mutation_of(
+    const Recipe *recipe, const Value *values, PyObject *position, PyObject *suffix, Stamp stamp, PyObject *now_s
+) {
+    PyObject *write = write_of(recipe, values, suffix, stamp);
+    if (!write || write == Py_None) return write;
+    PyObject *writes = PyList_New(1);
     if (!writes) {
-        Py_XDECREF(write);
+        Py_DECREF(write);
         return NULL;
     }
     PyList_SET_ITEM(writes, 0, write);
@@ -437,10 +445,10 @@ static int read_rest(Reader *reader, long version, const Head *head, Value *valu
     return reader->left >= 0;
 }
 
-/* A request that is bound. Its position and its head belong to `bound`, an item of the result. */
+/* A request that is bound. Its position belongs to `bound`, an item of the result, and its head to `body`. */
 typedef struct {
     Recipe *recipe;
-    PyObject *bound, *position;
+    PyObject *bound, *position, *body;
     Value head;
 } Taken;
 
@@ -553,8 +561,8 @@ static Outcome bind_one(Binding *binding, PyObject *request, PyObject *body) {
 }
 
 static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t count) {
-    if (count != 6 || !PyList_Check(arguments[0])) return PyErr_Format(PyExc_TypeError, "see bind in recipe.py");
-    PyObject *requests = arguments[0];
+    if (count < 6 || !PyList_Check(arguments[0])) return PyErr_Format(PyExc_TypeError, "see bind in recipe.py");
+    PyObject *requests = arguments[0], *as_execute = count > 6 && arguments[6] != Py_None ? arguments[6] : NULL;
     Py_ssize_t start = PyLong_AsSsize_t(arguments[1]), room = bytes_max;
     Binding binding = {
         .version = PyLong_AsLong(arguments[2]),
@@ -573,19 +581,136 @@ static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t c
         PyObject *request = PyList_GET_ITEM(requests, start + binding.count);
         if (!PyTuple_Check(request) || PyTuple_GET_SIZE(request) != 5) break;
         PyObject *body = PyTuple_GET_ITEM(request, 3);
-        if (PyLong_AsLong(PyTuple_GET_ITEM(request, 1)) != EXECUTE) break;
+        if (PyLong_AsLong(PyTuple_GET_ITEM(request, 1)) != (as_execute ? QUERY : EXECUTE)) break;
         if (PyLong_AsLong(PyTuple_GET_ITEM(request, 2)) & FLAG_TRACING || !PyBytes_Check(body)) break;
         if (PyBytes_GET_SIZE(body) > request_bytes_max || (room -= PyBytes_GET_SIZE(body)) < 0) break;
         Py_INCREF(request);
-        outcome = bind_one(&binding, request, body);
+        body = as_execute ? PyObject_CallOneArg(as_execute, body) : Py_NewRef(body);
+        outcome = !body ? FAILED : PyBytes_Check(body) ? bind_one(&binding, request, body) : NOT_MINE;
+        if (outcome == DONE) binding.taken[binding.count - 1].body = body;
+        else Py_XDECREF(body);
         Py_DECREF(request);
     }
-    for (Py_ssize_t i = 0; i < binding.count; i++) Py_DECREF(binding.taken[i].recipe);
+    for (Py_ssize_t i = 0; i < binding.count; i++) {
+        Py_DECREF(binding.taken[i].recipe);
+        Py_DECREF(binding.taken[i].body);
+    }
     PyMem_Free(binding.values);
     PyMem_Free(binding.taken);
     PyObject *result = PyErr_Occurred() ? NULL : Py_BuildValue("nO", start + binding.count, binding.result);
     Py_XDECREF(binding.result);
     return result;
+}
+
+/* --- bind_batch --- */
+
+/* The statements of a batch that are bound so far. `recipe` is that of the last one, and `id` its id. */
+typedef struct {
+    Binding binding;
+    Value id;
+    PyObject *recipe, *position, *incarnation, *records;
+} Batch;
+
+/* Reads a statement's id, the number of its values, and these. */
+static Outcome read_statement(Reader *reader, Binding *binding, Head *head) {
+    if (*take(reader, 1) != PREPARED) return NOT_MINE;
+    *head = (Head){.id = take_short_bytes(reader)};
+    head->count = get16(take(reader, 2));
+    if (reader->left < 0) return NOT_MINE;
+    if (make_room(binding, head->count) == FAILED) return FAILED;
+    return read_rest(reader, binding->version, head, binding->values, NULL) ? DONE : NOT_MINE;
+}
+
+/* Passes the statements, and reads the level and the timestamp, which stand behind them. */
+static Outcome read_batch_end(Reader reader, Py_ssize_t count, Binding *binding, Head *head) {
+    for (Py_ssize_t i = 0; i < count; i++) {
+        Outcome outcome = read_statement(&reader, binding, head);
+        if (outcome != DONE) return outcome;
+    }
+    *head = (Head){.level = get16(take(&reader, 2))};
+    head->flags = binding->version >= 5 ? get32(take(&reader, 4)) : *take(&reader, 1);
+    if (head->level > CONSISTENCY_MAX || head->flags & ~(uint32_t)(SERIAL_CONSISTENCY | TIMESTAMP)) return NOT_MINE;
+    if (!read_rest(&reader, binding->version, head, NULL, &binding->stamp.timestamp)) return NOT_MINE;
+    if (binding->stamp.timestamp != NEVER) return DONE;
+    PyObject *timestamp = PyObject_CallNoArgs(binding->next_us);
+    if (timestamp) binding->stamp.timestamp = PyLong_AsLongLong(timestamp);
+    Py_XDECREF(timestamp);
+    return PyErr_Occurred() ? FAILED : DONE;
+}
+
+/* Adds a (suffix, record) to the records of a batch. */
+static Outcome add_write(PyObject *records, PyObject *write) {
+    PyObject *suffix = PyTuple_GET_ITEM(write, 0), *record = PyTuple_GET_ITEM(write, 1);
+    PyObject *known = PyDict_GetItem(records, suffix);
+    record = known ? PyObject_CallFunctionObjArgs(merge, known, record, NULL) : Py_NewRef(record);
+    int failed = !record || PyDict_SetItem(records, suffix, record) < 0;
+    Py_XDECREF(record);
+    return failed ? FAILED : DONE;
+}
+
+/* Binds the statement that was just read. */
+static Outcome add_statement(Batch *batch, const Head *head) {
+    const Binding *binding = &batch->binding;
+    if (!batch->recipe || !are_equal(batch->id, head->id)) {
+        batch->id = head->id;
+        Py_XSETREF(batch->recipe, PyObject_CallFunction(binding->recipe_of, "y#", head->id.at, head->id.size));
+        if (!batch->recipe) return FAILED;
+    }
+    const Recipe *recipe = (Recipe *)batch->recipe;
+    if (!Py_IS_TYPE(recipe, &RecipeType) || recipe->kind < INSERT || recipe->kind > DELETE) return NOT_MINE;
+    if ((Py_ssize_t)head->count != recipe->markers) return NOT_MINE;
+    PyObject *position, *suffix, *write = NULL;
+    Outcome outcome = find_row(recipe, binding->values, &position, &suffix);
+    if (outcome != DONE) return outcome;
+    if (!batch->position) {
+        batch->position = Py_NewRef(position);
+        batch->incarnation = Py_NewRef(recipe->incarnation);
+    }
+    outcome = NOT_MINE;
+    if (PyObject_RichCompareBool(batch->incarnation, recipe->incarnation, Py_EQ) == 1 &&
+        PyObject_RichCompareBool(batch->position, position, Py_EQ) == 1) {
+        write = write_of(recipe, binding->values, suffix, binding->stamp);
+        outcome = !write ? FAILED : write == Py_None ? NOT_MINE : add_write(batch->records, write);
+    }
+    Py_XDECREF(write);
+    Py_DECREF(position);
+    Py_DECREF(suffix);
+    return outcome;
+}
+
+static PyObject *bind_batch(PyObject *module, PyObject *arguments) {
+    Batch batch = {{0}};
+    Binding *binding = &batch.binding;
+    PyObject *body, *result = NULL;
+    if (!PyArg_ParseTuple(
+            arguments, "SlOOO!", &body, &binding->version, &binding->recipe_of, &binding->next_us, &PyLong_Type,
+            &binding->now_s
+        ))
+        return NULL;
+    binding->stamp = (Stamp){NEVER, PyLong_AsLongLong(binding->now_s), 0};
+    if (PyErr_Occurred() || !(batch.records = PyDict_New())) return NULL;
+
+    Reader reader = {bytes_of(body), PyBytes_GET_SIZE(body)};
+    int kind = *take(&reader, 1);
+    Py_ssize_t count = get16(take(&reader, 2));
+    Head end, head;
+    Value first_id = {NULL, 0};
+    Outcome outcome = kind <= BATCH_UNLOGGED && count ? read_batch_end(reader, count, binding, &end) : NOT_MINE;
+    for (Py_ssize_t i = 0; outcome == DONE && i < count; i++) {
+        outcome = read_statement(&reader, binding, &head);
+        if (outcome == DONE) outcome = add_statement(&batch, &head);
+        if (!i) first_id = batch.id;
+    }
+    PyObject *writes = outcome == DONE ? PyDict_Items(batch.records) : NULL;
+    if (writes && PyList_Sort(writes) == 0) {
+        PyObject *parts[] = {batch.incarnation, batch.position, writes, binding->now_s};
+        PyObject *mutation = PyObject_Vectorcall(Mutation, parts, 4, NULL);
+        if (mutation) result = Py_BuildValue("y#IN", first_id.at, first_id.size, end.level, mutation);
+    }
+    PyObject *owned[] = {writes, batch.recipe, batch.position, batch.incarnation, batch.records};
+    for (int i = 0; i < 5; i++) Py_XDECREF(owned[i]);
+    PyMem_Free(binding->values);
+    return outcome == NOT_MINE ? Py_NewRef(Py_None) : result;
 }
 
 /* --- The module --- */
@@ -604,11 +729,16 @@ static Py_ssize_t limit(const char *name) {
     return number;
 }
 
-static PyMethodDef functions[] = {{"bind", (PyCFunction)(void (*)(void))bind, METH_FASTCALL, NULL}, {NULL}};
+static PyMethodDef functions[] = {
+    {"bind", (PyCFunction)(void (*)(void))bind, METH_FASTCALL, NULL},
+    {"bind_batch", bind_batch, METH_VARARGS, NULL},
+    {NULL},
+};
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.cql.plan.recipe", NULL, -1, functions};
 
 PyMODINIT_FUNC PyInit_recipe(void) {
     Mutation = imported("ourodb.storage.mutation", "Mutation");
+    merge = imported("ourodb.storage.merge", "merge");
     OuroError = imported("ourodb.errors", "OuroError");
     Unset = imported("ourodb.cql.wire.primitives", "UNSET");
     row_byte = imported("ourodb.storage.keys", "ROW_BYTE");

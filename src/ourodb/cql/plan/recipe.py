@@ -2,7 +2,8 @@
 
 A recipe is the plain data of a statement about one row: which markers make the partition key and the clustering key,
 which go into which column, and how each value is checked. ``recipes`` makes it of a plan. A recipe never reports an
-error. It returns None for whatever is wrong or rare, and the statement's plan then takes the request.
+error. It returns None for whatever is wrong or rare, and the statement's plan then takes the request. The recipes of
+the statements in a BATCH make one mutation, if their rows lie in one partition.
 
 ``recipe.c`` is the same module in C, for compiled installations. This one is its fallback and its oracle.
 
@@ -20,9 +21,10 @@ from ourodb.cql.analysis.restrictions.keys import KEY_BYTES_MAX
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
 from ourodb.cql.wire.primitives import UNSET, Value
-from ourodb.cql.wire.requests import read_values
+from ourodb.cql.wire.requests import read_parameters, read_values
 from ourodb.errors import OuroError
 from ourodb.storage.keys import HEADER_BYTE, ROW_BYTE, composite_position, single_position
+from ourodb.storage.merge import merge
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.record import (
     EXPIRING,
@@ -58,6 +60,9 @@ _KNOWN_FLAGS: Final = (
     | codes.QUERY_SERIAL_CONSISTENCY
     | codes.QUERY_TIMESTAMP
 )
+_BATCH_FLAGS: Final = codes.QUERY_SERIAL_CONSISTENCY | codes.QUERY_TIMESTAMP
+_PREPARED: Final = 1
+"""Stands before a statement of a BATCH that is given by its id."""
 
 _short: Final = struct.Struct(">H").unpack_from
 _int: Final = struct.Struct(">i").unpack_from
@@ -184,6 +189,7 @@ def bind(
     recipe_of: Callable[[bytes], Recipe | None],
     next_us: Callable[[], int],
     now_s: int,
+    as_execute: Callable[[bytes], bytes | None] | None = None,
     /,
 ) -> tuple[int, list[Bound]]:
     """Bind the requests from ``start`` on, up to the first one that no recipe takes. Returns where that is.
@@ -193,6 +199,7 @@ def bind(
     Args:
         recipe_of: by statement id.
         next_us: gives a write its timestamp if the client has sent none.
+        as_execute: if given, QUERYs are bound instead of EXECUTEs; it turns their bodies into those of EXECUTEs.
     """
     by_head: dict[bytes, tuple[Recipe, Bound]] = {}
     heads: dict[tuple[int, bytes], bytes] = {}
@@ -201,9 +208,14 @@ def bind(
     for request in requests[start : start + limits.BUNDLE_REQUESTS_MAX]:
         _, opcode, header_flags, body, _ = request
         room -= len(body)
-        if opcode != codes.EXECUTE or header_flags & codes.FLAG_TRACING:
+        if (
+            opcode != (codes.EXECUTE if as_execute is None else codes.QUERY)
+            or header_flags & codes.FLAG_TRACING
+        ):
             break
         if len(body) > limits.LARGE_REQUEST_BYTES or room < 0:
+            break
+        if as_execute is not None and not (body := as_execute(body) or b""):
             break
         try:
             offset = id_end = 2 + _short(body)[0]
@@ -254,3 +266,54 @@ def bind(
         bound[6].append(item)
         end += 1
     return end, [bound for _, bound in by_head.values()]
+
+
+def bind_batch(
+    body: bytes,
+    version: int,
+    recipe_of: Callable[[bytes], Recipe | None],
+    next_us: Callable[[], int],
+    now_s: int,
+    /,
+) -> tuple[bytes, int, Mutation] | None:
+    """Bind a BATCH of prepared statements that write rows of one partition. The arguments are those of ``bind``.
+
+    Returns:
+        The id of its first statement, its consistency level, and its mutation; None for any other batch.
+    """
+    statements: list[tuple[bytes, list[Value]]] = []
+    try:
+        offset = 3
+        for _ in range(_short(body, 1)[0]):
+            if body[offset] != _PREPARED:
+                return None
+            id_end = offset + 3 + _short(body, offset + 1)[0]
+            id = body[offset + 3 : id_end]
+            values, offset = read_values(version, body, id_end + 2, _short(body, id_end)[0])
+            statements.append((id, values))
+        said = read_parameters(version, body, offset)
+    except (IndexError, struct.error, OuroError):
+        return None
+    flags = int.from_bytes(body[offset + 2 : offset + (6 if version >= 5 else 3)], "big")
+    if body[0] not in (codes.BATCH_LOGGED, codes.BATCH_UNLOGGED) or not statements or flags & ~_BATCH_FLAGS:
+        return None
+    if said.serial_consistency not in (codes.SERIAL, codes.LOCAL_SERIAL):
+        return None
+    timestamp = next_us() if said.timestamp_us is None else said.timestamp_us
+    first: Mutation | None = None
+    records: dict[bytes, bytes] = {}
+    for id, values in statements:
+        recipe = recipe_of(id)
+        if recipe is None or recipe._kind not in (INSERT, UPDATE, DELETE):
+            return None
+        mutation = recipe.mutation(values, timestamp, now_s)
+        first = first or mutation
+        if first is None or mutation is None:
+            return None
+        if mutation.incarnation != first.incarnation or mutation.position != first.position:
+            return None
+        ((suffix, record),) = mutation.writes
+        records[suffix] = merge(records[suffix], record) if suffix in records else record
+    assert first is not None
+    first.writes = sorted(records.items())
+    return statements[0][0], said.consistency, first
