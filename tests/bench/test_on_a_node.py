@@ -91,7 +91,7 @@ def test_a_scan_counts_each_row_once_and_starts_again(
 
 
 def test_each_batch_appends_ten_rows(options: Options) -> None:
-    options = replace(options, workload="batch", keys=20, rows_per_partition=10, slice_rows=5, columns=2)
+    options = replace(options, workload="batch", keyspace=f"batch_{options.protocol}", columns=2)
     measured(replace(options, reads=0.0, preload=False), 7)
     assert len(rows(options, "row", "appended")) == 70
 

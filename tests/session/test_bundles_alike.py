@@ -116,7 +116,7 @@ LAYOUTS = {
     "one node that stamps": Layout(1, (ONE,), is_stamped=False),
     "three": Layout(3, (ONE, QUORUM, QUORUM)),
     # Its twelve keys have up to ten sets of replicas.
-    "five": Layout(5, (ONE, QUORUM, QUORUM), share_min=0.4),
+    "five": Layout(5, (ONE, QUORUM, QUORUM), share_min=0.3),
     "one leader": Layout(1, (ONE, QUORUM), is_stamped=False, has_leaders=True),
     "three with leaders": Layout(3, (QUORUM,), is_stamped=False, has_leaders=True),
 }

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
 
 import pytest
@@ -17,7 +18,7 @@ from tests.harness.virtual_ring import Ring
 from ourodb.cql.wire.client_messages import Rows, decode_response, encode_query
 from ourodb.cql.wire.codes import FLAG_TRACING, QUERY, Consistency
 from ourodb.cql.wire.requests import QueryParameters
-from ourodb.errors import InvalidRequest
+from ourodb.errors import InvalidRequest, ProtocolError
 from ourodb.session.statements import StatementCache
 from ourodb.storage.families import DATA
 
@@ -118,10 +119,11 @@ class Twins:
         for text in (f"CREATE KEYSPACE ks WITH {options}", "USE ks", *TABLES):
             assert not isinstance(self.ask(text), Exception)
 
-    def ask(self, text: str, flags: int = 0, **parameters: Any) -> Any:
-        """Send it to both, and compare the bytes of their responses."""
+    def ask(self, text: str, flags: int = 0, spoiled: str = "", **parameters: Any) -> Any:
+        """Send it to both, and compare the bytes of their responses. A ``spoiled`` letter is sent as invalid bytes."""
         parameters = {"consistency": Consistency.QUORUM, "skip_metadata": False, "values": [], **parameters}
         body = encode_query(4, text, QueryParameters(**parameters))
+        body = body.replace(spoiled.encode(), b"\xff" * len(spoiled.encode()))
         self._responses.clear()
         answers = [connection.ask(QUERY, body, flags) for connection in self._connections]
         assert self._responses[0] == self._responses[1], text
@@ -199,6 +201,23 @@ def test_markers_of_the_client_are_not_taken_for_literals(twins: Twins) -> None:
     assert isinstance(twins.ask(text), InvalidRequest)
     assert twins.ask(text, values=[bytes(4)]) is None
     assert isinstance(twins.ask(text.replace("?", "8"), values=[bytes(4)]), InvalidRequest)
+    twins.compare()
+
+
+def test_empty_parts_of_a_key(twins: Twins) -> None:
+    twins.ask("CREATE TABLE parts (a text, b timestamp, c text, v int, PRIMARY KEY ((a, b), c))")
+    for key in product(("'a'", "''"), ("1", "2", "''"), ("'c'", "''")):
+        twins.ask("INSERT INTO parts (a, b, c, v) VALUES ({}, {}, {}, 1)".format(*key))
+        twins.ask("SELECT * FROM parts WHERE a = {} AND b = {} AND c = {}".format(*key))
+    twins.compare()
+
+
+def test_a_text_that_is_no_utf_8_is_refused(twins: Twins) -> None:
+    text = "INSERT INTO t (k, c) VALUES ('é{}', 1) /* ü */"
+    for number in range(3):
+        assert twins.ask(text.format(number)) is None
+    for letter in "éü":
+        assert isinstance(twins.ask(text.format(0), spoiled=letter), ProtocolError)
     twins.compare()
 
 
