@@ -26,7 +26,8 @@ TICK_NS = 20 * MS
 """What a client asks in so long arrives together."""
 TIMEOUT_NS = 2 * S
 """An answer that takes longer is of no use."""
-INSERT = "INSERT INTO ks.t (k, v) VALUES (?, 1)"
+INSERT = "INSERT INTO ks.t (k, v) VALUES ((int) ? + 0, 1)"
+"""The sum keeps it out of bundles, with which it would take many more requests to overload the ring."""
 
 
 class Client:
