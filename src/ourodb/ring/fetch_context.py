@@ -26,24 +26,8 @@ class FetchContext:
         mismatches: fetches whose replicas differed, counted.
         speculations: replicas asked because others were slow, counted.
         reads_named: all members can read rows of several partitions by name.
-        reads_ranges: all members know RANGE_READ.
+        reads_ranges: all members know RANGE_READ, and reads with totals.
     """
-
-    __slots__ = (
-        "clock",
-        "mismatches",
-        "observe_us",
-        "peers",
-        "places",
-        "reads_named",
-        "reads_ranges",
-        "repairs",
-        "routing",
-        "speculate_after_ms",
-        "speculations",
-        "store",
-        "writes",
-    )
 
     def __init__(
         self,

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from ourodb.cql.types.base import MARSHAL, CqlType, custom_option, not_a_value
-from ourodb.cql.types.ordered import EMPTY, EMPTY_BYTES, VALUE, VALUE_BYTES, bad_marker
+from ourodb.cql.types.ordered import EMPTY_BYTES, VALUE, VALUE_BYTES, decode_empty
 from ourodb.cql.types.vint import decode_unsigned_vint, encode_unsigned_vint
 from ourodb.errors import InvalidRequest
 
@@ -34,8 +34,6 @@ class VectorType(CqlType):
         dimension: their number.
     """
 
-    __slots__ = ("_element_length", "dimension", "element")
-
     def __init__(self, element: CqlType, dimension: int) -> None:
         if dimension <= 0:
             raise InvalidRequest(f"vectors may only have positive dimensions; given {dimension}")
@@ -47,13 +45,12 @@ class VectorType(CqlType):
         self._element_length = element.fixed_length if element.cql_name not in _VARIABLE_IN_VECTORS else None
         class_name = f"{MARSHAL}VectorType({element.class_name} , {dimension})"
         bare = f"{MARSHAL}VectorType({element.bare_class_name} , {dimension})"
-        option = custom_option(bare)
         super().__init__(
             (element, dimension),
             cql_name=f"vector<{element.cql_name}, {dimension}>",
             class_name=class_name,
             bare_class_name=bare,
-            options=(option, option, option),
+            option=custom_option(bare),
             fixed_length=None if self._element_length is None else self._element_length * dimension,
             allows_empty=False,
             normalizes=element.needs_ordering,
@@ -150,18 +147,15 @@ class VectorType(CqlType):
         return VALUE_BYTES + b"".join([encode(element) for element in self.split(self.in_type_order(value))])
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        marker = buf[offset]
-        if marker == VALUE:
-            decode = self.element.decode_ordered
-            elements = []
-            offset += 1
-            for _ in range(self.dimension):
-                element, offset = decode(buf, offset)
-                elements.append(element)
-            return self.join(elements), offset
-        if marker == EMPTY:
-            return b"", offset + 1
-        raise bad_marker(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        decode = self.element.decode_ordered
+        elements = []
+        offset += 1
+        for _ in range(self.dimension):
+            element, offset = decode(buf, offset)
+            elements.append(element)
+        return self.join(elements), offset
 
     def _extraneous(self, count: int) -> InvalidRequest:
         return InvalidRequest(f"Unexpected {count} extraneous bytes after {self.cql_name} value")
