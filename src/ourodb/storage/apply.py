@@ -29,7 +29,6 @@ from ourodb.storage.record import (
     RANGE_FORMAT,
     decode_range,
     encode_range,
-    greatest_timestamp,
     is_plain,
     restamp,
 )
