@@ -426,7 +426,7 @@ def test_a_query_that_is_declined_later_keeps_its_keyspace(bundled: Bundled) -> 
 
     assert pipeline.results(start("ks", "other")) == keys.found
     assert pipeline.results(start("other", "ks")) == [[]] * COUNT
-    ring.fate = fate_of(HOLD, Verb.READ_RANGE)
+    ring.fate = fate_of(HOLD, Verb.READ_KEYS)
     streams = start("ks", "other")
     assert ring.world.run_until(lambda: bundled.of(pipeline, streams) == TOGETHER, 1)
     ring.done(0, "ALTER TABLE ks.t ADD w int")
