@@ -42,6 +42,15 @@ DELETED_SHARE: Final = 0.001
 """Of the rows of a table that has one in each partition."""
 WARM_UP_SHARE: Final = 0.1
 """Of a turn's requests."""
+TABLES: Final = {
+    "kv": "kv",
+    "unprepared": "kv",
+    "range": "wide",
+    "batch": "appended",
+    "condition": "accounts",
+    "counter": "counters",
+}
+"""Of each workload."""
 
 KV: Final = Options(keyspace="small", connections=4, in_flight=64, timeout_s=30.0)
 RING: Final = replace(KV, connections=6, in_flight=43)
@@ -68,9 +77,7 @@ class Row(NamedTuple):
 
     @property
     def table(self) -> str:
-        return {"range": "wide", "condition": "accounts", "counter": "counters"}.get(
-            self.options.workload, "kv"
-        )
+        return TABLES[self.options.workload]
 
 
 ROWS: Final = {
@@ -78,19 +85,24 @@ ROWS: Final = {
     "slices": Row(replace(KV, workload="range", reads=1.0), 5_000),
     "inserts": Row(replace(KV, reads=0.0), 50_000),
     "1kib": Row(replace(KV, keyspace="large", row_bytes=1024, reads=0.0), 25_000),
+    "unprepared": Row(replace(KV, workload="unprepared", reads=0.0), 40_000),
+    "unprepared-reads": Row(replace(KV, workload="unprepared", reads=1.0), 40_000),
+    "batches": Row(replace(KV, workload="batch", reads=0.0), 10_000),
     "conditions": Row(replace(KV, workload="condition", reads=0.0), 10_000),
     "counters": Row(replace(KV, workload="counter", keys=20_000, reads=0.0), 30_000),
     "ring-reads": Row(replace(RING, reads=1.0), 20_000, 3),
     "ring-inserts": Row(replace(RING, reads=0.0), 20_000, 3),
+    "ring-batches": Row(replace(RING, workload="batch", reads=0.0), 4_000, 3),
     "ring-conditions": Row(replace(RING, workload="condition", reads=0.0), 3_000, 3),
     "ring-counters": Row(replace(RING, workload="counter", keys=20_000, reads=0.0), 15_000, 3),
     "group-reads": Row(replace(GROUP, reads=1.0), 20_000, 3, "group"),
     "group-inserts": Row(replace(GROUP, reads=0.0), 15_000, 3, "group"),
     "led-reads": Row(replace(LED, reads=1.0), 20_000, 3, "group", has_leaders=True),
     "led-inserts": Row(replace(LED, reads=0.0), 15_000, 3, "group", has_leaders=True),
+    "led-batches": Row(replace(LED, workload="batch", reads=0.0), 3_000, 3, "group", has_leaders=True),
 }
 """``ring`` is three nodes with three replicas at QUORUM; ``group`` the same with an fsync before each acknowledgement;
-``led`` that in a keyspace with leaders."""
+``led`` that in a keyspace with leaders. A batch appends ten rows to one partition."""
 
 
 class Side:
@@ -115,8 +127,10 @@ class Side:
             create(options)
             if variant == "roles":
                 _grant(options)
-            # The preload of a scan fills the same table sooner.
-            fill(self.server, replace(options, workload="scan") if row.table == "wide" else options)
+            if row.table != "appended":
+                # The preload of a scan fills the same table sooner.
+                workload = {"kv": "kv", "wide": "scan"}.get(row.table, options.workload)
+                fill(self.server, replace(options, workload=workload))
             self._filled.add(table)
         if variant == "deletions" and table not in self._deleted:
             ask(options, *_deletions(options))
@@ -133,11 +147,11 @@ def _grant(options: Options) -> None:
 
 
 def _deletions(options: Options) -> list[str]:
-    if options.workload == "kv":
+    if TABLES[options.workload] == "kv":
         keys = range(0, options.keys, round(1 / DELETED_SHARE))
         return [f"DELETE FROM {options.keyspace}.kv WHERE key = {key}" for key in keys]
     partitions, middle = options.keys // options.rows_per_partition, options.rows_per_partition // 2
-    delete = f"DELETE FROM {options.keyspace}.wide WHERE partition ="
+    delete = f"DELETE FROM {options.keyspace}.{TABLES[options.workload]} WHERE partition ="
     return [
         f"{delete} 0",
         *(f"{delete} {partition} AND row = {middle}" for partition in range(1, partitions)),

@@ -1,7 +1,7 @@
 """Runs statements: from text and bound values to a response.
 
 Every statement is compiled into a plan (``compiler``), whose class says how it runs. There is one method for each kind
-of plan. Prepared reads and writes of single rows come here only if ``bundles`` declines them.
+of plan. Reads and writes of single rows come here only if ``bundles`` declines them.
 
 A plan is compiled against one ``Schema``. After the epoch changes, the processor checks the plan before its next use,
 and compiles the text again unless its tables are still the same objects.
@@ -181,6 +181,7 @@ class QueryProcessor:
             compiler,
             self.prepared,
             self.preparing,
+            self._shapes,
             coordinator,
             modifications.counters,
             self._signposts,
