@@ -399,7 +399,7 @@ class Bundles:
         ):
             bundle.fail(error)
         elif bundle.epoch == self._compiler.epoch:
-            # One row that is damaged, or that a transaction holds, must not fail the others.
+            # One damaged row must not fail the others, nor a range that has changed.
             self._write_each(bundle, None if isinstance(error, UNDONE) else error)
         elif isinstance(error, Unavailable):
             bundle.decline(bundle.requests)

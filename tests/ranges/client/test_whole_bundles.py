@@ -1,6 +1,6 @@
 """Bundles that go to a leader as one operation, while partitions are held and ranges and leaders change.
 
-If this fails, a request waits for another's partition, a write takes place twice, or a hot range is measured wrongly.
+If this fails, a write overtakes an earlier one, or takes place twice, or a hot range is measured wrongly.
 """
 
 from __future__ import annotations
@@ -96,14 +96,28 @@ def test_a_bundle_is_one_item_and_each_write_has_its_own_time() -> None:
     assert all(times[at] < times[at + 1] for at in range(len(KEYS) - 1))
 
 
-def test_only_the_write_of_a_locked_partition_waits() -> None:
-    scene = Scene()
+def test_a_lock_does_not_let_a_later_write_overtake_a_bundle() -> None:
+    scene, delete = Scene(), "DELETE FROM ks.t WHERE k = ?"
+    pipeline = scene.pipeline
+    pipeline.prepare(delete)
     scene.lock(KEYS[3])
-    writes = scene.pipeline.start(INSERT, ROWS)
-    assert scene.waiting(writes) == [KEYS[3]]
+    writes = [pipeline.execute(INSERT, row, Consistency.QUORUM) for row in ROWS]
+    deletion = pipeline.execute(delete, ASKED[0], Consistency.QUORUM)
+    pipeline.send()
+    assert KEYS[3] in scene.waiting(writes)
     scene.replica.release(ID)
-    assert scene.pipeline.results(writes) == WRITTEN
-    assert scene.pipeline.run(SELECT, ASKED) == FOUND
+    assert pipeline.results([*writes, deletion]) == [*WRITTEN, None]
+    assert pipeline.run(SELECT, ASKED) == [[], *FOUND[1:]]
+
+
+def test_a_bundle_that_no_entry_holds_is_written_one_by_one() -> None:
+    scene, columns = Scene(), [f"c{number}" for number in range(36)]
+    scene.ring.done(0, f"CREATE TABLE ks.w (k int PRIMARY KEY, {' text, '.join(columns)} text)")
+    scene.ring.run_for(0.5)
+    constants = ", ".join([repr("x" * 2000)] * len(columns))
+    insert = f"INSERT INTO ks.w (k, {', '.join(columns)}) VALUES (?, {constants})"
+    assert scene.pipeline.run(insert, [(1,)]) == [None]
+    assert scene.pipeline.run(insert, [(key,) for key in range(1, 65)]) == [None] * 64
 
 
 @pytest.mark.parametrize(("nodes", "level"), [(3, Consistency.QUORUM), (4, Consistency.ONE)])

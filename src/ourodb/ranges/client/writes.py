@@ -8,7 +8,7 @@ leader may have begun is never sent again: it would take place twice, the second
 the leader doesn't answer, the client is told that the outcome is unknown, in the form that drivers don't repeat.
 
 A bundle has one try. Where a single write would be sent again, the bundle ends with ``Unavailable``, and its sender
-writes each mutation alone. So a split, or a transaction that holds one partition, never has to divide a bundle.
+writes each mutation alone. So a split never has to divide a bundle.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from ourodb.errors import (
 from ourodb.peer.messages import FAILED, Verb
 from ourodb.ports import DATA, NodeId
 from ourodb.ranges.client.batches import Gathering
-from ourodb.ranges.client.parts import Parts, apart, check_size, leaderless, unknown
+from ourodb.ranges.client.parts import CHANGE_BYTES, Parts, apart, check_size, leaderless, unknown
 from ourodb.ranges.client.requests import RETRY_MS, RangeClient
 from ourodb.ranges.routes import RangeRoute
 from ourodb.ranges.write_messages import Bundle, Job, Restore, WriteAnswer, decode_answer, encode
@@ -164,7 +164,12 @@ class RangeWrites(Gathering[Request]):
         """
         self.client.check(route, level, write=True)
         self.client.peers.check_room()
-        request = Request(route, Bundle(encode_mutations(mutations)), (), level, RequestClass.WRITE, done)
+        encoded = encode_mutations(mutations)
+        if len(encoded) > CHANGE_BYTES:
+            # A statement's constants make its mutations larger than its requests.
+            done(leaderless(level))
+            return
+        request = Request(route, Bundle(encoded), (), level, RequestClass.WRITE, done)
         request.may_restart = True
         self.submit(request)
 

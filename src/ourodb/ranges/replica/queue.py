@@ -59,8 +59,8 @@ class Change:
         waited_for: the partition that it had to wait for, if any, because a transaction held it.
         until_ms: the leader refuses it if its turn comes later; 0: it may wait for ever.
         making: computes ``mutations`` when its turn comes.
-        is_bundle: its mutations are unrelated writes. Each gets a timestamp of its own, and none may wait for another's
-            partition: the leader aborts the change instead.
+        is_bundle: its mutations are unrelated writes. Each gets a timestamp of its own. They wait together for a
+            partition that is held, so that the client's later writes don't overtake them.
     """
 
     __slots__ = (
@@ -183,10 +183,6 @@ class Changes:
                     continue
                 # Those before it wait for this transaction, or for what others hold.
                 self.locks.keep(change.holder.transaction)
-            elif change.is_bundle:
-                if positions & blocked or not self.locks.let(positions, b""):
-                    change.tell(Aborted("a partition of the bundle is held"))
-                    continue
             elif positions & blocked or (self.locks and self._waits(change, positions, b"")):
                 held.append(change)
                 blocked |= positions
