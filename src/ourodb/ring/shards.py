@@ -7,8 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+import structlog
+
 from ourodb.cql.plan.modification import CounterDelta
 from ourodb.cql.plan.recipes import IncrementRecipe
+from ourodb.errors import OuroError
 from ourodb.ports import Clock
 from ourodb.schema.model import Column, Table
 from ourodb.storage.counter import increment
@@ -17,6 +20,8 @@ from ourodb.storage.mutation import Mutation, MutationBuilder
 from ourodb.storage.record import COUNTER, Row, encode_row, greatest_timestamp
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
+
+log = structlog.get_logger()
 
 
 class Shards:
@@ -64,8 +69,10 @@ class Shards:
         for one in amounts:
             try:
                 mutation = self._add_one(recipe, one, wall_us, now_s)
-            except Exception:
-                # Those before have to be answered. The ordinary way meets the same error, and reports it.
+            except Exception as error:
+                # Those before have to be answered. The ordinary way reports the error, unless only bundles have it.
+                if not isinstance(error, OuroError):
+                    log.error("internal error", exc_info=error)
                 break
             if mutation is None:
                 break
