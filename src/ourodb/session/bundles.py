@@ -57,7 +57,7 @@ from ourodb.storage.bare import bare_rows
 from ourodb.storage.chunk import rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
-from ourodb.storage.mutation import Mutation
+from ourodb.storage.mutation import Mutation, encoded_bytes
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TooManyTombstones
@@ -299,13 +299,14 @@ class Bundles:
         records, room = 0, limits.BUNDLE_BYTES_MAX
         while at + len(mutations) < len(requests) and records < limits.BUNDLE_REQUESTS_MAX:
             _, opcode, flags, body, _ = requests[at + len(mutations)]
-            room -= len(body)
-            if opcode != codes.BATCH or flags & codes.FLAG_TRACING:
-                break
-            if len(body) > limits.LARGE_REQUEST_BYTES or room < 0:
+            if opcode != codes.BATCH or flags & codes.FLAG_TRACING or len(body) > limits.LARGE_REQUEST_BYTES:
                 break
             batch = bind_batch(body, version, recipe_of, self._next_us, now_s)
             if batch is None:
+                break
+            # Each row copies its statement's constants, so a mutation may be far larger than its request.
+            room -= encoded_bytes(batch[2])
+            if room < 0:
                 break
             if first is None:
                 first = batch
