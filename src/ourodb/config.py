@@ -104,11 +104,10 @@ class Config:
         " row's replicas are kept on different ones.",
     )
     cores: int = _option(
-        0,
+        1,
         "Number of processes to run, to use several cores. Each is a member of the ring, with a folder in"
         " --data and its own ports, counted up from those given. 0 is as many as the folder has, or for a new"
-        " one as many as cores and memory allow. Without this option a new folder gets one process if any"
-        " option but --data, --durability and --log-level is given.",
+        " one as many as cores and memory allow.",
         most=limits.CORES_MAX,
     )
     core_addresses: str = _option(
@@ -350,19 +349,6 @@ def load(
         ConfigurationProblem: an option is unknown, of the wrong type or out of bounds, or lacks another one, or the
             file can't be read.
     """
-    config = Config(**gathered(arguments, environment, file))  # type: ignore[arg-type]
-    if config.replace and not config.join:
-        raise ConfigurationProblem(
-            f"--replace {config.replace} takes --join, with another node of its cluster; alone, this node would found a"
-            " new one"
-        )
-    return config
-
-
-def gathered(
-    arguments: Mapping[str, object | None], environment: Mapping[str, str], file: str | None
-) -> dict[str, object]:
-    """The options that any source gives, even with their default values. Takes and raises as ``load``."""
     values: dict[str, object] = {}
     path = file or environment.get(f"{ENVIRONMENT_PREFIX}CONFIG")
     if path:
@@ -371,7 +357,13 @@ def gathered(
     for name, argument in arguments.items():
         if argument is not None:
             values[name] = _checked(name, argument, f"--{name.replace('_', '-')}")
-    return values
+    config = Config(**values)  # type: ignore[arg-type]
+    if config.replace and not config.join:
+        raise ConfigurationProblem(
+            f"--replace {config.replace} takes --join, with another node of its cluster; alone, this node would found a"
+            " new one"
+        )
+    return config
 
 
 def _from_file(path: str) -> dict[str, object]:

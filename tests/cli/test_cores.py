@@ -186,17 +186,11 @@ def test_cores_end_with_a_parent_that_is_killed(served: Served) -> None:
     until(lambda: [started_at(pid) for pid in pids] == [None, None])
 
 
-def test_a_folder_of_cores_starts_as_one_node_does(served: Served) -> None:
-    """Scripts read the ready line, kill the process, and start it again at once."""
+def test_a_folder_keeps_its_processes(served: Served) -> None:
     assert served.start().stop() == 0
-    served.start(cores=())
-    assert f" ready: CQL on 127.0.0.1:{served.cql_port}, peers on " in served.ready
-    until(lambda: "ouro serve: uses 2 cores" in served.errors.read_text())
+    assert "ready: 2 cores" in served.start(cores=["--cores=0"]).ready
     partial = said(ouro("snapshot", "s", f"--admin=127.0.0.1:{served.admin_port}", cwd=served.place))
     assert "only the rows of one process" in partial
-    served.stop(signal.SIGKILL)
-    served.start(cores=())
-    assert [member["state"] for member in served.status()["members"]] == ["UP", "UP"]
 
 
 def test_clients_that_know_tokens_take_no_hop(served: Served) -> None:
@@ -271,7 +265,7 @@ def test_a_core_that_cannot_start_ends_all(tmp_path: Path) -> None:
         assert process.returncode == 2
         assert f"core2 | ouro serve: port {ports[0] + 1} on 127.0.0.1 is taken" in process.stderr
         assert process.stdout == ""
-        line = refused(ouro(*Served(tmp_path, ports).arguments, "--cores=1", cwd=tmp_path))
+        line = refused(ouro(*Served(tmp_path, ports).arguments, cwd=tmp_path))
         assert "holds several nodes" in line
     finally:
         other.kill()

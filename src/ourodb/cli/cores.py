@@ -10,9 +10,6 @@ The parent logs and restarts a process that dies, at once and then with growing 
 process can't start as configured (exit code 2) on its first try, the parent stops all: a restart won't help. A process
 that the cluster has removed (exit code 3) isn't restarted while its data exist. SIGTERM and SIGINT stop all cleanly; if
 the parent is killed, the kernel signals the processes to stop.
-
-Where OuroDB has chosen the number (``core_count``), a script may expect one process. So the first line of output is
-the ready line of one node, and the processes die with a killed parent at once, which frees the folder for a restart.
 """
 
 from __future__ import annotations
@@ -47,8 +44,6 @@ PAUSES_S: Final = (0.0, 1.0, 2.0, 5.0, 10.0, 30.0)
 LASTS_S: Final = 60.0
 LOOK_EVERY_S: Final = 0.05
 STOP_SECONDS_MAX: Final = 60.0
-HOLD_SECONDS_MAX: Final = 30.0
-"""A start that takes longer has a reason, which the operator needs to see."""
 LINE_BYTES_MAX: Final = 1 << 20
 
 OWN_OPTIONS: Final = (
@@ -59,12 +54,11 @@ LEFT_ALONE: Final = "--secret="
 """The processes read the secret from the parent's own source, so that it never leaks onto their command lines."""
 
 
-def run(config: Config, given: Mapping[str, object], config_file: str | None, *, is_chosen: bool) -> int:
+def run(config: Config, given: Mapping[str, object], config_file: str | None) -> int:
     """Run until SIGTERM or SIGINT; returns the exit code.
 
     Args:
         given: the options of the command line; the processes read the environment and the file themselves.
-        is_chosen: the operator hasn't named the number of processes.
     Raises:
         ConfigurationProblem, LayoutError: it can't start as it was asked to.
     """
@@ -79,7 +73,7 @@ def run(config: Config, given: Mapping[str, object], config_file: str | None, *,
             shared.append(f"--{name.replace('_', '-')}={value}")
     if not config.secret:
         shared.append(f"--secret=@{config.data_path / layout.SECRET}")
-    return asyncio.run(Cores(config, plan, shared, is_chosen=is_chosen).serve())
+    return asyncio.run(Cores(config, plan, shared).serve())
 
 
 def _check_start(config: Config, plan: RingPlan) -> None:
@@ -171,14 +165,11 @@ class Core:
 class Cores:
     """Supervises the processes of one machine."""
 
-    def __init__(self, config: Config, plan: RingPlan, shared: Sequence[str], *, is_chosen: bool) -> None:
+    def __init__(self, config: Config, plan: RingPlan, shared: Sequence[str]) -> None:
         self.config = config
         self.plan = plan
         self.cores = [Core(node) for node in plan.members]
         self._shared = shared
-        self._is_chosen = is_chosen
-        self._held: list[str] | None = [] if is_chosen else None
-        """Lines of the processes that wait for the ready line."""
         self._stopping = asyncio.Event()
         self._exit_code = 0
 
@@ -187,7 +178,6 @@ class Cores:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
-        loop.call_later(HOLD_SECONDS_MAX, self._release)
         watchers = [asyncio.create_task(self._keep(core)) for core in self.cores]
         ready = asyncio.create_task(self._tell_when_ready())
         await self._stopping.wait()
@@ -212,7 +202,6 @@ class Cores:
         while not self._stopping.is_set():
             started_s = loop.time()
             code = await self._run(core)
-            self._release()
             if self._stopping.is_set():
                 return
             lasted = loop.time() - started_s > LASTS_S
@@ -252,9 +241,7 @@ class Cores:
     async def _run(self, core: Core) -> int:
         """One process of a member, from its start to its end; returns its exit code."""
         process = core.process = await asyncio.create_subprocess_exec(
-            *offspring_command(
-                signal.SIGKILL if self._is_chosen else signal.SIGTERM, self._arguments(core.plan)
-            ),
+            *offspring_command(signal.SIGTERM, self._arguments(core.plan)),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -273,22 +260,12 @@ class Cores:
             elif NOT_COMPILED in text:
                 # It is the same for all cores, and never the reason why one has ended.
                 if core is self.cores[0]:
-                    self._pass_on(f"{core.plan.name} | {text}\n")
+                    sys.stderr.write(f"{core.plan.name} | {text}\n")
             else:
                 core.last_line = text
-                self._pass_on(f"{core.plan.name} | {text}\n")
+                sys.stderr.write(f"{core.plan.name} | {text}\n")
+                sys.stderr.flush()
         return await process.wait()
-
-    def _pass_on(self, lines: str) -> None:
-        if self._held is None:
-            sys.stderr.write(lines)
-            sys.stderr.flush()
-        else:
-            self._held.append(lines)
-
-    def _release(self) -> None:
-        held, self._held = self._held, None
-        self._pass_on("".join(held or ()))
 
     def _arguments(self, node: NodePlan) -> list[str]:
         arguments = self.plan.arguments(self.config.data_path, node)
@@ -320,21 +297,12 @@ class Cores:
         ends = (f"-{last.cql_port}", f"-{last.peer_port}", f"-{last.admin_port}")
         if last.address != first.address:
             ends = (f" to {last.cql}", f" to {last.peer}", f" to {last.admin}")
-        count = f"{len(nodes)} cores, "
-        chosen = (
-            f"uses {count}each a node, with CQL on {first.cql}{ends[0]}; --cores 1 with a new --data runs one"
-        )
-        if self._is_chosen:
-            count, ends = "", ("", "", "")
         sys.stdout.write(
-            f"OuroDB {__version__} ready: {count}CQL on {first.cql}{ends[0]},"
+            f"OuroDB {__version__} ready: {len(nodes)} cores, CQL on {first.cql}{ends[0]},"
             f" peers on {first.peer}{ends[1]}, admin on {first.admin}{ends[2]},"
             f" data in {self.config.data_path.resolve()}\n"
         )
         sys.stdout.flush()
-        if self._is_chosen:
-            _say(chosen)
-        self._release()
 
 
 def _say(text: str) -> None:

@@ -1,4 +1,4 @@
-"""``ouro serve``: runs one node in the foreground, or one for each core (``core_count``, ``cores``).
+"""``ouro serve``: runs one node in the foreground, or several with ``--cores``.
 
 The options are those of ``Config``, read with the standard library's parser, which costs a serving node neither time
 nor memory. Exit codes: 0 after SIGTERM or SIGINT, 2 if the node can't start as configured, 3 if its cluster has removed
@@ -13,15 +13,16 @@ import sys
 from argparse import SUPPRESS
 from collections.abc import Sequence
 from contextlib import nullcontext
+from dataclasses import replace
 from importlib import import_module
 from typing import NoReturn
 
 from ourodb.cli import rejoining
-from ourodb.cli.core_count import with_cores
+from ourodb.cli.core_count import count_for
 from ourodb.cli.folding import folded_errors, folded_output, say
 from ourodb.cli.local.layout import LayoutError, holds_store, is_there
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED
-from ourodb.config import OPTIONS, Config, gathered, load
+from ourodb.config import OPTIONS, Config, load
 from ourodb.errors import (
     AddressOfDeadMember,
     ConfigurationProblem,
@@ -70,9 +71,8 @@ def serve(arguments: Sequence[str]) -> int:
     parsed = vars(parser().parse_args(arguments))
     file = parsed.pop("config")
     try:
-        given = gathered(parsed, os.environ, file)
-        asked = load(given, {})
-        config = asked if asked.cores else with_cores(asked, given)
+        config = load(parsed, os.environ, file)
+        config = replace(config, cores=config.cores or count_for(config.data_path))
         # A program reads logs in JSON, a line at a time, even from a container's terminal.
         with folded_output(), folded_errors() if config.log_format == "text" else nullcontext():
             if config.cores > 1:
@@ -82,7 +82,7 @@ def serve(arguments: Sequence[str]) -> int:
                     )
                 from ourodb.cli.cores import run as run_cores
 
-                return run_cores(config, parsed, file, is_chosen=not asked.cores)
+                return run_cores(config, parsed, file)
             _check_folder(config)
             _load_log()
             return _run(config, arguments)

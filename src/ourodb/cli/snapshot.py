@@ -63,7 +63,6 @@ def make(nodes: Nodes, name: str, *, as_json: bool) -> int:
         return _make_all(addresses, name, as_json=as_json)
     reply = ask(addresses, "/snapshot", {"name": name}, timeout_s=REQUEST_SECONDS_MAX)
     if (ring := ring_around(Path(reply["path"]).parent.parent)) and layout.load(ring).is_of_cores:
-        # The operator may not know that ``ouro serve`` has started several nodes.
         warning = f"it has only the rows of one process of ouro serve; --data {shown(ring)} takes all"
         reply = {**reply, "warnings": [*reply.get("warnings", ()), warning]}
     say_result(reply, f"snapshot {reply['name']}: {_made(reply)}", *_warnings([reply]), as_json=as_json)

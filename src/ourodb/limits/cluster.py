@@ -404,7 +404,7 @@ one of both.
 """
 
 CORES_CHOSEN_MAX: Final = 16
-"""Processes that ``ouro serve`` starts by default. They join one after the other, and a folder never gets fewer."""
+"""Processes that ``ouro serve --cores 0`` starts. They join one after the other, and a folder never gets fewer."""
 
 CORE_MEMORY_BYTES: Final = 1024 * MIB
 """Memory for each of these: about half for the node with default settings, the rest for joins and the page cache."""
