@@ -76,12 +76,20 @@ class Socket:
     close = abort
 
 
+class NoBundles:
+    """Leaves every request to the processor."""
+
+    def start(self, session: Session, requests: object, at: int) -> int:
+        return at
+
+
 class Processor:
     """What sessions ask of one, beside carrying out their requests."""
 
     tallies = Tallies(time.monotonic_ns, 0)
     journal = Journal(SystemClock(), "off", 0)
     listeners = Listeners()
+    bundles = NoBundles()
     vigil = Vigil(SystemClock(), lambda done: False)
 
     def next_session(self) -> int:

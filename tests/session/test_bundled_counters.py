@@ -164,6 +164,7 @@ def test_another_replica_leads_only_if_nothing_was_added(bundled: Bundled) -> No
     conditions.is_full = False
     assert not bundled.sizes
     assert totals(ring) == ONCE
+    bundled.sizes.clear()
     conditions.refuses_settle_one_in = 1
     assert {type(each) for each in pipeline.run(ADD, KEYS)} == {WriteTimeout}
     conditions.refuses_settle_one_in = 0
