@@ -5,24 +5,53 @@ from __future__ import annotations
 from typing import Any, Final
 
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value, quote_string
-from ourodb.cql.types.ordered import decode_bytes, decode_bytes_desc, encode_bytes, encode_bytes_desc
+from ourodb.cql.types.ordered import (
+    COMPLEMENT,
+    EMPTY_BYTES,
+    EMPTY_DESC,
+    EMPTY_DESC_BYTES,
+    VALUE,
+    VALUE_DESC,
+    decode_empty,
+)
 from ourodb.errors import InvalidRequest
 
 
 class BytesOrderedType(SimpleType):
-    """The order of text, ascii, blob and custom types."""
+    """The order of text, ascii, blob and custom types: bytes of variable length under unsigned comparison."""
 
     def encode_ordered(self, value: bytes) -> bytes:
-        return encode_bytes(value)
+        if not value:
+            return EMPTY_BYTES
+        if 0 in value:
+            value = value.replace(b"\x00", b"\x00\xff")
+        return b"\x20%b\x00\x01" % value
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        return decode_bytes(buf, offset)
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        # Every 0x00 of the value is followed by 0xFF, so the first 0x00 0x01 is the end.
+        end = buf.index(b"\x00\x01", offset + 1)
+        value = buf[offset + 1 : end]
+        if 0 in value:
+            value = value.replace(b"\x00\xff", b"\x00")
+        return value, end + 2
 
     def encode_ordered_desc(self, value: bytes) -> bytes:
-        return encode_bytes_desc(value)
+        if not value:
+            return EMPTY_DESC_BYTES
+        if 0 in value:
+            value = value.replace(b"\x00", b"\x00\xff")
+        return b"\xdf%b\xff\xfe" % value.translate(COMPLEMENT)
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        return decode_bytes_desc(buf, offset)
+        if buf[offset] != VALUE_DESC:
+            return decode_empty(buf, offset, EMPTY_DESC)
+        end = buf.index(b"\xff\xfe", offset + 1)
+        value = buf[offset + 1 : end].translate(COMPLEMENT)
+        if 0 in value:
+            value = value.replace(b"\x00\xff", b"\x00")
+        return value, end + 2
 
     def compare(self, left: bytes, right: bytes) -> int:
         return -1 if left < right else (1 if left > right else 0)
