@@ -7,7 +7,7 @@ marker and first byte make that two table look-ups and a concatenation.
 from __future__ import annotations
 
 import re
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 from ourodb.cql.types import civil
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value, quote_string
@@ -42,6 +42,19 @@ _NUMBER: Final = re.compile(r"-?[0-9]+", re.ASCII)
 _DIGITS_MAX: Final = 40
 """More digits than this are out of any fixed range; ``int`` isn't asked to convert them."""
 
+_JAVA_NAMES: Final = {1: "byte", 2: "short", 4: "int", 8: "long"}
+_EXPECTED: Final = {
+    "tinyint": "1 byte for a tinyint",
+    "smallint": "2 bytes for a smallint",
+    "int": "4 or 0 byte int",
+    "bigint": "8 or 0 byte long",
+    "counter": "8 or 0 byte long",
+    "timestamp": "8 or 0 byte long for date",
+    "date": "4 byte long for date",
+    "time": "8 byte long for time",
+}
+"""How Cassandra words the length of each type's values."""
+
 
 class FixedIntegerType(SimpleType):
     """Objects: int.
@@ -49,8 +62,6 @@ class FixedIntegerType(SimpleType):
     Attributes:
         least, greatest: range of the objects.
     """
-
-    wrong_length: ClassVar[str] = "Expected {length} or 0 byte int ({found})"
 
     def __init__(
         self, cql_name: str, marshal_class: str, code: int, length: int, *, signed: bool = True, **traits: Any
@@ -70,7 +81,7 @@ class FixedIntegerType(SimpleType):
 
     def validate(self, value: bytes) -> None:
         if len(value) != self._length and (value or not self.allows_empty):
-            raise InvalidRequest(self.wrong_length.format(length=self._length, found=len(value)))
+            raise InvalidRequest(f"Expected {_EXPECTED[self.cql_name]} ({len(value)})")
 
     def encode(self, obj: Any) -> bytes:
         try:
@@ -124,32 +135,12 @@ class FixedIntegerType(SimpleType):
             return b""
         number = bounded_integer(_INTEGER, text)
         if number is None or not self.least <= number <= self.greatest:
-            raise InvalidRequest(f"Unable to make {self._java_name} from '{text}'")
+            raise InvalidRequest(f"Unable to make {_JAVA_NAMES[self._length]} from '{text}'")
         return number.to_bytes(self._length, "big", signed=self._is_signed)
-
-    @property
-    def _java_name(self) -> str:
-        return {1: "byte", 2: "short", 4: "int", 8: "long"}[self._length]
-
-
-class TinyIntType(FixedIntegerType):
-    wrong_length = "Expected 1 byte for a tinyint ({found})"
-
-
-class SmallIntType(FixedIntegerType):
-    wrong_length = "Expected 2 bytes for a smallint ({found})"
-
-
-class BigIntType(FixedIntegerType):
-    """bigint and counter."""
-
-    wrong_length = "Expected 8 or 0 byte long ({found})"
 
 
 class TimestampType(FixedIntegerType):
     """Objects: milliseconds since the Unix epoch."""
-
-    wrong_length = "Expected 8 or 0 byte long for date ({found})"
 
     def parse(self, text: str) -> bytes:
         if not text:
@@ -172,8 +163,6 @@ class TimestampType(FixedIntegerType):
 
 class DateType(FixedIntegerType):
     """Objects: days, unsigned, with the Unix epoch at 2**31."""
-
-    wrong_length = "Expected 4 byte long for date ({found})"
 
     def parse(self, text: str) -> bytes:
         if _NUMBER.fullmatch(text):
@@ -203,8 +192,6 @@ class DateType(FixedIntegerType):
 
 class TimeType(FixedIntegerType):
     """Objects: nanoseconds since midnight."""
-
-    wrong_length = "Expected 8 byte long for time ({found})"
 
     def encode(self, obj: Any) -> bytes:
         value = super().encode(obj)
@@ -246,11 +233,11 @@ def _hint(text: str) -> str:
     return f": {name} stands for several time zones; name a place, as in Europe/London, or the offset, as in +01:00"
 
 
-TINYINT: Final = TinyIntType("tinyint", "ByteType", 0x14, 1, allows_empty=False)
-SMALLINT: Final = SmallIntType("smallint", "ShortType", 0x13, 2, allows_empty=False)
+TINYINT: Final = FixedIntegerType("tinyint", "ByteType", 0x14, 1, allows_empty=False)
+SMALLINT: Final = FixedIntegerType("smallint", "ShortType", 0x13, 2, allows_empty=False)
 INT: Final = FixedIntegerType("int", "Int32Type", 0x09, 4)
-BIGINT: Final = BigIntType("bigint", "LongType", 0x02, 8)
-COUNTER: Final = BigIntType("counter", "CounterColumnType", 0x05, 8, is_counter=True)
+BIGINT: Final = FixedIntegerType("bigint", "LongType", 0x02, 8)
+COUNTER: Final = FixedIntegerType("counter", "CounterColumnType", 0x05, 8, is_counter=True)
 TIMESTAMP: Final = TimestampType("timestamp", "TimestampType", 0x0B, 8)
 DATE: Final = DateType("date", "SimpleDateType", 0x11, 4, signed=False, allows_empty=False)
 TIME: Final = TimeType("time", "TimeType", 0x12, 8, signed=False, allows_empty=False)
