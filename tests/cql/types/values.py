@@ -41,8 +41,6 @@ from ourodb.cql.types import (
     VectorType,
     join_collection,
     join_map,
-    split_collection,
-    split_map,
 )
 from ourodb.cql.types.composite import join_components
 
@@ -205,9 +203,9 @@ def model_compare(type_: CqlType, left: bytes, right: bytes) -> int:
         return bool(left) - bool(right)
     match type_:
         case ListType() | SetType():
-            return _model_sequence(type_.element, split_collection(left), split_collection(right))
+            return _model_sequence(type_.element, type_.split(left), type_.split(right))
         case MapType():
-            a, b = split_map(left), split_map(right)
+            a, b = type_.split(left), type_.split(right)
             for (key, value), (other_key, other_value) in zip(a, b, strict=False):
                 order = model_compare(type_.key, key, other_key) or model_compare(
                     type_.element, value, other_value

@@ -30,8 +30,6 @@ from ourodb.cql.types.collection import (
     SetType,
     join_collection,
     join_map,
-    split_collection,
-    split_map,
 )
 from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.duration import Duration

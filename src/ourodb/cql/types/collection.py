@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import heapq
 import struct
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import islice
 from operator import lt
 from typing import Any, Final
@@ -66,15 +66,16 @@ class CollectionType(CqlType):
             parts=parts,
         )
         self.element: CqlType = parts[-1]
+        self._kind = kind
 
     def frozen(self) -> CollectionType:
-        raise NotImplementedError
+        made: Callable[..., CollectionType] = type(self)
+        return made(*self.parts, frozen=True) if self.is_multicell else self
 
 
 class _SequenceType(CollectionType):
     """What lists and sets share."""
 
-    _kind: str
     _brackets: str
 
     def split(self, value: bytes) -> list[bytes]:
@@ -136,14 +137,10 @@ class _SequenceType(CollectionType):
 class ListType(_SequenceType):
     """Objects: any iterable in, list out."""
 
-    _kind = "list"
     _brackets = "[]"
 
     def __init__(self, element: CqlType, *, frozen: bool = False) -> None:
         super().__init__("list", "ListType", 0x20, (element,), frozen)
-
-    def frozen(self) -> ListType:
-        return ListType(self.element, frozen=True) if self.is_multicell else self
 
     def encode(self, obj: Any) -> bytes:
         return join_collection(self._encode_elements(obj))
@@ -157,14 +154,10 @@ class ListType(_SequenceType):
 class SetType(_SequenceType):
     """Objects: any iterable in, list in type order out."""
 
-    _kind = "set"
     _brackets = "{}"
 
     def __init__(self, element: CqlType, *, frozen: bool = False) -> None:
         super().__init__("set", "SetType", 0x22, (element,), frozen)
-
-    def frozen(self) -> SetType:
-        return SetType(self.element, frozen=True) if self.is_multicell else self
 
     def encode(self, obj: Any) -> bytes:
         return join_collection(self.sort(self._encode_elements(obj)))
@@ -197,10 +190,7 @@ class MapType(CollectionType):
 
     def __init__(self, key: CqlType, value: CqlType, *, frozen: bool = False) -> None:
         super().__init__("map", "MapType", 0x21, (key, value), frozen)
-        self.key: CqlType = key.frozen() if frozen else key
-
-    def frozen(self) -> MapType:
-        return MapType(self.key, self.element, frozen=True) if self.is_multicell else self
+        self.key: CqlType = self.parts[0]
 
     def split(self, value: bytes) -> list[tuple[bytes, bytes]]:
         """Entries of a serialized value; they themselves aren't validated.
@@ -208,7 +198,8 @@ class MapType(CollectionType):
         Raises:
             InvalidRequest: the bytes aren't a map.
         """
-        return split_map(value)
+        parts = split_collection(value, "map")
+        return list(zip(parts[::2], parts[1::2], strict=True))
 
     def join(self, entries: Sequence[tuple[bytes, bytes]]) -> bytes:
         """The serialized value with these entries, in type order of their keys."""
@@ -225,7 +216,7 @@ class MapType(CollectionType):
 
     def validate(self, value: bytes) -> None:
         validate_key, validate_value = self.key.validator, self.element.validator
-        for key, element in split_map(value):
+        for key, element in self.split(value):
             if validate_key is not None:
                 validate_key(key)
             if validate_value is not None:
@@ -245,19 +236,19 @@ class MapType(CollectionType):
         if not value:
             return None
         decode_key, decode_value = self.key.decode, self.element.decode
-        return [(decode_key(key), decode_value(element)) for key, element in split_map(value)]
+        return [(decode_key(key), decode_value(element)) for key, element in self.split(value)]
 
     def literal(self, value: bytes) -> str:
         if not value:
             return "null"
         key_literal, value_literal = self.key.literal, self.element.literal
-        inside = [f"{key_literal(key)}: {value_literal(element)}" for key, element in split_map(value)]
+        inside = [f"{key_literal(key)}: {value_literal(element)}" for key, element in self.split(value)]
         return "{" + ", ".join(inside) + "}"
 
     def in_type_order(self, value: bytes) -> bytes:
         if not value:
             return value
-        entries = split_map(value)
+        entries = self.split(value)
         if self.key.needs_ordering or self.element.needs_ordering:
             entries = [(self.key.in_type_order(k), self.element.in_type_order(v)) for k, v in entries]
         elif _is_in_order([self.key.encode_ordered(key) for key, _ in entries]):
@@ -268,7 +259,7 @@ class MapType(CollectionType):
         if not value:
             return EMPTY_BYTES
         encode_key, encode_value = self.key.encode_ordered, self.element.encode_ordered
-        entries = [encode_key(key) + encode_value(element) for key, element in split_map(value)]
+        entries = [encode_key(key) + encode_value(element) for key, element in self.split(value)]
         return VALUE_BYTES + b"".join(entries) + END_BYTES
 
     def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
@@ -285,26 +276,38 @@ class MapType(CollectionType):
 
 
 def split_collection(value: bytes, kind: str = "list") -> list[bytes]:
-    """Elements of a serialized list or set.
+    """Elements of a serialized list or set; keys and values in turn of a map.
 
     Work and memory are bounded by the length of ``value``, whatever count it claims to have.
 
     Raises:
         InvalidRequest: the bytes aren't a collection.
     """
-    if len(value) < 4:
+    length = len(value)
+    if length < 4:
         raise InvalidRequest(f"Not enough bytes to read a {kind}")
-    count = _unpack_int(value)[0]
-    return _read_elements(value, count, count, kind)
-
-
-def split_map(value: bytes) -> list[tuple[bytes, bytes]]:
-    """Entries of a serialized map; as ``split_collection``."""
-    if len(value) < 4:
-        raise InvalidRequest("Not enough bytes to read a map")
-    count = _unpack_int(value)[0]
-    parts = _read_elements(value, count, 2 * count, "map")
-    return list(zip(parts[::2], parts[1::2], strict=True))
+    count = _unpack_int(value)[0] * (2 if kind == "map" else 1)
+    if count < 0:
+        raise InvalidRequest(f"The data cannot be deserialized as a {kind}")
+    if count > (length - 4) // 4:
+        raise InvalidRequest(f"Not enough bytes to read a {kind}")
+    elements = []
+    start = 4
+    for _ in range(count):
+        if start + 4 > length:
+            raise InvalidRequest(f"Not enough bytes to read a {kind}")
+        size = _unpack_int(value, start)[0]
+        if size < 0:
+            raise InvalidRequest("Null value read when not allowed")
+        start += 4
+        end = start + size
+        if end > length:
+            raise InvalidRequest(f"Not enough bytes to read a {kind}")
+        elements.append(value[start:end])
+        start = end
+    if start != length:
+        raise InvalidRequest(f"Unexpected extraneous bytes after {kind} value")
+    return elements
 
 
 def join_collection(elements: Sequence[bytes]) -> bytes:
@@ -342,31 +345,6 @@ def in_order(keys: Collection[bytes]) -> Iterable[bytes]:
 def _is_in_order(ordered: Sequence[bytes]) -> bool:
     """Whether each is greater than the one before."""
     return all(map(lt, ordered, islice(ordered, 1, None)))
-
-
-def _read_elements(value: bytes, count: int, parts: int, kind: str) -> list[bytes]:
-    if count < 0:
-        raise InvalidRequest(f"The data cannot be deserialized as a {kind}")
-    length = len(value)
-    if parts > (length - 4) // 4:
-        raise InvalidRequest(f"Not enough bytes to read a {kind}")
-    elements = []
-    start = 4
-    for _ in range(parts):
-        if start + 4 > length:
-            raise InvalidRequest(f"Not enough bytes to read a {kind}")
-        size = _unpack_int(value, start)[0]
-        if size < 0:
-            raise InvalidRequest("Null value read when not allowed")
-        start += 4
-        end = start + size
-        if end > length:
-            raise InvalidRequest(f"Not enough bytes to read a {kind}")
-        elements.append(value[start:end])
-        start = end
-    if start != length:
-        raise InvalidRequest(f"Unexpected extraneous bytes after {kind} value")
-    return elements
 
 
 def _encode_part(type_: CqlType, obj: Any) -> bytes:
