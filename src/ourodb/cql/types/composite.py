@@ -41,6 +41,7 @@ class _ComponentsType(CqlType):
     """
 
     components: tuple[CqlType, ...]
+    _kind: str
 
     def split(self, value: bytes) -> list[bytes | None]:
         """Components of a serialized value, as many as it has; they themselves aren't validated.
@@ -67,7 +68,7 @@ class _ComponentsType(CqlType):
             components.append(value[start:end])
             start = end
         if start != length:
-            raise InvalidRequest(f"Invalid remaining data after end of {self._kind_name()} value")
+            raise InvalidRequest(f"Invalid remaining data after end of {self._kind} value")
         return components
 
     def join(self, components: Sequence[bytes | None]) -> bytes:
@@ -121,7 +122,7 @@ class _ComponentsType(CqlType):
         ]
         return objects + [None] * (len(self.components) - len(parts))
 
-    def _encode_components(self, obj: Any) -> bytes:
+    def encode(self, obj: Any) -> bytes:
         if isinstance(obj, (str, bytes)) or not isinstance(obj, Sequence) or len(obj) > len(self.components):
             raise not_a_value(self, obj)
         return join_components(
@@ -132,14 +133,13 @@ class _ComponentsType(CqlType):
         )
 
     def _component_name(self, index: int) -> str:
-        raise NotImplementedError
-
-    def _kind_name(self) -> str:
-        raise NotImplementedError
+        return f"{index}th component"
 
 
 class TupleType(_ComponentsType):
     """Always frozen. Objects: a sequence with None for nulls in, a tuple of full length out."""
+
+    _kind = "tuple"
 
     def __init__(self, components: Sequence[CqlType]) -> None:
         self.components = tuple(component.frozen() for component in components)
@@ -157,9 +157,6 @@ class TupleType(_ComponentsType):
             parts=self.components,
         )
 
-    def encode(self, obj: Any) -> bytes:
-        return self._encode_components(obj)
-
     def decode(self, value: bytes) -> tuple[Any, ...] | None:
         return tuple(self._decode_components(value)) if value else None
 
@@ -170,12 +167,6 @@ class TupleType(_ComponentsType):
         ]
         return "(" + ", ".join(parts) + ")"
 
-    def _component_name(self, index: int) -> str:
-        return f"{index}th component"
-
-    def _kind_name(self) -> str:
-        return "tuple"
-
 
 class UserType(_ComponentsType):
     """A user-defined type. Objects: a mapping by field name or a sequence in, a dict by field name out.
@@ -184,6 +175,8 @@ class UserType(_ComponentsType):
         keyspace, name: whose. ``cql_name`` has only the name: a type can only be used in its keyspace.
         field_names: of the components, in order.
     """
+
+    _kind = "UDT"
 
     def __init__(
         self,
@@ -235,7 +228,7 @@ class UserType(_ComponentsType):
                 if field not in self._field_indexes:
                     raise InvalidRequest(f"Unknown field '{field}' in value of user defined type {self.name}")
             obj = [obj.get(field) for field in self.field_names]
-        return self._encode_components(obj)
+        return super().encode(obj)
 
     def decode(self, value: bytes) -> dict[str, Any] | None:
         return dict(zip(self.field_names, self._decode_components(value), strict=True)) if value else None
@@ -251,9 +244,6 @@ class UserType(_ComponentsType):
 
     def _component_name(self, index: int) -> str:
         return f"{index}th field {self.field_names[index]}"
-
-    def _kind_name(self) -> str:
-        return "UDT"
 
 
 def join_components(components: Sequence[bytes | None]) -> bytes:
