@@ -235,8 +235,6 @@ def test_what_types_mention() -> None:
     assert type_.references_udt("ks", "address")
     assert not type_.references_udt("other", "address")
     assert type_.references_duration
-    assert not type_.references_counter
-    assert ListType(NATIVE_TYPES["counter"]).references_counter
     assert address.field_index("since") == 0
     assert address.field_index("until") == -1
 

@@ -8,8 +8,8 @@ from cassandra.util import min_uuid_from_time
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ourodb.cql.types import (
-    TIMEUUID,
+from ourodb.cql.types import TIMEUUID
+from ourodb.cql.types.timeuuid import (
     max_timeuuid,
     min_timeuuid,
     timeuuid,

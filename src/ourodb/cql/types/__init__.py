@@ -59,11 +59,4 @@ from ourodb.cql.types.native import (
     VARINT,
 )
 from ourodb.cql.types.text import CustomType
-from ourodb.cql.types.timeuuid import (
-    max_timeuuid,
-    min_timeuuid,
-    timeuuid,
-    timeuuid_to_millis,
-    timeuuid_to_ticks,
-)
 from ourodb.cql.types.vector import VectorType

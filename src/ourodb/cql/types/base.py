@@ -56,7 +56,7 @@ class CqlType(ABC):
             gives the canonical one, and who wants the bytes that were written must keep them too.
         needs_ordering: what a client sends may have to be put in order before it is kept: ``in_type_order`` may
             change it (sets and maps, and what contains them).
-        references_counter, references_duration: this type or a type inside it is one.
+        references_duration: this type or a type inside it is duration.
         parts: the types directly inside this one.
         nesting: 0 for a simple type, one more than the deepest type inside it for others.
         valid_by_length: every value of ``fixed_length`` bytes is valid.
@@ -110,7 +110,6 @@ class CqlType(ABC):
         self.allows_empty = allows_empty
         self.normalizes: bool = normalizes or any(part.normalizes for part in parts)
         self.needs_ordering: bool = needs_ordering or any(part.needs_ordering for part in parts)
-        self.references_counter: bool = is_counter or any(part.references_counter for part in parts)
         self.references_duration: bool = is_duration or any(part.references_duration for part in parts)
         self.valid_by_length = valid_by_length
         self.validator: Validator | None = None if any_bytes else self.validate
