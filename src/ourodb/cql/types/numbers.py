@@ -16,7 +16,9 @@ from __future__ import annotations
 
 import re
 import struct
+from collections.abc import Callable
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from functools import cache
 from typing import Any, Final
 
 from ourodb import limits
@@ -263,17 +265,12 @@ def _digits_of(number: int) -> str:
         return str(number)
     if number.bit_length() > _BITS_MAX:
         raise InvalidRequest(_TOO_LONG)
-    powers: dict[int, Decimal] = {}
 
+    @cache
     def power_of_two(bits: int) -> Decimal:
-        power = powers.get(bits)
-        if power is None:
-            if bits <= _DIRECT_BITS_MAX:
-                power = Decimal(1 << bits)
-            else:
-                power = _EXACT.multiply(power_of_two(bits >> 1), power_of_two(bits - (bits >> 1)))
-            powers[bits] = power
-        return power
+        if bits <= _DIRECT_BITS_MAX:
+            return Decimal(1 << bits)
+        return _EXACT.multiply(power_of_two(bits >> 1), power_of_two(bits - (bits >> 1)))
 
     def convert(part: int, bits: int) -> Decimal:
         if bits <= _DIRECT_BITS_MAX:
@@ -293,17 +290,13 @@ def _integer_of(digits: str) -> int:
         return int(digits)
     if len(digits) > limits.NUMBER_DIGITS_MAX:
         raise InvalidRequest(_TOO_LONG)
-    powers: dict[int, int] = {}
+    power_of_ten: Callable[[int], int] = cache(lambda exponent: 10**exponent)
 
     def convert(start: int, end: int) -> int:
         if end - start <= _DIRECT_DIGITS_MAX:
             return int(digits[start:end])
         middle = (start + end + 1) >> 1
-        low_length = end - middle
-        power = powers.get(low_length)
-        if power is None:
-            power = powers[low_length] = 10**low_length
-        return convert(start, middle) * power + convert(middle, end)
+        return convert(start, middle) * power_of_ten(end - middle) + convert(middle, end)
 
     return convert(0, len(digits))
 
