@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from ourodb.cql.types.base import MARSHAL, NESTING_MAX, CqlType
+from ourodb.cql.types.base import MARSHAL, NESTING_MAX, CqlType, SimpleType
 from ourodb.cql.types.collection import ListType, MapType, SetType
 from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.native import NATIVE_TYPES
@@ -87,6 +87,8 @@ def parse_class_name(text: str) -> CqlType:
 class _Parser:
     """Recursive descent over the tokens of one type."""
 
+    _nesting_max = NESTING_MAX + 1
+
     def __init__(self, text: str, pattern: re.Pattern[str], udt_resolver: UdtResolver | None = None) -> None:
         self._text = text
         self._resolve = udt_resolver
@@ -105,28 +107,32 @@ class _Parser:
 
     def _type(self) -> CqlType:
         self._nesting += 1
-        if self._nesting > NESTING_MAX + 1:
+        if self._nesting > self._nesting_max:
             raise InvalidRequest(f"Types cannot be nested more than {NESTING_MAX} deep")
-        kind, name = self._take()
-        if kind == "class":
-            type_: CqlType = parse_class_name(name)
-        elif kind == "word" and self._next == ("sign", "<"):
-            type_ = self._parameterised(name.lower())
-        elif kind == "word" and self._next != ("sign", ".") and name.lower() in NATIVE_TYPES:
-            type_ = NATIVE_TYPES[name.lower()]
-        elif kind in ("word", "quoted"):
-            type_ = self._user_type(kind, name)
-        else:
-            raise self._error()
+        type_ = self._named(*self._take())
         self._nesting -= 1
         return type_
 
+    def _named(self, kind: str, name: str) -> CqlType:
+        """The type that begins with this token, which has been taken."""
+        if kind == "class":
+            return parse_class_name(name)
+        if kind == "word" and self._accept("<"):
+            return self._parameterised(name.lower())
+        if kind == "word" and self._next != ("sign", ".") and name.lower() in NATIVE_TYPES:
+            return NATIVE_TYPES[name.lower()]
+        keyspace, name = None, self._identifier(kind, name)
+        if self._accept("."):
+            keyspace, name = name, self._identifier(*self._take())
+        type_ = self._resolve(keyspace, name) if self._resolve is not None else None
+        if type_ is None:
+            raise InvalidRequest(f"Unknown type {name if keyspace is None else f'{keyspace}.{name}'}")
+        return type_
+
     def _parameterised(self, name: str) -> CqlType:
-        self._expect("<")
         arguments = [self._type()]
         dimension = None
-        while self._next == ("sign", ","):
-            self._expect(",")
+        while self._accept(","):
             if name == "vector":
                 dimension = int(self._take()[1])
                 break
@@ -134,19 +140,17 @@ class _Parser:
         self._expect(">")
         return build(name, arguments, dimension)
 
-    def _user_type(self, kind: str, name: str) -> CqlType:
-        keyspace = None
-        name = _identifier(kind, name)
-        if self._next == ("sign", "."):
-            self._expect(".")
-            keyspace, (kind, name) = name, self._take()
-            if kind not in ("word", "quoted"):
-                raise self._error()
-            name = _identifier(kind, name)
-        type_ = self._resolve(keyspace, name) if self._resolve is not None else None
-        if type_ is None:
-            raise InvalidRequest(f"Unknown type {name if keyspace is None else f'{keyspace}.{name}'}")
-        return type_
+    def _identifier(self, kind: str, text: str) -> str:
+        if kind not in ("word", "quoted"):
+            raise self._error()
+        return text.replace('""', '"') if kind == "quoted" else text.lower()
+
+    def _accept(self, sign: str) -> bool:
+        """Take the next token if it is this sign."""
+        if self._next != ("sign", sign):
+            return False
+        self._take()
+        return True
 
     def _take(self) -> _Token:
         token = self._next
@@ -164,42 +168,37 @@ class _Parser:
 class _ClassParser(_Parser):
     """The same over marshal classes, where ``FrozenType`` freezes and the user types bring their fields along."""
 
-    def _type(self) -> CqlType:
-        self._nesting += 1
-        if self._nesting > 2 * NESTING_MAX:
-            raise InvalidRequest(f"Types cannot be nested more than {NESTING_MAX} deep")
-        kind, name = self._take()
+    _nesting_max = 2 * NESTING_MAX
+
+    def _named(self, kind: str, name: str) -> CqlType:
         if kind != "word":
             raise self._error()
         class_name = name if "." in name else MARSHAL + name
         short_name = class_name.removeprefix(MARSHAL)
         if self._next != ("sign", "("):
-            type_ = _CLASSES.get(class_name) or CustomType(class_name)
-        elif short_name == "UserType":
-            type_ = self._user_class()
-        elif short_name in _PARAMETERISED_CLASSES:
-            type_ = build(_PARAMETERISED_CLASSES[short_name], self._class_arguments())
-        elif short_name in ("FrozenType", "ReversedType"):
+            return _CLASSES.get(class_name) or CustomType(class_name)
+        if short_name == "UserType":
+            return self._user_class()
+        if short_name in _PARAMETERISED_CLASSES:
+            return build(_PARAMETERISED_CLASSES[short_name], self._class_arguments())
+        if short_name in ("FrozenType", "ReversedType"):
             arguments = self._class_arguments()
             if len(arguments) != 1:
                 raise self._error()
-            type_ = arguments[0].frozen() if short_name == "FrozenType" else arguments[0]
-        elif short_name == "VectorType":
-            self._expect("(")
-            element = self._type()
-            self._expect(",")
-            type_ = VectorType(element, int(self._take()[1]))
-            self._expect(")")
-        else:
+            return arguments[0].frozen() if short_name == "FrozenType" else arguments[0]
+        if short_name != "VectorType":
             raise self._error()
-        self._nesting -= 1
-        return type_
+        self._expect("(")
+        element = self._type()
+        self._expect(",")
+        vector = VectorType(element, int(self._take()[1]))
+        self._expect(")")
+        return vector
 
     def _class_arguments(self) -> list[CqlType]:
         self._expect("(")
         arguments = [self._type()]
-        while self._next == ("sign", ","):
-            self._expect(",")
+        while self._accept(","):
             arguments.append(self._type())
         self._expect(")")
         return arguments
@@ -210,8 +209,7 @@ class _ClassParser(_Parser):
         self._expect(",")
         name = bytes.fromhex(self._take()[1]).decode()
         fields: dict[str, CqlType] = {}
-        while self._next == ("sign", ","):
-            self._expect(",")
+        while self._accept(","):
             field = bytes.fromhex(self._take()[1]).decode()
             self._expect(":")
             fields[field] = self._type()
@@ -220,15 +218,11 @@ class _ClassParser(_Parser):
 
 
 def _freeze(type_: CqlType) -> CqlType:
-    if not isinstance(type_, (ListType, SetType, MapType, TupleType, UserType, VectorType)):
+    if isinstance(type_, SimpleType):
         raise InvalidRequest(
             f"frozen<> is only allowed on collections, tuples, and user-defined types (got {type_.cql_name})"
         )
     return type_.frozen()
-
-
-def _identifier(kind: str, text: str) -> str:
-    return text.replace('""', '"') if kind == "quoted" else text.lower()
 
 
 def _tokens(text: str, pattern: re.Pattern[str]) -> Iterator[_Token]:
