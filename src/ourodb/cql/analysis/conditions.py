@@ -67,7 +67,7 @@ def prepare_condition(condition: ast.Condition, table: Table, context: Context) 
         InvalidRequest: with Cassandra's text.
     """
     target = condition.target
-    assert isinstance(target, ast.ColumnRef | ast.ElementRef | ast.FieldRef)
+    assert isinstance(target, ast.ColumnOrPart)
     column = column_of(table, target.name if isinstance(target, ast.ColumnRef) else target.column)
     if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
         raise InvalidRequest(f"PRIMARY KEY column '{column.name}' cannot have IF conditions")
@@ -90,7 +90,7 @@ def prepare_condition(condition: ast.Condition, table: Table, context: Context) 
 
 
 def _target(
-    target: ast.ColumnRef | ast.ElementRef | ast.FieldRef, column: Column, spec: ColumnSpec, context: Context
+    target: ast.ColumnOrPart, column: Column, spec: ColumnSpec, context: Context
 ) -> tuple[ReadColumn, ColumnSpec]:
     """Return a reader for a condition's left side, and the spec that its right side must fit."""
     whole = _whole_reader(column)

@@ -189,21 +189,21 @@ def prepare_assignment(assignment: ast.Assignment, table: Table, context: Contex
     return _ASSIGNMENTS[type(assignment)](assignment, column, column_spec(table, column), context)
 
 
-def prepare_deletion(deletion: ast.Deletion, table: Table, context: Context) -> Operation:
+def prepare_deletion(deletion: ast.ColumnOrPart, table: Table, context: Context) -> Operation:
     """The operation of one column of DELETE.
 
     Raises:
         InvalidRequest: with Cassandra's text.
     """
-    column = column_of(table, deletion.column)
+    column = column_of(table, deletion.name if isinstance(deletion, ast.ColumnRef) else deletion.column)
     if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
         raise InvalidRequest(
             f"Invalid identifier {column.name} for deletion (should not be a PRIMARY KEY part)"
         )
     spec = column_spec(table, column)
-    if isinstance(deletion, ast.DeleteColumn):
+    if isinstance(deletion, ast.ColumnRef):
         return Operation(column, _delete_all(column))
-    if isinstance(deletion, ast.DeleteElement):
+    if isinstance(deletion, ast.ElementRef):
         return _delete_element(deletion, column, spec, context)
     return _delete_field(deletion, column)
 
@@ -507,7 +507,7 @@ def _assign_field(assignment: ast.SetField, column: Column, spec: ColumnSpec, co
 
 
 def _delete_element(
-    deletion: ast.DeleteElement, column: Column, spec: ColumnSpec, context: Context
+    deletion: ast.ElementRef, column: Column, spec: ColumnSpec, context: Context
 ) -> Operation:
     kind = column.type
     if not kind.is_collection:
@@ -536,7 +536,7 @@ def _delete_element(
     return Operation(column, delete_key)
 
 
-def _delete_field(deletion: ast.DeleteField, column: Column) -> Operation:
+def _delete_field(deletion: ast.FieldRef, column: Column) -> Operation:
     kind = column.type
     if not isinstance(kind, UserType):
         raise InvalidRequest(f"Invalid deletion operation for non-UDT column {column.name}")

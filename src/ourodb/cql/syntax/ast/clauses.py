@@ -48,7 +48,7 @@ class TupleRef:
 
 @dataclass(slots=True, unsafe_hash=True)
 class ElementRef:
-    """``column[key]`` on the left of a relation or condition."""
+    """``column[key]`` on the left of a relation or condition, or in a DELETE."""
 
     column: str
     key: Term
@@ -59,7 +59,7 @@ class ElementRef:
 
 @dataclass(slots=True, unsafe_hash=True)
 class FieldRef:
-    """``column.field`` on the left of a condition."""
+    """``column.field`` on the left of a condition, or in a DELETE."""
 
     column: str
     field: str
@@ -224,36 +224,5 @@ class SetField:
 Assignment: TypeAlias = SetColumn | AddToColumn | SubtractFromColumn | PrependToColumn | SetElement | SetField
 
 
-@dataclass(slots=True, unsafe_hash=True)
-class DeleteColumn:
-    """``DELETE column``."""
-
-    column: str
-
-    def __str__(self) -> str:
-        return quote_identifier(self.column)
-
-
-@dataclass(slots=True, unsafe_hash=True)
-class DeleteElement:
-    """``DELETE column[key]``."""
-
-    column: str
-    key: Term
-
-    def __str__(self) -> str:
-        return f"{quote_identifier(self.column)}[{self.key}]"
-
-
-@dataclass(slots=True, unsafe_hash=True)
-class DeleteField:
-    """``DELETE column.field``."""
-
-    column: str
-    field: str
-
-    def __str__(self) -> str:
-        return f"{quote_identifier(self.column)}.{quote_identifier(self.field)}"
-
-
-Deletion: TypeAlias = DeleteColumn | DeleteElement | DeleteField
+ColumnOrPart: TypeAlias = ColumnRef | ElementRef | FieldRef
+"""What DELETE lists, and what a condition is about."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
-from ourodb.cql.syntax.ast.clauses import Assignment, Condition, Deletion, WhereItem
+from ourodb.cql.syntax.ast.clauses import Assignment, ColumnOrPart, Condition, WhereItem
 from ourodb.cql.syntax.ast.names import QualifiedName
 from ourodb.cql.syntax.ast.terms import Constant, Marker, Selectable, Selector, Term
 
@@ -114,7 +114,7 @@ class Delete:
     """DELETE; no deletions means whole rows. At most one of ``conditions`` and ``if_exists`` is there."""
 
     table: QualifiedName
-    deletions: tuple[Deletion, ...]
+    deletions: tuple[ColumnOrPart, ...]
     where: tuple[WhereItem, ...]
     conditions: tuple[Condition, ...] = ()
     if_exists: bool = False

@@ -7,13 +7,11 @@ from ourodb.cql.syntax.ast import (
     Assignment,
     Batch,
     BatchKind,
+    ColumnOrPart,
+    ColumnRef,
     Constant,
     ConstantKind,
     Delete,
-    DeleteColumn,
-    DeleteElement,
-    DeleteField,
-    Deletion,
     Insert,
     InsertJson,
     Marker,
@@ -48,7 +46,7 @@ from ourodb.cql.syntax.parser.cursor import (
 )
 from ourodb.cql.syntax.parser.selection import selectable, selectors, selectors_ahead
 from ourodb.cql.syntax.parser.terms import term, term_before_column
-from ourodb.cql.syntax.parser.where import conditions, where
+from ourodb.cql.syntax.parser.where import column_or_part, conditions, where
 from ourodb.errors import CqlSyntaxError
 
 INT_DIGITS = 9
@@ -257,17 +255,11 @@ def delete(c: Cursor) -> Delete:
     return Delete(table, deletions, relations, required, exists, timestamp)
 
 
-def _deletion(c: Cursor) -> Deletion:
-    target = column(c)
-    if c.accept("["):
-        key = term(c)
-        c.expect("]")
-        return DeleteElement(target, key)
-    if c.accept("."):
-        return DeleteField(target, name(c))
-    if c.tags[c.at] not in (",", "K_FROM", "EOF"):
+def _deletion(c: Cursor) -> ColumnOrPart:
+    read = column_or_part(c)
+    if isinstance(read, ColumnRef) and c.tags[c.at] not in (",", "K_FROM", "EOF"):
         raise c.no_viable(c.at - 1)
-    return DeleteColumn(target)
+    return read
 
 
 MODIFICATIONS = {"K_INSERT": insert, "K_UPDATE": update, "K_DELETE": delete}

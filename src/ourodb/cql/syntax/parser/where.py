@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from ourodb.cql.syntax.ast import (
     BetweenRelation,
+    ColumnOrPart,
     ColumnRef,
     Condition,
     ElementRef,
@@ -182,21 +183,21 @@ def conditions(c: Cursor) -> tuple[tuple[Condition, ...], bool]:
     return separated(c, _condition, "K_AND"), False
 
 
+def column_or_part(c: Cursor) -> ColumnOrPart:
+    """``column``, ``column[key]`` or ``column.field``."""
+    of = column(c)
+    if c.accept("["):
+        element = ElementRef(of, term(c))
+        c.expect("]")
+        return element
+    return FieldRef(of, name(c)) if c.accept(".") else ColumnRef(of)
+
+
 def _condition(c: Cursor) -> Condition:
     begun = c.at
-    of = column(c)
-    target: ColumnRef | ElementRef | FieldRef
-    if c.accept("["):
-        target = ElementRef(of, term(c))
-        c.expect("]")
-    elif c.accept("."):
-        target = FieldRef(of, name(c))
-    else:
-        target = ColumnRef(of)
-        if c.accept("K_CONTAINS"):
-            return Relation(
-                target, Operator.CONTAINS_KEY if c.accept("K_KEY") else Operator.CONTAINS, term(c)
-            )
+    target = column_or_part(c)
+    if isinstance(target, ColumnRef) and c.accept("K_CONTAINS"):
+        return Relation(target, Operator.CONTAINS_KEY if c.accept("K_KEY") else Operator.CONTAINS, term(c))
     if c.accept("K_IN"):
         return InRelation(target, _in_values(c, begun))
     return Relation(target, comparison(c), term(c))
