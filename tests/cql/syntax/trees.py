@@ -26,9 +26,8 @@ user_types = st.builds(ast.UserTypeName, st.none() | names, names)
 def _parametrized(inner: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     freezable = inner.filter(lambda of: not isinstance(of, ast.NativeTypeName | ast.CustomTypeName))
     return st.one_of(
-        st.builds(ast.ListTypeName, inner),
-        st.builds(ast.SetTypeName, inner),
-        st.builds(ast.MapTypeName, inner, inner),
+        st.builds(ast.CollectionTypeName, st.sampled_from(["list", "set"]), st.tuples(inner)),
+        st.builds(ast.CollectionTypeName, st.just("map"), st.tuples(inner, inner)),
         st.builds(ast.TupleTypeName, st.lists(inner, min_size=1, max_size=3).map(tuple)),
         st.builds(ast.VectorTypeName, inner, st.integers(-9, 9)),
         st.builds(ast.FrozenTypeName, freezable),

@@ -28,7 +28,6 @@ from ourodb.errors import ConfigurationException, InvalidRequest
 from ourodb.schema.model import Schema
 
 UserTypes: TypeAlias = Mapping[str, UserType]
-Collection: TypeAlias = ast.ListTypeName | ast.SetTypeName | ast.MapTypeName
 
 
 def resolve_type(name: ast.TypeName, keyspace: str, schema: Schema) -> CqlType:
@@ -67,32 +66,29 @@ def _resolved(name: ast.TypeName, frozen: bool, keyspace: str, types: UserTypes)
     return _collection(name, frozen, keyspace, types)
 
 
-def _collection(name: Collection, frozen: bool, keyspace: str, types: UserTypes) -> CqlType:
+def _collection(name: ast.CollectionTypeName, frozen: bool, keyspace: str, types: UserTypes) -> CqlType:
     shown = _shown(name, frozen)
-    value = name.value if isinstance(name, ast.MapTypeName) else name.element
+    # Cassandra looks at the values of a map before its keys.
+    *keys, value = name.parts
     if not frozen:
         _check_nested(value, shown)
-    if is_plain(value, "counter"):
+    if any(is_plain(part, "counter") for part in name.parts):
         raise InvalidRequest(f"Counters are not allowed inside collections: {shown}")
-    if is_plain(value, "duration") and isinstance(name, ast.SetTypeName):
+    if is_plain(value, "duration") and name.kind == "set":
         raise InvalidRequest(f"Durations are not allowed inside sets: {shown}")
-    if isinstance(name, ast.MapTypeName):
-        if is_plain(name.key, "counter"):
-            raise InvalidRequest(f"Counters are not allowed inside collections: {shown}")
-        if is_plain(name.key, "duration"):
+    for key in keys:
+        if is_plain(key, "duration"):
             raise InvalidRequest(f"Durations are not allowed as map keys: {shown}")
         if not frozen:
-            _check_nested(name.key, shown)
+            _check_nested(key, shown)
     element = _resolved(value, frozen, keyspace, types)
-    if isinstance(name, ast.MapTypeName):
-        return MapType(_resolved(name.key, frozen, keyspace, types), element, frozen=frozen)
-    if isinstance(name, ast.ListTypeName):
-        return ListType(element, frozen=frozen)
-    return SetType(element, frozen=frozen)
+    if keys:
+        return MapType(_resolved(keys[0], frozen, keyspace, types), element, frozen=frozen)
+    return (ListType if name.kind == "list" else SetType)(element, frozen=frozen)
 
 
 def _check_nested(part: ast.TypeName, shown: str) -> None:
-    if isinstance(part, Collection | ast.UserTypeName):
+    if isinstance(part, ast.CollectionTypeName | ast.UserTypeName):
         kind = "UDTs" if isinstance(part, ast.UserTypeName) else "collections"
         raise InvalidRequest(f"Non-frozen {kind} are not allowed inside collections: {shown}")
 
@@ -113,17 +109,14 @@ def _shown(name: ast.TypeName, frozen: bool) -> str:
     """As Cassandra's messages show a type that it hasn't resolved yet."""
     if isinstance(name, ast.FrozenTypeName):
         return _shown(name.inner, True)
-    if isinstance(name, ast.UserTypeName):
-        shown = name.name if name.keyspace is None else f"{name.keyspace}.{name.name}"
-        return f"frozen<{shown}>" if frozen else shown
     if isinstance(name, ast.TupleTypeName):
         return f"tuple<{', '.join(_shown(part, True) for part in name.elements)}>"
     if isinstance(name, ast.VectorTypeName):
         return f"vector<{_shown(name.element, False)}, {name.dimension}>"
-    if isinstance(name, ast.MapTypeName):
-        shown = f"map<{_shown(name.key, frozen)}, {_shown(name.value, frozen)}>"
-    elif isinstance(name, ast.ListTypeName | ast.SetTypeName):
-        shown = f"{'list' if isinstance(name, ast.ListTypeName) else 'set'}<{_shown(name.element, frozen)}>"
+    if isinstance(name, ast.UserTypeName):
+        shown = name.name if name.keyspace is None else f"{name.keyspace}.{name.name}"
+    elif isinstance(name, ast.CollectionTypeName):
+        shown = f"{name.kind}<{', '.join(_shown(part, frozen) for part in name.parts)}>"
     else:
         return str(name)
     return f"frozen<{shown}>" if frozen else shown

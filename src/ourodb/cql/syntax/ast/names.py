@@ -33,28 +33,14 @@ class NativeTypeName:
 
 
 @dataclass(frozen=True, slots=True)
-class ListTypeName:
-    element: TypeName
+class CollectionTypeName:
+    """``list<element>``, ``set<element>`` or ``map<key, value>``; kind is the first word, in lower case."""
+
+    kind: str
+    parts: tuple[TypeName, ...]
 
     def __str__(self) -> str:
-        return f"list<{self.element}>"
-
-
-@dataclass(frozen=True, slots=True)
-class SetTypeName:
-    element: TypeName
-
-    def __str__(self) -> str:
-        return f"set<{self.element}>"
-
-
-@dataclass(frozen=True, slots=True)
-class MapTypeName:
-    key: TypeName
-    value: TypeName
-
-    def __str__(self) -> str:
-        return f"map<{self.key}, {self.value}>"
+        return f"{self.kind}<{', '.join(map(str, self.parts))}>"
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +96,7 @@ class CustomTypeName:
 
 TypeName: TypeAlias = (
     NativeTypeName
-    | ListTypeName
-    | SetTypeName
-    | MapTypeName
+    | CollectionTypeName
     | TupleTypeName
     | VectorTypeName
     | FrozenTypeName

@@ -48,10 +48,8 @@ def _parametrized(c: Cursor) -> ast.TypeName:
     c.descend()
     read: ast.TypeName
     inner = type_name(c)
-    if tag == "K_LIST":
-        read = ast.ListTypeName(inner)
-    elif tag == "K_SET":
-        read = ast.SetTypeName(inner)
+    if tag in ("K_LIST", "K_SET"):
+        read = ast.CollectionTypeName("list" if tag == "K_LIST" else "set", (inner,))
     elif tag == "K_FROZEN":
         if isinstance(inner, ast.NativeTypeName | ast.CustomTypeName):
             raise CqlSyntaxError(
@@ -60,7 +58,7 @@ def _parametrized(c: Cursor) -> ast.TypeName:
         read = ast.FrozenTypeName(inner)
     elif tag == "K_MAP":
         c.expect(",")
-        read = ast.MapTypeName(inner, type_name(c))
+        read = ast.CollectionTypeName("map", (inner, type_name(c)))
     elif tag == "K_VECTOR":
         c.expect(",")
         read = ast.VectorTypeName(inner, c.integer(32))
