@@ -252,9 +252,9 @@ def _check_written(statement: ast.CreateTable, written: str) -> None:
 
 
 def _check_column(column: ast.ColumnDefinition) -> None:
-    if column.mask is not None:
+    if column.is_masked:
         raise NotSupported("MASKED WITH")
-    if column.constraints:
+    if column.is_checked:
         raise NotSupported("CHECK")
 
 
@@ -315,8 +315,8 @@ def _alter_table(
             return changes.AlterTableOptions(*where, accepted, if_exists, memtable)
         case ast.AlterColumnType():
             raise InvalidRequest("Altering column types is no longer supported")
-        case ast.AlterColumnMask(_, mask):
-            if mask is not None:
+        case ast.AlterColumnMask(_, is_masked):
+            if is_masked:
                 raise NotSupported("MASKED WITH")
             return None
         case ast.AlterColumnConstraints():

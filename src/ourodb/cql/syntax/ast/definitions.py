@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TypeAlias
 
-from ourodb.cql.syntax.ast.clauses import Operator, WhereItem
+from ourodb.cql.syntax.ast.clauses import WhereItem
 from ourodb.cql.syntax.ast.names import QualifiedName, TypeName
 from ourodb.cql.syntax.ast.terms import Selector, Term
 
@@ -48,36 +48,14 @@ class DropKeyspace:
 
 
 @dataclass(frozen=True, slots=True)
-class ColumnMask:
-    """``MASKED WITH function(arguments)``; ``MASKED WITH DEFAULT`` is the function ``mask_default``."""
-
-    function: QualifiedName
-    arguments: tuple[Term, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class ColumnConstraint:
-    """One condition of CHECK (Cassandra 6): ``column op value``, ``function(column) op value`` or ``function(column)``.
-
-    Attributes:
-        op, value: None for the last form.
-    """
-
-    column: str
-    function: str | None = None
-    op: Operator | None = None
-    value: Term | None = None
-
-
-@dataclass(frozen=True, slots=True)
 class ColumnDefinition:
-    """``name type [STATIC] [MASKED WITH ...] [CHECK ...]``."""
+    """``name type [STATIC] [MASKED WITH ...] [CHECK ...]``; OuroDB refuses the last two, whatever they say."""
 
     name: str
     type: TypeName
     static: bool = False
-    mask: ColumnMask | None = None
-    constraints: tuple[ColumnConstraint, ...] = ()
+    is_masked: bool = False
+    is_checked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,19 +133,19 @@ class RenameColumns:
 
 @dataclass(frozen=True, slots=True)
 class AlterColumnMask:
-    """``ALTER [IF EXISTS] column MASKED WITH ...``, or ``DROP MASKED`` when mask is None."""
+    """``ALTER [IF EXISTS] column MASKED WITH ...``, or ``DROP MASKED`` when not ``is_masked``."""
 
     column: str
-    mask: ColumnMask | None
+    is_masked: bool
     if_exists: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class AlterColumnConstraints:
-    """``ALTER [IF EXISTS] column CHECK ...``, or ``DROP CHECK`` when there are no constraints."""
+    """``ALTER [IF EXISTS] column CHECK ...``, or ``DROP CHECK`` when not ``is_checked``."""
 
     column: str
-    constraints: tuple[ColumnConstraint, ...]
+    is_checked: bool
     if_exists: bool = False
 
 

@@ -83,9 +83,7 @@ def _column_or_key(c: Cursor, columns: list[ast.ColumnDefinition], keys: list[as
     if c.tags[c.at] == "K_PRIMARY":
         keys.append(primary_key(c))
         return
-    defined = ast.ColumnDefinition(
-        name(c), type_name(c), c.accept("K_STATIC"), column_mask(c), constraints(c)
-    )
+    defined = ast.ColumnDefinition(name(c), type_name(c), c.accept("K_STATIC"), _mask(c), _constraints(c))
     columns.append(defined)
     if c.accept("K_PRIMARY"):
         c.expect("K_KEY")
@@ -139,20 +137,18 @@ def _alter_column(c: Cursor) -> ast.TableAlteration:
         return ast.AlterColumnType(altered, type_name(c))
     if c.accept("K_DROP"):
         if c.accept("K_CHECK"):
-            return ast.AlterColumnConstraints(altered, (), exists)
+            return ast.AlterColumnConstraints(altered, False, exists)
         c.expect("K_MASKED")
-        return ast.AlterColumnMask(altered, None, exists)
-    mask = column_mask(c)
-    if mask is not None:
-        return ast.AlterColumnMask(altered, mask, exists)
-    checks = constraints(c)
-    if not checks:
+        return ast.AlterColumnMask(altered, False, exists)
+    if _mask(c):
+        return ast.AlterColumnMask(altered, True, exists)
+    if not _constraints(c):
         raise c.no_viable()
-    return ast.AlterColumnConstraints(altered, checks, exists)
+    return ast.AlterColumnConstraints(altered, True, exists)
 
 
 def _added_column(c: Cursor) -> ast.ColumnDefinition:
-    return ast.ColumnDefinition(name(c), type_name(c), c.accept("K_STATIC"), column_mask(c))
+    return ast.ColumnDefinition(name(c), type_name(c), c.accept("K_STATIC"), _mask(c))
 
 
 def _drop_columns(c: Cursor) -> ast.DropColumns:
@@ -257,30 +253,32 @@ _DROP: dict[str, Callable[[Cursor], ast.Statement]] = {
 _READERS = {"K_CREATE": _CREATE, "K_ALTER": _ALTER, "K_DROP": _DROP}
 
 
-def column_mask(c: Cursor) -> ast.ColumnMask | None:
-    """``MASKED WITH ...``, if it comes."""
+def _mask(c: Cursor) -> bool:
+    """Whether ``MASKED WITH DEFAULT`` or ``MASKED WITH function(arguments)`` comes."""
     if not c.accept("K_MASKED"):
-        return None
+        return False
     c.expect("K_WITH")
     if c.tags[c.at] == "K_DEFAULT" and c.tags[c.at + 1] not in ("(", "."):
         c.at += 1
-        return ast.ColumnMask(ast.QualifiedName(None, "mask_default"))
-    function = function_name(c)
-    c.expect("(")
-    return ast.ColumnMask(function, comma_separated(c, term, ")"))
+    else:
+        function_name(c)
+        c.expect("(")
+        comma_separated(c, term, ")")
+    return True
 
 
-def constraints(c: Cursor) -> tuple[ast.ColumnConstraint, ...]:
-    """``CHECK ... AND ...``, if it comes."""
-    return separated(c, _constraint, "K_AND") if c.accept("K_CHECK") else ()
+def _constraints(c: Cursor) -> bool:
+    """Whether ``CHECK ... AND ...`` of Cassandra 6 comes."""
+    return c.accept("K_CHECK") and bool(separated(c, _constraint, "K_AND"))
 
 
-def _constraint(c: Cursor) -> ast.ColumnConstraint:
-    first = name(c)
+def _constraint(c: Cursor) -> None:
+    """``column op value``, ``function(column) op value`` or ``function(column)``."""
+    name(c)
     if c.accept("("):
-        of = name(c)
+        name(c)
         c.expect(")")
         if not comparison_ahead(c):
-            return ast.ColumnConstraint(of, first)
-        return ast.ColumnConstraint(of, first, comparison(c), simple_term(c))
-    return ast.ColumnConstraint(first, None, comparison(c), simple_term(c))
+            return
+    comparison(c)
+    simple_term(c)
