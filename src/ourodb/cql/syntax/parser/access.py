@@ -40,11 +40,6 @@ def alter_role(c: Cursor) -> ast.AlterRole:
     return ast.AlterRole(role, _role_options(c) if c.accept("K_WITH") else ast.RoleOptions(), exists)
 
 
-def drop_role(c: Cursor) -> ast.DropRole:
-    exists = if_exists(c)
-    return ast.DropRole(role_name(c), exists)
-
-
 def _role_options(c: Cursor) -> ast.RoleOptions:
     read = ast.RoleOptions()
     said: set[str] = set()
@@ -117,20 +112,15 @@ def _all_or_listed(c: Cursor, tag: str) -> tuple[str, ...]:
 
 def create_user(c: Cursor) -> ast.CreateRole:
     absent = if_not_exists(c)
-    user = _user_name(c)
+    user = user_name(c)
     options = _user_options(c)
     return ast.CreateRole(user, replace(options, login=True, superuser=bool(options.superuser)), absent)
 
 
 def alter_user(c: Cursor) -> ast.AlterRole:
     exists = if_exists(c)
-    user = _user_name(c)
+    user = user_name(c)
     return ast.AlterRole(user, _user_options(c), exists)
-
-
-def drop_user(c: Cursor) -> ast.DropRole:
-    exists = if_exists(c)
-    return ast.DropRole(_user_name(c), exists)
 
 
 def _user_options(c: Cursor) -> ast.RoleOptions:
@@ -151,7 +141,7 @@ def _user_options(c: Cursor) -> ast.RoleOptions:
     return replace(read, superuser=False) if c.accept("K_NOSUPERUSER") else read
 
 
-def _user_name(c: Cursor) -> str:
+def user_name(c: Cursor) -> str:
     """Parse a user's name, which keeps its case although it is unquoted."""
     if c.tags[c.at] == QUOTED_NAME:
         raise CqlSyntaxError(
@@ -160,7 +150,7 @@ def _user_name(c: Cursor) -> str:
     return _bare_or_string(c)
 
 
-def _identity(c: Cursor) -> str:
+def identity(c: Cursor) -> str:
     if c.tags[c.at] == QUOTED_NAME:
         raise CqlSyntaxError("Quoted strings are are not supported for identity")
     return _bare_or_string(c)
@@ -177,14 +167,9 @@ def _bare_or_string(c: Cursor) -> str:
 def add_identity(c: Cursor) -> ast.AddIdentity:
     c.expect("K_ADD", "K_IDENTITY")
     absent = if_not_exists(c)
-    identity = _identity(c)
+    added = identity(c)
     c.expect("K_TO", "K_ROLE")
-    return ast.AddIdentity(identity, _identity(c), absent)
-
-
-def drop_identity(c: Cursor) -> ast.DropIdentity:
-    exists = if_exists(c)
-    return ast.DropIdentity(_identity(c), exists)
+    return ast.AddIdentity(added, identity(c), absent)
 
 
 def grant(c: Cursor) -> ast.GrantPermissions | ast.GrantRole:

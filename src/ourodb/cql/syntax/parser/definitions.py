@@ -16,6 +16,8 @@ from ourodb.cql.syntax.parser.cursor import (
     in_parentheses,
     keyspace_name,
     name,
+    qualified_name,
+    role_name,
     separated,
     table_name,
 )
@@ -55,11 +57,6 @@ def _alter_keyspace(c: Cursor) -> ast.AlterKeyspace:
     c.expect("K_WITH")
     read, sharding = keyspace_properties(c)
     return ast.AlterKeyspace(keyspace, read, exists, sharding)
-
-
-def _drop_keyspace(c: Cursor) -> ast.DropKeyspace:
-    exists = if_exists(c)
-    return ast.DropKeyspace(keyspace_name(c), exists)
 
 
 def _create_table(c: Cursor) -> ast.CreateTable | ast.CreateTableLike:
@@ -171,11 +168,6 @@ def _rename(c: Cursor) -> tuple[str, str]:
     return old, name(c)
 
 
-def _drop_table(c: Cursor) -> ast.DropTable:
-    exists = if_exists(c)
-    return ast.DropTable(table_name(c), exists)
-
-
 def _create_type(c: Cursor) -> ast.CreateType:
     absent = if_not_exists(c)
     user_type = user_type_name(c)
@@ -207,9 +199,16 @@ def _type_alteration(c: Cursor) -> ast.TypeAlteration:
     raise c.no_viable()
 
 
-def _drop_type(c: Cursor) -> ast.DropType:
-    exists = if_exists(c)
-    return ast.DropType(user_type_name(c), exists)
+def _drop(
+    node: Callable[[Item, bool], ast.Statement], named: Callable[[Cursor], Item]
+) -> Callable[[Cursor], ast.Statement]:
+    """The reader of a DROP that has nothing but ``[IF EXISTS] name``."""
+
+    def read(c: Cursor) -> ast.Statement:
+        exists = if_exists(c)
+        return node(named(c), exists)
+
+    return read
 
 
 _CREATE: dict[str, Callable[[Cursor], ast.Statement]] = {
@@ -237,17 +236,17 @@ _ALTER: dict[str, Callable[[Cursor], ast.Statement]] = {
 }
 
 _DROP: dict[str, Callable[[Cursor], ast.Statement]] = {
-    "K_KEYSPACE": _drop_keyspace,
-    "K_COLUMNFAMILY": _drop_table,
-    "K_TYPE": _drop_type,
-    "K_INDEX": dependents.drop_index,
+    "K_KEYSPACE": _drop(ast.DropKeyspace, keyspace_name),
+    "K_COLUMNFAMILY": _drop(ast.DropTable, table_name),
+    "K_TYPE": _drop(ast.DropType, user_type_name),
+    "K_INDEX": _drop(ast.DropIndex, lambda c: qualified_name(c, "index")),
     "K_MATERIALIZED": dependents.drop_view,
     "K_TRIGGER": dependents.drop_trigger,
     "K_FUNCTION": functions.drop_function,
     "K_AGGREGATE": functions.drop_aggregate,
-    "K_ROLE": access.drop_role,
-    "K_USER": access.drop_user,
-    "K_IDENTITY": access.drop_identity,
+    "K_ROLE": _drop(ast.DropRole, role_name),
+    "K_USER": _drop(ast.DropRole, access.user_name),
+    "K_IDENTITY": _drop(ast.DropIdentity, access.identity),
 }
 
 _READERS = {"K_CREATE": _CREATE, "K_ALTER": _ALTER, "K_DROP": _DROP}

@@ -10,7 +10,6 @@ from ourodb.cql.syntax.parser.cursor import (
     if_not_exists,
     index_name,
     name,
-    qualified_name,
     table_name,
 )
 from ourodb.cql.syntax.parser.properties import primary_key, properties, table_options
@@ -49,11 +48,6 @@ def _index_target(c: Cursor) -> ast.IndexTarget:
     read = ast.IndexTarget(column(c), kind)
     c.expect(")")
     return read
-
-
-def drop_index(c: Cursor) -> ast.DropIndex:
-    exists = if_exists(c)
-    return ast.DropIndex(qualified_name(c, "index"), exists)
 
 
 def create_view(c: Cursor) -> ast.CreateView:
