@@ -150,10 +150,10 @@ def in_parentheses(c: Cursor, item: Callable[[Cursor], Item]) -> tuple[Item, ...
     return items
 
 
-def name(c: Cursor) -> str:
-    """A name other than ``""``, its case resolved."""
+def name(c: Cursor, tags: frozenset[str] = NAME_TAGS) -> str:
+    """A name other than ``""``, its case resolved; ``tags`` are the tokens that may be one here."""
     tag = c.tags[c.at]
-    if tag not in NAME_TAGS:
+    if tag not in tags:
         raise c.no_viable()
     piece = c.texts[c.at]
     c.at += 1
@@ -226,16 +226,7 @@ def function_name(c: Cursor) -> QualifiedName:
     if c.tags[c.at + 1] == ".":
         keyspace = _name_of(c, "keyspace")
         c.at += 1
-    return QualifiedName(keyspace, local_function_name(c))
-
-
-def local_function_name(c: Cursor) -> str:
-    tag = c.tags[c.at]
-    if tag not in FUNCTION_NAME_TAGS:
-        raise c.no_viable()
-    piece = c.texts[c.at]
-    c.at += 1
-    return unquote_name(piece) if tag == QUOTED_NAME else piece.lower()
+    return QualifiedName(keyspace, name(c, FUNCTION_NAME_TAGS))
 
 
 def call_ahead(c: Cursor, at: int) -> bool:

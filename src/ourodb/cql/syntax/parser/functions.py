@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from ourodb.cql.syntax import ast
-from ourodb.cql.syntax.lexer import IDENT
+from ourodb.cql.syntax.lexer import FUNCTION_NAME_TAGS, IDENT
 from ourodb.cql.syntax.parser.cursor import (
     Cursor,
     function_name,
     if_exists,
     if_not_exists,
-    local_function_name,
+    name,
 )
 from ourodb.cql.syntax.parser.terms import comma_separated, term
 from ourodb.cql.syntax.parser.types import name_and_type, type_name, types_in_parentheses
@@ -51,10 +51,10 @@ def create_aggregate(c: Cursor, *, or_replace: bool = False) -> ast.CreateAggreg
     aggregate = function_name(c)
     argument_types = types_in_parentheses(c)
     c.expect("K_SFUNC")
-    state_function = local_function_name(c)
+    state_function = name(c, FUNCTION_NAME_TAGS)
     c.expect("K_STYPE")
     state_type = type_name(c)
-    final_function = local_function_name(c) if c.accept("K_FINALFUNC") else None
+    final_function = name(c, FUNCTION_NAME_TAGS) if c.accept("K_FINALFUNC") else None
     initial = term(c) if c.accept("K_INITCOND") else None
     return ast.CreateAggregate(
         aggregate, argument_types, state_function, state_type, final_function, initial, or_replace, absent

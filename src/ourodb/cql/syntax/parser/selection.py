@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from ourodb.cql.syntax.ast import (
-    Cast,
     CellProperty,
     CellPropertySelection,
     ColumnRef,
@@ -17,7 +16,6 @@ from ourodb.cql.syntax.ast import (
     Selectable,
     Selector,
     SliceSelection,
-    TupleLiteral,
     UdtLiteral,
 )
 from ourodb.cql.syntax.lexer import NAME_TAGS
@@ -25,14 +23,15 @@ from ourodb.cql.syntax.parser.cursor import Cursor, call_ahead, function_name, n
 from ourodb.cql.syntax.parser.terms import (
     EXPRESSION_STARTS,
     arithmetic,
+    cast,
     comma_separated,
     hint_ahead,
     hinted,
     literal,
     set_or_map,
     term,
+    tuple_literal,
 )
-from ourodb.cql.syntax.parser.types import native_type_name
 
 _CELL_PROPERTIES = {
     "K_WRITETIME": CellProperty.WRITETIME,
@@ -115,10 +114,7 @@ def _simple(c: Cursor) -> Selectable:
     if tag == "(":
         if hint_ahead(c, of_column=True):
             return hinted(c, _simple)
-        c.at += 1
-        if c.tags[c.at] == ")":
-            raise c.no_viable()
-        return TupleLiteral(comma_separated(c, selectable, ")"))
+        return tuple_literal(c, selectable)
     if tag == "[":
         c.at += 1
         return ListLiteral(comma_separated(c, selectable, "]", EXPRESSION_STARTS))
@@ -128,7 +124,7 @@ def _simple(c: Cursor) -> Selectable:
         if tag in _CELL_PROPERTIES:
             return _cell_property(c)
         if tag == "K_CAST":
-            return _cast(c)
+            return cast(c, selectable)
         if tag == "K_COUNT" and c.tags[c.at + 2] == "*":
             c.expect("K_COUNT", "(", "*", ")")
             return CountRows()
@@ -151,17 +147,6 @@ def _cell_property(c: Cursor) -> CellPropertySelection:
     operand = _modified(c, ColumnRef(name(c)))
     c.expect(")")
     return CellPropertySelection(asked, operand)
-
-
-def _cast(c: Cursor) -> Cast:
-    c.expect("K_CAST", "(")
-    c.descend()
-    operand = selectable(c)
-    c.expect("K_AS")
-    to = native_type_name(c)
-    c.expect(")")
-    c.depth -= 1
-    return Cast(operand, to)
 
 
 def _set_map_or_udt(c: Cursor) -> Selectable:

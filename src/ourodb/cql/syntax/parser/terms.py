@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 
 from ourodb.cql.syntax.ast import (
     Arithmetic,
+    Cast,
     Constant,
     ConstantKind,
     FunctionCall,
@@ -157,15 +158,9 @@ def simple_term(c: Cursor) -> Term:
     if tag == "{":
         return _braces(c)
     if tag == "K_CAST" and c.tags[c.at + 1] == "(":
-        c.at += 2
-        c.descend()
-        operand = simple_term(c)
-        c.expect("K_AS")
-        to = native_type_name(c)
-        c.expect(")")
-        c.depth -= 1
+        read = cast(c, simple_term)
         # Only a selection casts columns, and names what it gives; here it is a call like others.
-        return FunctionCall(QualifiedName("system", f"cast_as_{to}"), (operand,))
+        return FunctionCall(QualifiedName("system", f"cast_as_{read.type}"), (read.operand,))
     if call_ahead(c, c.at):
         function = function_name(c)
         c.expect("(")
@@ -173,6 +168,18 @@ def simple_term(c: Cursor) -> Term:
     if c.has_references and tag in NAME_TAGS:
         return reference(c)
     return literal(c)
+
+
+def cast(c: Cursor, item: Callable[[Cursor], Selectable]) -> Cast:
+    """``CAST(item AS type)``."""
+    c.expect("K_CAST", "(")
+    c.descend()
+    operand = item(c)
+    c.expect("K_AS")
+    to = native_type_name(c)
+    c.expect(")")
+    c.depth -= 1
+    return Cast(operand, to)
 
 
 def reference(c: Cursor) -> Reference:
@@ -237,12 +244,12 @@ def comma_separated(
     return tuple(items)
 
 
-def tuple_literal(c: Cursor) -> TupleLiteral:
+def tuple_literal(c: Cursor, item: Callable[[Cursor], Selectable] = term) -> TupleLiteral:
     """``(a, b)``, with at least one element."""
     c.expect("(")
     if c.tags[c.at] == ")":
         raise c.no_viable()
-    return TupleLiteral(comma_separated(c, term, ")"))
+    return TupleLiteral(comma_separated(c, item, ")"))
 
 
 def _braces(c: Cursor) -> Term:

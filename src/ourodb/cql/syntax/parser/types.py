@@ -8,10 +8,8 @@ from ourodb.cql.syntax.lexer import (
     KEPT_TYPE_NAMES,
     NAME_TAGS,
     NATIVE_TYPE_TAGS,
-    QUOTED_NAME,
     STRING,
     TYPE_NAME_TAGS,
-    unquote_name,
 )
 from ourodb.cql.syntax.parser.cursor import Cursor, name, separated
 from ourodb.errors import CqlSyntaxError
@@ -79,17 +77,13 @@ def user_type_name(c: Cursor) -> ast.QualifiedName:
         keyspace = name(c)
         c.at += 1
     tag = c.tags[c.at]
-    if tag not in TYPE_NAME_TAGS:
-        if keyspace is None and tag in NATIVE_TYPE_TAGS:
-            # Only a keyspace may be called like a native type.
-            c.at += 1
-            raise c.mismatched(".")
-        raise c.no_viable()
-    piece = c.texts[c.at]
-    if tag == IDENT and piece in KEPT_TYPE_NAMES:
-        raise CqlSyntaxError(f"Invalid (reserved) user type name {piece}")
-    c.at += 1
-    return ast.QualifiedName(keyspace, unquote_name(piece) if tag == QUOTED_NAME else piece.lower())
+    if keyspace is None and tag in NATIVE_TYPE_TAGS:
+        # Only a keyspace may be called like a native type.
+        c.at += 1
+        raise c.mismatched(".")
+    if tag == IDENT and c.texts[c.at] in KEPT_TYPE_NAMES:
+        raise CqlSyntaxError(f"Invalid (reserved) user type name {c.texts[c.at]}")
+    return ast.QualifiedName(keyspace, name(c, TYPE_NAME_TAGS))
 
 
 def name_and_type(c: Cursor) -> tuple[str, ast.TypeName]:
