@@ -22,6 +22,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ourodb.cql.types.identifiers import RESERVED_KEYWORDS
+from ourodb.errors import CqlSyntaxError
 from ourodb.limits import LARGE_REQUEST_BYTES as LONG
 from ourodb.limits import STATEMENT_TOKENS_MAX
 
@@ -157,20 +158,6 @@ _closer_look = re.compile(
 _iso_duration = re.compile(_ISO_DURATION, re.ASCII)
 
 
-class LexicalError(Exception):
-    """The text can't be cut into tokens.
-
-    Attributes:
-        offset: where, in characters; the text's length when its end is the trouble.
-        problem: in ANTLR's words.
-    """
-
-    def __init__(self, offset: int, problem: str) -> None:
-        super().__init__(problem)
-        self.offset = offset
-        self.problem = problem
-
-
 class Span(NamedTuple):
     """A token's place: characters [start, end)."""
 
@@ -178,11 +165,17 @@ class Span(NamedTuple):
     end: int
 
 
+def error_at(text: str, offset: int, problem: str) -> CqlSyntaxError:
+    """Return the error for a problem, in ANTLR's words, at this character: ``line L:C problem``."""
+    line_start = text.rfind("\n", 0, offset) + 1
+    return CqlSyntaxError(f"line {text.count(chr(10), 0, offset) + 1}:{offset - line_start} {problem}")
+
+
 def tokenize(text: str) -> tuple[list[str], list[str]]:
     """The text's tokens: what was written, and their tags. The tags end with two EOFs more than there are texts.
 
     Raises:
-        LexicalError: a character that begins no token, a string or comment without an end.
+        CqlSyntaxError: a character that begins no token, a string or comment without an end.
     """
     texts: list[str] = _cut.findall(text) if len(text) <= LONG else _cut_long(text)
     known = _TAGS.get
@@ -215,14 +208,14 @@ def _cut_long(text: str) -> list[str]:
     """The pieces of a text that is long: with their number bounded, and other threads let in between.
 
     Raises:
-        LexicalError: there are too many.
+        CqlSyntaxError: there are too many.
     """
     texts = []
     for match in _cut.finditer(text):
         texts.append(match[0])
         if len(texts) > STATEMENT_TOKENS_MAX:
             problem = f"more than {STATEMENT_TOKENS_MAX} words and signs in one statement"
-            raise LexicalError(match.start(), problem)
+            raise error_at(text, match.start(), problem)
     return texts
 
 
@@ -273,14 +266,14 @@ def _is_closed(piece: str) -> bool:
     return True
 
 
-def _complaint(text: str) -> LexicalError:
+def _complaint(text: str) -> CqlSyntaxError:
     """The first thing that's wrong with a text that ``tokenize`` can't cut."""
     for match in _cut.finditer(text):
         piece = match[0]
         if not _TAGS.get(piece) and not _tag(piece):
-            return LexicalError(match.start(), f"no viable alternative at character '{piece[0]}'")
+            return error_at(text, match.start(), f"no viable alternative at character '{piece[0]}'")
     expected = {"'": "'''", '"': "'\"'", "/": "'*'", "$": "'$'"}[piece[0]]
-    return LexicalError(len(text), f"mismatched character '<EOF>' expecting {expected}")
+    return error_at(text, len(text), f"mismatched character '<EOF>' expecting {expected}")
 
 
 def locate(text: str, index: int) -> Span | None:

@@ -25,8 +25,8 @@ from ourodb.cql.syntax.ast import (
     Transaction,
     Update,
 )
-from ourodb.cql.syntax.lexer import EOF, LexicalError, tokenize
-from ourodb.cql.syntax.parser import access, complaints, definitions, describe, rows, transactions
+from ourodb.cql.syntax.lexer import EOF, tokenize
+from ourodb.cql.syntax.parser import access, definitions, describe, rows, transactions
 from ourodb.cql.syntax.parser.cursor import Cursor
 from ourodb.time_slices import let_go
 
@@ -63,11 +63,7 @@ def parse(text: str) -> Statement:
 
 def tokens_of(text: str) -> Cursor:
     """The first half of ``parse``: a cursor that stands before the first token."""
-    try:
-        texts, tags = tokenize(text)
-    except LexicalError as error:
-        raise complaints.lexical_error(text, error.offset, error.problem) from None
-    return Cursor(text, texts, tags)
+    return Cursor(text, *tokenize(text))
 
 
 def read(c: Cursor) -> Statement:

@@ -12,23 +12,13 @@ from __future__ import annotations
 
 import re
 
-from ourodb.cql.syntax.lexer import EOF, Span, locate, unquote_name, unquote_string
+from ourodb.cql.syntax.lexer import EOF, Span, error_at, locate, unquote_name, unquote_string
 from ourodb.errors import CqlSyntaxError
 
 _TOKENS_BEFORE = 10
 _BEFORE_CHARACTERS_MAX = 1000
 _TOKEN_CHARACTERS_MAX = 200
 _token_or_blank = re.compile(r"[ \t\r\n]++|'[^']*+'?|\"[^\"]*+\"?|-?[A-Za-z0-9_]++|.", re.DOTALL)
-
-
-def position(text: str, offset: int) -> str:
-    """``line L:C`` of a character."""
-    line_start = text.rfind("\n", 0, offset) + 1
-    return f"line {text.count(chr(10), 0, offset) + 1}:{offset - line_start}"
-
-
-def lexical_error(text: str, offset: int, problem: str) -> CqlSyntaxError:
-    return CqlSyntaxError(f"{position(text, offset)} {problem}")
 
 
 def mismatched(text: str, index: int, expected: str, *, looked_past: bool) -> CqlSyntaxError:
@@ -49,14 +39,14 @@ def no_viable(text: str, index: int, begun: int) -> CqlSyntaxError:
 def at_token(text: str, index: int, problem: str) -> CqlSyntaxError:
     """Any other problem with the token with this index."""
     span = locate(text, index) or Span(len(text), len(text))
-    return CqlSyntaxError(f"{position(text, span.start)} {problem}")
+    return error_at(text, span.start, problem)
 
 
 def _complain(text: str, index: int, begun: int, last: int, before: str, after: str) -> CqlSyntaxError:
     span = locate(text, index)
     shown = "<EOF>" if span is None else _shortened(_contents(text[span.start : span.end]))
-    place = "line 0:-1" if span is None else position(text, span.start)
-    return CqlSyntaxError(f"{place} {before}'{shown}'{after}{_snippet(text, begun, last)}")
+    problem = f"{before}'{shown}'{after}{_snippet(text, begun, last)}"
+    return CqlSyntaxError(f"line 0:-1 {problem}") if span is None else error_at(text, span.start, problem)
 
 
 def _snippet(text: str, begun: int, last: int) -> str:
