@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import ConstantKind
-from ourodb.cql.syntax.lexer import NATIVE_TYPES
+from ourodb.cql.types import NATIVE_TYPES
 
 names = st.one_of(
     st.sampled_from(
@@ -19,7 +19,7 @@ names = st.one_of(
 )
 tables = st.builds(ast.QualifiedName, st.none() | names, names)
 
-natives = st.builds(ast.NativeTypeName, st.sampled_from(NATIVE_TYPES))
+natives = st.builds(ast.NativeTypeName, st.sampled_from(sorted(NATIVE_TYPES)))
 user_types = st.builds(ast.UserTypeName, st.none() | names, names)
 
 

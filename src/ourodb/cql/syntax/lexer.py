@@ -22,6 +22,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ourodb.cql.types.identifiers import RESERVED_KEYWORDS
+from ourodb.cql.types.native import NATIVE_TYPES
 from ourodb.errors import CqlSyntaxError
 from ourodb.limits import LARGE_REQUEST_BYTES as LONG
 from ourodb.limits import STATEMENT_TOKENS_MAX
@@ -40,12 +41,6 @@ QMARK: Final = "?"
 EOF: Final = "EOF"
 _COMMENT: Final = "COMMENT"
 
-NATIVE_TYPES: Final = (
-    """
-    ascii bigint blob boolean counter date decimal double duration float inet int smallint text time
-    timestamp timeuuid tinyint uuid varchar varint
-    """
-).split()
 
 # Keywords that are names wherever a name may stand: of keyspaces, tables, types, columns, functions.
 _BASIC_UNRESERVED: Final = (
@@ -69,10 +64,9 @@ def _tag_of_keyword(word: str) -> str:
 
 
 _KEYWORDS: Final = {
-    **{word: _tag_of_keyword(word) for word in _BASIC_UNRESERVED},
     **{
         word: _tag_of_keyword(word)
-        for word in (*_OTHER_UNRESERVED, *NATIVE_TYPES, *sorted(RESERVED_KEYWORDS))
+        for word in (*_BASIC_UNRESERVED, *_OTHER_UNRESERVED, *NATIVE_TYPES, *sorted(RESERVED_KEYWORDS))
     },
     "true": BOOLEAN,
     "false": BOOLEAN,
