@@ -1,6 +1,6 @@
 """CQL as text: lexer, parser, syntax tree.
 
-``parser.parse(text)`` gives an ``ast`` node or raises ``CqlSyntaxError``; ``format`` writes names and strings back as
+``parser.parse(text)`` gives an ``ast`` node or raises ``CqlSyntaxError``; ``str()`` writes an expression back as
 CQL. This package knows the whole grammar of Apache Cassandra 5 (and some of what 6 adds), and no schema at all:
 ``cql.analysis`` decides whether a statement makes sense, and whether OuroDB can run it.
 """

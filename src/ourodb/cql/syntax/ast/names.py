@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ourodb.cql.syntax.format import quote_type_name
+from ourodb.cql.syntax.lexer import NOT_TYPE_WORDS
 from ourodb.cql.types.base import quote_string
 from ourodb.cql.types.identifiers import quote_identifier
 
@@ -80,7 +80,8 @@ class UserTypeName:
     name: str
 
     def __str__(self) -> str:
-        name = quote_type_name(self.name)
+        # The name of a native type must be quoted, too.
+        name = f'"{self.name}"' if self.name in NOT_TYPE_WORDS else quote_identifier(self.name)
         return name if self.keyspace is None else f"{quote_identifier(self.keyspace)}.{name}"
 
 

@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import TypeAlias
 
 from ourodb.cql.syntax.ast.names import NativeTypeName, QualifiedName, TypeName
-from ourodb.cql.syntax.format import quote_function_name
+from ourodb.cql.syntax.lexer import NOT_FUNCTION_WORDS
 from ourodb.cql.types.base import quote_string
 from ourodb.cql.types.identifiers import quote_identifier
 
@@ -125,7 +125,11 @@ class FunctionCall:
 
     def __str__(self) -> str:
         keyspace = "" if self.name.keyspace is None else f"{quote_identifier(self.name.keyspace)}."
-        return f"{keyspace}{quote_function_name(self.name.name)}({', '.join(map(str, self.arguments))})"
+        name = self.name.name
+        # ``token`` stays bare although it is reserved; keywords that can't name a function are quoted.
+        if name != "token":
+            name = f'"{name}"' if name in NOT_FUNCTION_WORDS else quote_identifier(name)
+        return f"{keyspace}{name}({', '.join(map(str, self.arguments))})"
 
 
 @dataclass(slots=True, unsafe_hash=True)
