@@ -40,6 +40,14 @@ class ColumnSpec(NamedTuple):
         """Return the spec in the form that clients get."""
         return wire_columns.ColumnSpec(self.keyspace, self.table, self.name, self.type.option)
 
+    def part(self, name: str, type: CqlType) -> ColumnSpec:
+        """The spec of a part of this: ``t[0]``, ``u.field``."""
+        return ColumnSpec(self.keyspace, self.table, name, type)
+
+    def of(self, role: str, type: CqlType) -> ColumnSpec:
+        """The spec of something that is named after this: ``value(l)``, ``key(m)``, ``idx(l)``, ``in(c)``."""
+        return ColumnSpec(self.keyspace, self.table, f"{role}({self.name})", type)
+
 
 Evaluate: TypeAlias = Callable[[Sequence[Value], Environment], Value]
 
@@ -249,11 +257,6 @@ NO_ENVIRONMENT = _NoEnvironment()
 def column_spec(table: Table, column: Column) -> ColumnSpec:
     """The spec of a column."""
     return ColumnSpec(table.keyspace, table.name, column.name, column.type)
-
-
-def element_spec(receiver: ColumnSpec, name: str, type: CqlType) -> ColumnSpec:
-    """The spec of a part of ``receiver``: ``value(l)``, ``key(m)``, ``idx(l)``, ``t[0]``, ``u.field``."""
-    return ColumnSpec(receiver.keyspace, receiver.table, name, type)
 
 
 def accessed_key(key: Value, what: str) -> bytes:

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, accessed_key, column_spec, element_spec
+from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, accessed_key, column_spec
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.operations import column_of
 from ourodb.cql.analysis.row_values import elements_joiner
@@ -112,9 +112,9 @@ def _target(
             fields = split_udt(value) if value is not None else []
             return fields[index] if index < len(fields) else None
 
-        return read_field, element_spec(spec, f"{spec.name}.{target.field}", kind.components[index])
+        return read_field, spec.part(f"{spec.name}.{target.field}", kind.components[index])
     if isinstance(kind, ListType):
-        index_of = prepare(target.key, element_spec(spec, f"idx({spec.name})", INT), context).evaluate
+        index_of = prepare(target.key, spec.of("idx", INT), context).evaluate
         split_list = kind.split
 
         def read_index(
@@ -130,9 +130,9 @@ def _target(
             elements = split_list(value) if value is not None else []
             return elements[index] if index < len(elements) else None
 
-        return read_index, element_spec(spec, f"value({spec.name})", kind.element)
+        return read_index, spec.of("value", kind.element)
     if isinstance(kind, MapType):
-        key_of = prepare(target.key, element_spec(spec, f"key({spec.name})", kind.key), context).evaluate
+        key_of = prepare(target.key, spec.of("key", kind.key), context).evaluate
         split_map, compare = kind.split, kind.key.compare
 
         def read_key(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bytes | None:
@@ -143,7 +143,7 @@ def _target(
                     return element
             return None
 
-        return read_key, element_spec(spec, f"value({spec.name})", kind.element)
+        return read_key, spec.of("value", kind.element)
     if isinstance(kind, SetType):
         raise InvalidRequest(f"Invalid element access syntax for set column {column.name}")
     raise InvalidRequest(f"Invalid element access syntax for non-collection column {column.name}")
@@ -220,7 +220,7 @@ def _in(
 
     if isinstance(condition.values, ast.Marker):
         list_type = ListType(kind, frozen=True)
-        in_spec = spec._replace(name=f"in({spec.name})", type=list_type)
+        in_spec = spec.of("in", list_type)
         evaluate = prepare(condition.values, in_spec, context).evaluate
 
         def among_bound(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bool:
@@ -257,7 +257,7 @@ def _contains(
     else:
         raise InvalidRequest(f"Cannot use CONTAINS on non-collection column {spec.name}")
     name = "key" if keys else "value"
-    evaluate = prepare(condition.value, element_spec(spec, f"{name}({spec.name})", part), context).evaluate
+    evaluate = prepare(condition.value, spec.of(name, part), context).evaluate
 
     def holds(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bool:
         wanted = evaluate(values, environment)

@@ -15,7 +15,7 @@ from functools import cache
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis import type_names
-from ourodb.cql.analysis.bound import ColumnSpec, Context, element_spec
+from ourodb.cql.analysis.bound import ColumnSpec, Context
 from ourodb.cql.analysis.functions.core import (
     SYSTEM,
     AnyFunction,
@@ -54,13 +54,13 @@ def test(term: ast.Selectable, receiver: ColumnSpec, context: Context) -> Assign
                 return Assignment.WEAK
             if not isinstance(type, SetType):
                 return Assignment.NOT
-            return _test_all(term.elements, value_spec(receiver, type.element), context)
+            return _test_all(term.elements, receiver.of("value", type.element), context)
         case ast.MapLiteral():
             if not isinstance(type, MapType):
                 return Assignment.NOT
-            key_spec = element_spec(receiver, f"key({receiver.name})", type.key)
+            key_spec = receiver.of("key", type.key)
             keys = _test_all([key for key, _ in term.entries], key_spec, context)
-            entry_spec = value_spec(receiver, type.element)
+            entry_spec = receiver.of("value", type.element)
             return max(keys, _test_all([value for _, value in term.entries], entry_spec, context))
         case ast.UdtLiteral():
             return _test_udt(term, receiver, context)
@@ -89,7 +89,7 @@ def _test_list(literal: ast.ListLiteral, receiver: ColumnSpec, context: Context)
             return Assignment.NOT
     elif not isinstance(type, ListType):
         raise no_list(type)
-    return _test_all(literal.elements, value_spec(receiver, type.element), context)
+    return _test_all(literal.elements, receiver.of("value", type.element), context)
 
 
 def _test_udt(literal: ast.UdtLiteral, receiver: ColumnSpec, context: Context) -> Assignment:
@@ -100,7 +100,7 @@ def _test_udt(literal: ast.UdtLiteral, receiver: ColumnSpec, context: Context) -
         index = type.field_index(name)
         if index < 0:
             return Assignment.NOT
-        spec = element_spec(receiver, f"{receiver.name}.{name}", type.components[index])
+        spec = receiver.part(f"{receiver.name}.{name}", type.components[index])
         if test(value, spec, context) is Assignment.NOT:
             return Assignment.NOT
     return Assignment.WEAK
@@ -113,7 +113,7 @@ def _test_tuple(literal: ast.TupleLiteral, receiver: ColumnSpec, context: Contex
     if len(literal.elements) > len(type.components):
         return Assignment.NOT
     for index, element in enumerate(literal.elements):
-        spec = component_spec(receiver, index, type.components[index])
+        spec = receiver.part(f"{receiver.name}[{index}]", type.components[index])
         if test(element, spec, context) is Assignment.NOT:
             return Assignment.NOT
     return Assignment.WEAK
@@ -250,14 +250,6 @@ def test_constant(constant: ast.Constant, type: CqlType) -> Assignment:
 
 
 # --- parts of terms -----------------------------------------------------------------------------------------
-
-
-def value_spec(receiver: ColumnSpec, type: CqlType) -> ColumnSpec:
-    return element_spec(receiver, f"value({receiver.name})", type)
-
-
-def component_spec(receiver: ColumnSpec, index: int, type: CqlType) -> ColumnSpec:
-    return element_spec(receiver, f"{receiver.name}[{index}]", type)
 
 
 def no_list(type: CqlType) -> InvalidRequest:

@@ -21,7 +21,6 @@ from ourodb.cql.analysis.bound import (
     Evaluate,
     Marker,
     column_spec,
-    element_spec,
 )
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.terms import prepare
@@ -449,10 +448,8 @@ def _assign_element(
     if isinstance(kind, SetType):
         raise InvalidRequest(f"Invalid operation ({assignment}) for set column {column.name}")
     if isinstance(kind, ListType):
-        index = prepare(assignment.key, element_spec(spec, f"idx({spec.name})", INT), context).evaluate
-        value_of = prepare(
-            assignment.value, element_spec(spec, f"value({spec.name})", kind.element), context
-        ).evaluate
+        index = prepare(assignment.key, spec.of("idx", INT), context).evaluate
+        value_of = prepare(assignment.value, spec.of("value", kind.element), context).evaluate
 
         def set_index(row: RowBuilder, parameters: UpdateParameters) -> None:
             value = value_of(parameters.values, parameters.options)
@@ -468,10 +465,8 @@ def _assign_element(
 
         return Operation(column, set_index, reads=True)
     assert isinstance(kind, MapType)
-    key_of = prepare(assignment.key, element_spec(spec, f"key({spec.name})", kind.key), context).evaluate
-    entry_of = prepare(
-        assignment.value, element_spec(spec, f"value({spec.name})", kind.element), context
-    ).evaluate
+    key_of = prepare(assignment.key, spec.of("key", kind.key), context).evaluate
+    entry_of = prepare(assignment.value, spec.of("value", kind.element), context).evaluate
 
     def set_key(row: RowBuilder, parameters: UpdateParameters) -> None:
         key = _required(key_of(parameters.values, parameters.options), "map key")
@@ -492,7 +487,7 @@ def _assign_field(assignment: ast.SetField, column: Column, spec: ColumnSpec, co
         raise InvalidRequest(f"Invalid operation ({assignment}) for frozen UDT column {column.name}")
     index, field_type = _field(kind, assignment.field, column)
     evaluate = prepare(
-        assignment.value, element_spec(spec, f"{spec.name}.{assignment.field}", field_type), context
+        assignment.value, spec.part(f"{spec.name}.{assignment.field}", field_type), context
     ).evaluate
     path = _FIELD.pack(index)
 
@@ -515,7 +510,7 @@ def _delete_element(
     if not kind.is_multicell:
         raise InvalidRequest(f"Invalid deletion operation for frozen collection column {column.name}")
     if isinstance(kind, ListType):
-        index = prepare(deletion.key, element_spec(spec, f"idx({spec.name})", INT), context).evaluate
+        index = prepare(deletion.key, spec.of("idx", INT), context).evaluate
 
         def delete_index(row: RowBuilder, parameters: UpdateParameters) -> None:
             elements = parameters.lists[column.id]
@@ -524,10 +519,10 @@ def _delete_element(
 
         return Operation(column, delete_index, reads=True)
     if isinstance(kind, SetType):
-        what, receiver = "set element", element_spec(spec, f"value({spec.name})", kind.element)
+        what, receiver = "set element", spec.of("value", kind.element)
     else:
         assert isinstance(kind, MapType)
-        what, receiver = "map key", element_spec(spec, f"key({spec.name})", kind.key)
+        what, receiver = "map key", spec.of("key", kind.key)
     evaluate = prepare(deletion.key, receiver, context).evaluate
 
     def delete_key(row: RowBuilder, parameters: UpdateParameters) -> None:

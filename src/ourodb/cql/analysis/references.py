@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Mapping, Sequence
 
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Computed, Context, accessed_key, element_spec
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Computed, Context, accessed_key
 from ourodb.cql.analysis.functions.core import Assignment, Environment, assignment_of_types
 from ourodb.cql.analysis.functions.operations import operators
 from ourodb.cql.analysis.terms import called, prepare
@@ -160,7 +160,7 @@ def _field(type: CqlType, name: str, spec: ColumnSpec) -> tuple[CqlType, Take]:
 
 def _element(type: CqlType, key: ast.Term, spec: ColumnSpec, context: Context) -> tuple[CqlType, Take]:
     if isinstance(type, ListType):
-        index_of = prepare(key, element_spec(spec, f"idx({spec.name})", INT), context).evaluate
+        index_of = prepare(key, spec.of("idx", INT), context).evaluate
         split_list = type.split
 
         def take_index(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:
@@ -172,7 +172,7 @@ def _element(type: CqlType, key: ast.Term, spec: ColumnSpec, context: Context) -
 
         return type.element, take_index
     if isinstance(type, MapType):
-        key_of = prepare(key, element_spec(spec, f"key({spec.name})", type.key), context).evaluate
+        key_of = prepare(key, spec.of("key", type.key), context).evaluate
         split_map, compare = type.split, type.key.compare
 
         def take_key(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:
@@ -181,7 +181,7 @@ def _element(type: CqlType, key: ast.Term, spec: ColumnSpec, context: Context) -
 
         return type.element, take_key
     if isinstance(type, SetType):
-        member_of = prepare(key, element_spec(spec, f"value({spec.name})", type.element), context).evaluate
+        member_of = prepare(key, spec.of("value", type.element), context).evaluate
         split_set, equals = type.split, type.element.compare
 
         def take_member(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:

@@ -19,11 +19,9 @@ from ourodb.cql.analysis.bound import (
     Computed,
     Constant,
     Context,
-    element_spec,
 )
 from ourodb.cql.analysis.fitting import (
     Call,
-    component_spec,
     contains_marker,
     function_of,
     hinted,
@@ -32,7 +30,6 @@ from ourodb.cql.analysis.fitting import (
     receiver_table,
     test,
     test_constant,
-    value_spec,
 )
 from ourodb.cql.analysis.functions.core import (
     Assignment,
@@ -183,7 +180,7 @@ def _prepare_list(literal: ast.ListLiteral, receiver: ColumnSpec, context: Conte
         return _prepare_vector(literal, receiver, type, context)
     if not isinstance(type, ListType):
         raise no_list(type)
-    spec = value_spec(receiver, type.element)
+    spec = receiver.of("value", type.element)
     for element in literal.elements:
         _check_assignable(element, spec, context, receiver, "list", "value")
     parts = [_without_markers(element, spec, context, receiver, "list") for element in literal.elements]
@@ -203,7 +200,7 @@ def _prepare_vector(
             f"Invalid vector literal for {receiver.name} of type {type}; "
             f"expected {type.dimension} elements, but given {len(literal.elements)}"
         )
-    spec = value_spec(receiver, type.element)
+    spec = receiver.of("value", type.element)
     for element in literal.elements:
         _check_assignable(element, spec, context, receiver, "vector", "value")
     parts = [prepare(element, spec, context) for element in literal.elements]
@@ -221,7 +218,7 @@ def _prepare_set(literal: ast.SetLiteral, receiver: ColumnSpec, context: Context
         return Constant(type, type.join([]))
     if not isinstance(type, SetType):
         raise _invalid_literal("set", receiver)
-    spec = value_spec(receiver, type.element)
+    spec = receiver.of("value", type.element)
     for element in literal.elements:
         _check_assignable(element, spec, context, receiver, "set", "value")
     parts = [_without_markers(element, spec, context, receiver, "set") for element in literal.elements]
@@ -237,8 +234,8 @@ def _prepare_map(literal: ast.MapLiteral, receiver: ColumnSpec, context: Context
     type = receiver.type
     if not isinstance(type, MapType):
         raise _invalid_literal("map", receiver)
-    key_spec = element_spec(receiver, f"key({receiver.name})", type.key)
-    entry_spec = value_spec(receiver, type.element)
+    key_spec = receiver.of("key", type.key)
+    entry_spec = receiver.of("value", type.element)
     for key, value in literal.entries:
         _check_assignable(key, key_spec, context, receiver, "map", "key")
         _check_assignable(value, entry_spec, context, receiver, "map", "value")
@@ -267,7 +264,7 @@ def _prepare_udt(literal: ast.UdtLiteral, receiver: ColumnSpec, context: Context
         if value is None:
             parts.append(Constant(field_type, None))
             continue
-        spec = element_spec(receiver, f"{receiver.name}.{name}", field_type)
+        spec = receiver.part(f"{receiver.name}.{name}", field_type)
         if test(value, spec, context) is Assignment.NOT:
             raise InvalidRequest(
                 f"Invalid user type literal for {receiver.name}: field {name} is not of type {field_type}"
@@ -301,7 +298,7 @@ def _prepare_tuple(literal: ast.TupleLiteral, receiver: ColumnSpec, context: Con
             f"Invalid tuple literal for {receiver.name}: too many elements. Type {type} expects "
             f"{len(type.components)} but got {len(literal.elements)}"
         )
-    specs = [component_spec(receiver, index, part) for index, part in enumerate(type.components)]
+    specs = [receiver.part(f"{receiver.name}[{index}]", part) for index, part in enumerate(type.components)]
     for index, (element, spec) in enumerate(zip(literal.elements, specs, strict=False)):
         if test(element, spec, context) is Assignment.NOT:
             raise InvalidRequest(

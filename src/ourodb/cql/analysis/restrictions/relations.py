@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import IntEnum
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context, column_spec, element_spec
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context, column_spec
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.tables import find_column
 from ourodb.cql.analysis.terms import prepare
@@ -226,7 +226,7 @@ def _restrict_contains(relation: ast.Relation, column: Column, table: Table, con
     if relation.op is Op.CONTAINS_KEY:
         if not isinstance(type, MapType):
             raise InvalidRequest(f"Cannot use CONTAINS KEY on non-map column {column.name}")
-        key = prepare(relation.value, element_spec(spec, f"key({column.name})", type.key), context)
+        key = prepare(relation.value, spec.of("key", type.key), context)
         return Restriction(
             (column,),
             Kind.CONTAINS,
@@ -234,7 +234,7 @@ def _restrict_contains(relation: ast.Relation, column: Column, table: Table, con
         )
     if not isinstance(type, CollectionType):
         raise InvalidRequest(f"Cannot use CONTAINS on non-collection column {column.name}")
-    value = prepare(relation.value, element_spec(spec, f"value({column.name})", type.element), context)
+    value = prepare(relation.value, spec.of("value", type.element), context)
     return Restriction(
         (column,),
         Kind.CONTAINS,
@@ -260,8 +260,8 @@ def _restrict_entry(
     if not isinstance(item, ast.Relation) or item.op is not Op.EQ:
         raise InvalidRequest("Only EQ relations are supported on map entries")
     spec = column_spec(table, column)
-    key = prepare(target.key, element_spec(spec, f"key({column.name})", type.key), context)
-    value = prepare(item.value, element_spec(spec, f"value({column.name})", type.element), context)
+    key = prepare(target.key, spec.of("key", type.key), context)
+    value = prepare(item.value, spec.of("value", type.element), context)
     return Restriction((column,), Kind.CONTAINS, memberships=(Membership(key, value),))
 
 
@@ -272,7 +272,7 @@ def _restrict_in(item: ast.InRelation, column: Column, table: Table, context: Co
     spec = column_spec(table, column)
     if isinstance(item.values, ast.Marker):
         list_type = ListType(column.type)
-        marker = context.bind(item.values, element_spec(spec, f"in({column.name})", list_type))
+        marker = context.bind(item.values, spec.of("in", list_type))
         name = column.name
 
         def elements(values: Sequence[Value], environment: Environment) -> list[ValueTuple]:
@@ -402,7 +402,7 @@ def _restrict_tuple_in(
         tuple_type = spec.type
         assert isinstance(tuple_type, TupleType)
         list_type = ListType(tuple_type)
-        marker = context.bind(item.values, element_spec(spec, f"in{spec.name}", list_type))
+        marker = context.bind(item.values, spec.part(f"in{spec.name}", list_type))
 
         def elements(values: Sequence[Value], environment: Environment) -> list[ValueTuple]:
             bound = marker.evaluate(values, environment)

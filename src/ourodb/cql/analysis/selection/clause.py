@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ourodb.cql.analysis import type_names
-from ourodb.cql.analysis.bound import ColumnSpec, Context, element_spec
+from ourodb.cql.analysis.bound import ColumnSpec, Context
 from ourodb.cql.analysis.fitting import Call, TermArgument, exact_type, find_function, operands, test
 from ourodb.cql.analysis.functions.aggregates import count_rows
 from ourodb.cql.analysis.functions.casts import cast
@@ -467,7 +467,7 @@ def _collection(operand: Selectable, what: str) -> CollectionType:
 def _key_spec(operand: Selectable, type: CollectionType, table: Table) -> ColumnSpec:
     part = "key" if isinstance(type, MapType) else "value"
     receiver = ColumnSpec(table.keyspace, table.name, operand.name, type)
-    return element_spec(receiver, f"{part}({operand.name})", cells.key_type(type))
+    return receiver.of(part, cells.key_type(type))
 
 
 def _select_element(expression: ast.ElementSelection, table: Table, context: Context) -> Selectable:
