@@ -95,19 +95,17 @@ class Context:
         schema: where tables and user types are looked up.
         keyspace: for unqualified names, or None.
         variables: a spec for each marker met so far, named as clients see it; None where none was met yet.
-        warnings: for the client.
         called: the user-defined functions that the statement calls.
         calls: caches each call's resolution, by the identity of its node and the receiving type, so that nested calls
             aren't resolved again for each overload of the outer ones.
     """
 
-    __slots__ = ("_drawn", "_receivers", "called", "calls", "keyspace", "schema", "variables", "warnings")
+    __slots__ = ("_drawn", "_receivers", "called", "calls", "keyspace", "schema", "variables")
 
     def __init__(self, schema: Schema, keyspace: str | None = None, markers: ast.Markers = ()) -> None:
         self.schema = schema
         self.keyspace = keyspace
         self.variables: list[ColumnSpec | None] = [None] * len(markers)
-        self.warnings: list[str] = []
         self.called: list[AnyFunction] = []
         self.calls: dict[tuple[int, CqlType | None], AnyFunction | InvalidRequest | None] = {}
         self._receivers: list[ColumnSpec | None] = [None] * len(markers)

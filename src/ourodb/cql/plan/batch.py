@@ -89,7 +89,7 @@ class BatchPlan:
                 refuse_timestamp(one.table, context)
         # Cassandra tells none when the batch has a marker of its own.
         self.partition_key_indexes = () if self._timestamp is not None else _key_indexes(self.plans, context)
-        self.warnings: Sequence[str] = tuple(context.warnings)
+        self.warnings: Sequence[str] = ()
 
     def metadata(self, version: int) -> RowsMetadata | None:
         """Return None: a batch has no result rows but those of its conditions."""

@@ -207,7 +207,7 @@ class ModificationPlan:
         self.keys = keys
         self.variables: Sequence[ColumnSpec] = context.bound_variables()
         self.partition_key_indexes = context.partition_key_indexes(self.table)
-        self.warnings: Sequence[str] = tuple(context.warnings)
+        self.warnings: Sequence[str] = ()
         self.called = context.called
         self.source: tuple[str, str | None] | None = None
         self.reads = any(operation.reads for operation in modification.operations)

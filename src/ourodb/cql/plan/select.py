@@ -285,7 +285,7 @@ class SelectPlan:
         self._copier: RowCopier | None = None
         # At another moment only a table that has dropped a column may have had others.
         self._is_copier_due = self._as_of is None or not table.dropped
-        self.warnings = [*context.warnings, *_aggregation_warnings(self.checked)]
+        self.warnings = _aggregation_warnings(self.checked)
         self.point = None if self._as_of is not None or table.view_of else self._point()
         self.recipe = self._recipe()
         self.slice_recipe = self._slice_recipe()

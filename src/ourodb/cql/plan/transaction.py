@@ -145,7 +145,7 @@ class TransactionPlan:
         self._conditions = [_Condition(each, context) for each in statement.conditions or ()]
         self._references: Sequence[Reference] = tuple(context.references)
         self.variables: Sequence[ColumnSpec] = context.bound_variables()
-        self.warnings: Sequence[str] = tuple(context.warnings)
+        self.warnings: Sequence[str] = ()
         self.updates = [ModificationPlan(each, keys_of(each.table), context) for each in modifications]
         self._specs = self.returned.specs if self.returned is not None else [one.spec for one in self._shown]
         self._metadata: dict[int, RowsMetadata] = {}
