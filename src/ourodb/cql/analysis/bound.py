@@ -23,7 +23,7 @@ from ourodb.cql.analysis.functions.core import AnyFunction, Environment
 from ourodb.cql.syntax import ast
 from ourodb.cql.types.base import CqlType, Validator
 from ourodb.cql.wire import columns as wire_columns
-from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
+from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, ColumnKind, Schema, Table
 
@@ -255,12 +255,3 @@ NO_ENVIRONMENT = _NoEnvironment()
 def column_spec(table: Table, column: Column) -> ColumnSpec:
     """The spec of a column."""
     return ColumnSpec(table.keyspace, table.name, column.name, column.type)
-
-
-def accessed_key(key: Value, what: str) -> bytes:
-    """Return the key or index of an element access; it may be neither null nor unset."""
-    if key is None:
-        raise InvalidRequest(f"Invalid null value for {what} element access")
-    if key is UNSET:
-        raise InvalidRequest(f"Invalid unset value for {what} element access")
-    return key  # type: ignore[return-value]

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, accessed_key, column_spec
+from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, column_spec
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.operations import column_of
 from ourodb.cql.analysis.row_values import elements_joiner
@@ -22,7 +23,7 @@ from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import Operator
 from ourodb.cql.types import INT, CqlType, ListType, MapType, SetType, UserType
-from ourodb.cql.wire.primitives import UNSET, Value
+from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, ColumnKind, Table
 from ourodb.storage.row import LiveRow
@@ -32,6 +33,10 @@ _EMPTY_COLLECTION = _INT.pack(0)
 
 ReadColumn: TypeAlias = Callable[[LiveRow | None, Sequence[Value], Environment], bytes | None]
 """The left side of a condition in the present row: wire bytes, or None for null."""
+
+Holds: TypeAlias = Callable[[LiveRow | None, Sequence[Value], Environment], bool]
+Take: TypeAlias = Callable[[bytes | None, Sequence[Value], Environment], bytes | None]
+"""A part of a value; null has only null parts."""
 
 COMPARISONS: dict[Operator, Callable[[int], bool]] = {
     Operator.EQ: lambda order: order == 0,
@@ -43,6 +48,7 @@ COMPARISONS: dict[Operator, Callable[[int], bool]] = {
 }
 
 
+@dataclass(slots=True, eq=False)
 class Condition:
     """One part of an IF clause.
 
@@ -51,13 +57,8 @@ class Condition:
         holds: whether the row (the static row for a static column; None where there is none) satisfies it.
     """
 
-    __slots__ = ("column", "holds")
-
-    def __init__(
-        self, column: Column, holds: Callable[[LiveRow | None, Sequence[Value], Environment], bool]
-    ) -> None:
-        self.column = column
-        self.holds = holds
+    column: Column
+    holds: Holds
 
 
 def prepare_condition(condition: ast.Condition, table: Table, context: Context) -> Condition:
@@ -98,55 +99,83 @@ def _target(
     if isinstance(target, ast.ColumnRef):
         return whole, spec._replace(type=kind.frozen())
     if isinstance(target, ast.FieldRef):
-        if not isinstance(kind, UserType):
-            raise InvalidRequest(f"Cannot refer to a field of non-UDT column {column.name}")
-        if target.field not in kind.field_names:
-            raise InvalidRequest(f"Unknown field {target.field} for column {column.name}")
-        index = kind.field_names.index(target.field)
-        split_udt = kind.split
+        take, part = field_of(spec, target.field)
+    elif isinstance(kind, ListType | MapType):
+        take, part = element_of(spec, target.key, context, refuses_negative=True)
+    else:
+        what = "set" if isinstance(kind, SetType) else "non-collection"
+        raise InvalidRequest(f"Invalid element access syntax for {what} column {column.name}")
+    return (lambda row, values, environment: take(whole(row, values, environment), values, environment)), part
 
-        def read_field(
-            row: LiveRow | None, values: Sequence[Value], environment: Environment
-        ) -> bytes | None:
-            value = whole(row, values, environment)
-            fields = split_udt(value) if value is not None else []
-            return fields[index] if index < len(fields) else None
 
-        return read_field, spec.part(f"{spec.name}.{target.field}", kind.components[index])
+def field_of(spec: ColumnSpec, name: str) -> tuple[Take, ColumnSpec]:
+    """Return how ``column.name`` is taken from the column's value, and its spec."""
+    kind = spec.type
+    if not isinstance(kind, UserType):
+        raise InvalidRequest(f"Cannot refer to a field of non-UDT column {spec.name}")
+    index = kind.field_index(name)
+    if index < 0:
+        raise InvalidRequest(f"Unknown field {name} for column {spec.name}")
+
+    def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
+        fields = kind.split(value) if value is not None else []
+        return fields[index] if index < len(fields) else None
+
+    return take, spec.part(f"{spec.name}.{name}", kind.components[index])
+
+
+def element_of(
+    spec: ColumnSpec, key: ast.Term, context: Context, *, refuses_negative: bool = False
+) -> tuple[Take, ColumnSpec]:
+    """As ``field_of``, for ``column[key]``; of a set that is the key itself, if it is there.
+
+    Args:
+        refuses_negative: a negative index of a list is an error, instead of giving null.
+    """
+    kind = spec.type
     if isinstance(kind, ListType):
-        index_of = prepare(target.key, spec.of("idx", INT), context).evaluate
-        split_list = kind.split
+        index_of = prepare(key, spec.of("idx", INT), context).evaluate
 
-        def read_index(
-            row: LiveRow | None, values: Sequence[Value], environment: Environment
-        ) -> bytes | None:
-            bound = accessed_key(index_of(values, environment), "list")
+        def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
+            bound = _accessed_key(index_of(values, environment), "list")
             if len(bound) != _INT.size:
                 raise InvalidRequest("Invalid value for list index")
             index = _INT.unpack(bound)[0]
-            if index < 0:
+            if index < 0 and refuses_negative:
                 raise InvalidRequest(f"Invalid negative list index {index}")
-            value = whole(row, values, environment)
-            elements = split_list(value) if value is not None else []
-            return elements[index] if index < len(elements) else None
+            elements = kind.split(value) if value is not None else []
+            return elements[index] if 0 <= index < len(elements) else None
 
-        return read_index, spec.of("value", kind.element)
-    if isinstance(kind, MapType):
-        key_of = prepare(target.key, spec.of("key", kind.key), context).evaluate
-        split_map, compare = kind.split, kind.key.compare
+    elif isinstance(kind, MapType):
+        key_of = prepare(key, spec.of("key", kind.key), context).evaluate
+        compare = kind.key.compare
 
-        def read_key(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bytes | None:
-            wanted = accessed_key(key_of(values, environment), "map")
-            value = whole(row, values, environment)
-            for key, element in split_map(value) if value is not None else ():
-                if compare(key, wanted) == 0:
+        def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
+            wanted = _accessed_key(key_of(values, environment), "map")
+            for one, element in kind.split(value) if value is not None else ():
+                if compare(one, wanted) == 0:
                     return element
             return None
 
-        return read_key, spec.of("value", kind.element)
-    if isinstance(kind, SetType):
-        raise InvalidRequest(f"Invalid element access syntax for set column {column.name}")
-    raise InvalidRequest(f"Invalid element access syntax for non-collection column {column.name}")
+    elif isinstance(kind, SetType):
+        member_of = prepare(key, spec.of("value", kind.element), context).evaluate
+        compare = kind.element.compare
+
+        def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
+            wanted = _accessed_key(member_of(values, environment), "set")
+            elements = kind.split(value) if value is not None else []
+            return next((element for element in elements if compare(element, wanted) == 0), None)
+
+    else:
+        raise InvalidRequest(f"Element selection not supported for column {spec.name} of type {kind}")
+    return take, spec.of("value", kind.element)
+
+
+def _accessed_key(key: Value, what: str) -> bytes:
+    """Return the key or index of an element access; it may be neither null nor unset."""
+    if key is None or isinstance(key, UnsetType):
+        raise InvalidRequest(f"Invalid {'null' if key is None else 'unset'} value for {what} element access")
+    return key
 
 
 def _whole_reader(column: Column) -> ReadColumn:
@@ -185,7 +214,7 @@ def _satisfies(op: Operator, kind: CqlType, present: bytes | None, wanted: Value
 
 def _compare(
     op: Operator, read: ReadColumn, evaluate: Evaluate, spec: ColumnSpec, has_no_empty: bool
-) -> Callable[[LiveRow | None, Sequence[Value], Environment], bool]:
+) -> Holds:
     """
     Args:
         has_no_empty: the left side is a collection that is null once it has no elements.
@@ -207,7 +236,7 @@ def _compare(
 
 def _in(
     condition: ast.InRelation, read: ReadColumn, spec: ColumnSpec, context: Context, has_no_empty: bool
-) -> Callable[[LiveRow | None, Sequence[Value], Environment], bool]:
+) -> Holds:
     if condition.negated:
         raise InvalidRequest("NOT IN is not supported in IF conditions")
     kind = spec.type
@@ -243,9 +272,7 @@ def _in(
     return among
 
 
-def _contains(
-    condition: ast.Relation, read: ReadColumn, spec: ColumnSpec, context: Context
-) -> Callable[[LiveRow | None, Sequence[Value], Environment], bool]:
+def _contains(condition: ast.Relation, read: ReadColumn, spec: ColumnSpec, context: Context) -> Holds:
     kind = spec.type
     keys = condition.op is Operator.CONTAINS_KEY
     if keys and not isinstance(kind, MapType):

@@ -7,28 +7,25 @@ Source: Apache Cassandra 6, ``RowDataReference``.
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Computed, Context, accessed_key
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Computed, Context
+from ourodb.cql.analysis.conditions import Take, element_of, field_of
 from ourodb.cql.analysis.functions.core import Assignment, Environment, assignment_of_types
 from ourodb.cql.analysis.functions.operations import operators
 from ourodb.cql.analysis.terms import called, prepare
 from ourodb.cql.syntax import ast
-from ourodb.cql.types import INT, CqlType, ListType, MapType, SetType, UserType
+from ourodb.cql.types import CqlType
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Schema
 
-_INT = struct.Struct(">i")
-
 ReadRow = Sequence[bytes | None]
 """The values of one row that was read."""
 
-Take = Callable[[bytes, Sequence[Value], Environment], bytes | None]
-"""A part of a value."""
 
-
+@dataclass(slots=True, eq=False)
 class Reference:
     """One value of one row.
 
@@ -36,23 +33,20 @@ class Reference:
         spec: of the value; named as it was written.
     """
 
-    __slots__ = ("_column", "_take", "row", "spec")
-
-    def __init__(self, row: str, column: int, spec: ColumnSpec, take: Take | None) -> None:
-        self.row = row
-        self.spec = spec
-        self._column = column
-        self._take = take
+    row: str
+    column: int
+    spec: ColumnSpec
+    take: Take | None
 
     def value(
         self, rows: Mapping[str, ReadRow | None], values: Sequence[Value], environment: Environment
     ) -> bytes | None:
         """Return the referenced value from the rows that were read; None also if the row doesn't exist."""
         row = rows[self.row]
-        found = None if row is None else row[self._column]
-        if found is None or self._take is None:
+        found = None if row is None else row[self.column]
+        if found is None or self.take is None:
             return found
-        return self._take(found, values, environment)
+        return self.take(found, values, environment)
 
 
 class TransactionContext(Context):
@@ -135,58 +129,9 @@ class TransactionContext(Context):
         index = next((index for index, spec in enumerate(specs) if spec.name == term.column), None)
         if index is None:
             raise InvalidRequest(f"Column '{term.column}' does not exist in tuple '{term.row}'.")
-        spec = specs[index]
-        type, take = spec.type.frozen(), None
+        spec, take = specs[index]._replace(type=specs[index].type.frozen()), None
         if term.field is not None:
-            type, take = _field(type, term.field, spec)
+            take, spec = field_of(spec, term.field)
         elif term.key is not None:
-            type, take = _element(type, term.key, spec, self)
-        return Reference(term.row, index, spec._replace(name=str(term), type=type), take)
-
-
-def _field(type: CqlType, name: str, spec: ColumnSpec) -> tuple[CqlType, Take]:
-    if not isinstance(type, UserType):
-        raise InvalidRequest(f"Cannot refer to a field of non-UDT column {spec.name}")
-    if name not in type.field_names:
-        raise InvalidRequest(f"Unknown field {name} for column {spec.name}")
-    index, split = type.field_names.index(name), type.split
-
-    def take(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:
-        fields = split(value)
-        return fields[index] if index < len(fields) else None
-
-    return type.components[index], take
-
-
-def _element(type: CqlType, key: ast.Term, spec: ColumnSpec, context: Context) -> tuple[CqlType, Take]:
-    if isinstance(type, ListType):
-        index_of = prepare(key, spec.of("idx", INT), context).evaluate
-        split_list = type.split
-
-        def take_index(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:
-            bound = accessed_key(index_of(values, environment), "list")
-            if len(bound) != _INT.size:
-                raise InvalidRequest("Invalid value for list index")
-            index, elements = _INT.unpack(bound)[0], split_list(value)
-            return elements[index] if 0 <= index < len(elements) else None
-
-        return type.element, take_index
-    if isinstance(type, MapType):
-        key_of = prepare(key, spec.of("key", type.key), context).evaluate
-        split_map, compare = type.split, type.key.compare
-
-        def take_key(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:
-            wanted = accessed_key(key_of(values, environment), "map")
-            return next((element for one, element in split_map(value) if compare(one, wanted) == 0), None)
-
-        return type.element, take_key
-    if isinstance(type, SetType):
-        member_of = prepare(key, spec.of("value", type.element), context).evaluate
-        split_set, equals = type.split, type.element.compare
-
-        def take_member(value: bytes, values: Sequence[Value], environment: Environment) -> bytes | None:
-            wanted = accessed_key(member_of(values, environment), "set")
-            return next((element for element in split_set(value) if equals(element, wanted) == 0), None)
-
-        return type.element, take_member
-    raise InvalidRequest(f"Element selection not supported for column {spec.name} of type {type}")
+            take, spec = element_of(spec, term.key, self)
+        return Reference(term.row, index, spec._replace(name=str(term)), take)
