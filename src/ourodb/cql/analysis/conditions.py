@@ -82,8 +82,6 @@ def prepare_condition(condition: ast.Condition, table: Table, context: Context) 
         return Condition(column, _in(condition, read, spec, context, has_no_empty))
     if condition.op in (Operator.CONTAINS, Operator.CONTAINS_KEY):
         return Condition(column, _contains(condition, read, spec, context))
-    if condition.op not in COMPARISONS:
-        raise InvalidRequest(f"Unsupported condition operator {condition.op}")
     if spec.type.references_duration and condition.op not in (Operator.EQ, Operator.NEQ):
         raise InvalidRequest(f"Slice conditions ( {condition.op} ) are not supported on durations")
     wanted = prepare(condition.value, spec, context).evaluate
@@ -237,8 +235,6 @@ def _compare(
 def _in(
     condition: ast.InRelation, read: ReadColumn, spec: ColumnSpec, context: Context, has_no_empty: bool
 ) -> Holds:
-    if condition.negated:
-        raise InvalidRequest("NOT IN is not supported in IF conditions")
     kind = spec.type
 
     def is_among(present: bytes | None, wanted: Iterable[Value]) -> bool:

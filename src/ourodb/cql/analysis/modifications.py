@@ -124,8 +124,6 @@ def refuse_timestamp(table: Table, context: Context) -> None:
 
 
 def _insert(statement: ast.Insert, table: Table, context: Context) -> Modification:
-    if not statement.columns:
-        raise InvalidRequest("Column names for INSERT must be provided")
     if len(statement.columns) != len(statement.values):
         raise InvalidRequest("Unmatched column names/values")
     if len(set(statement.columns)) != len(statement.columns):

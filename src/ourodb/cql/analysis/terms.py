@@ -110,8 +110,6 @@ def parse_constant(constant: ast.Constant, type: CqlType) -> bytes:
         if len(digits) % 2:
             raise InvalidRequest(f"cannot parse '{digits}' as hex bytes")
         return bytes.fromhex(digits)
-    if type.is_counter:
-        return native.BIGINT.parse(constant.text)
     return type.parse(constant.text)
 
 

@@ -132,8 +132,6 @@ def restrict(item: ast.WhereItem, table: Table, context: Context) -> Iterator[Re
     if isinstance(target, ast.TupleRef):
         yield from _restrict_tuple(item, target, table, context)
         return
-    if isinstance(target, ast.FieldRef):
-        raise NotSupported("A restriction on a field of a user type")
     if isinstance(target, ast.ElementRef):
         yield _restrict_entry(item, target, table, context)
         return

@@ -193,8 +193,6 @@ def _has_selection(expression: ast.Selectable) -> bool:
 def _select_term(
     term: ast.Selectable, table: Table, context: Context, expected: CqlType | None
 ) -> Selectable:
-    if _has_selection(term):
-        raise NotSupported(f"{term} in a SELECT clause")
     type = exact_type(term, context, table) or expected
     if type is None:
         raise _cannot_infer(term)
