@@ -160,8 +160,7 @@ relations = st.one_of(
 
 assignments = st.one_of(
     st.builds(ast.SetColumn, names, terms),
-    st.builds(ast.AddToColumn, names, terms),
-    st.builds(ast.SubtractFromColumn, names, terms),
+    st.builds(ast.AddToColumn, names, st.sampled_from("+-"), terms),
     st.builds(ast.PrependToColumn, names, terms),
     st.builds(ast.SetElement, names, terms, terms),
     st.builds(ast.SetField, names, names, terms),

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.bound import (
     BoundTerm,
@@ -26,6 +26,7 @@ from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import INT, CqlType, ListType, MapType, SetType, UserType
+from ourodb.cql.types.collection import split_collection
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.types.timeuuid import timeuuid
 from ourodb.cql.types.vector import VectorType
@@ -148,6 +149,9 @@ class UpdateParameters:
 
 Execute: TypeAlias = Callable[[RowBuilder, UpdateParameters], None]
 
+Change: TypeAlias = Callable[[RowBuilder, UpdateParameters, bytes], None]
+"""What an operation does to a row with a value that is neither null nor unset."""
+
 
 class Operation:
     """One checked assignment or deletion.
@@ -184,8 +188,21 @@ def prepare_assignment(assignment: ast.Assignment, table: Table, context: Contex
     Raises:
         InvalidRequest: with Cassandra's text.
     """
-    column = regular_column(table, assignment.column)
-    return _ASSIGNMENTS[type(assignment)](assignment, column, column_spec(table, column), context)
+    column = column_of(table, assignment.column)
+    if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+        raise InvalidRequest(f"PRIMARY KEY part {column.name} found in SET part")
+    spec = column_spec(table, column)
+    match assignment:
+        case ast.SetColumn():
+            return set_value(column, spec, assignment.value, context)
+        case ast.AddToColumn():
+            return _assign_add(assignment, column, spec, context)
+        case ast.PrependToColumn():
+            return _assign_prepend(assignment, column, spec, context)
+        case ast.SetElement():
+            return _assign_element(assignment, column, spec, context)
+        case ast.SetField():
+            return _assign_field(assignment, column, spec, context)
 
 
 def prepare_deletion(deletion: ast.ColumnOrPart, table: Table, context: Context) -> Operation:
@@ -220,14 +237,6 @@ def column_of(table: Table, name: str) -> Column:
     column = table.columns.get(name)
     if column is None:
         raise InvalidRequest(f"Undefined column name {name} in table {table.keyspace}.{table.name}")
-    return column
-
-
-def regular_column(table: Table, name: str) -> Column:
-    """A column that SET may name."""
-    column = column_of(table, name)
-    if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
-        raise InvalidRequest(f"PRIMARY KEY part {name} found in SET part")
     return column
 
 
@@ -274,109 +283,82 @@ def _set_simple(column: Column, evaluate: Evaluate) -> Execute:
     return execute
 
 
-def _put_all(column: Column) -> Callable[[RowBuilder, UpdateParameters, bytes], None]:
+def _put_all(column: Column) -> Change:
     """Adds every element of a serialized collection, or field of a user type."""
     kind = column.type
     if isinstance(kind, ListType):
-        split_list = kind.split
 
         def put_list(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
-            elements = split_list(value)
+            elements = kind.split(value)
             added = list(zip(parameters.list_cell_ids.appended(len(elements)), elements, strict=True))
             row.elements(column, added, parameters.ttl)
             parameters.lists.get(column.id, []).extend(added)
 
         return put_list
     if isinstance(kind, SetType):
-        split_set = kind.split
 
         def put_set(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
-            row.elements(column, [(element, b"") for element in split_set(value)], parameters.ttl)
+            row.elements(column, [(element, b"") for element in kind.split(value)], parameters.ttl)
 
         return put_set
     if isinstance(kind, MapType):
-        split_map = kind.split
 
         def put_map(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
-            row.elements(column, split_map(value), parameters.ttl)
+            row.elements(column, kind.split(value), parameters.ttl)
 
         return put_map
     assert isinstance(kind, UserType)
-    split_udt = kind.split
 
     def put_udt(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
-        for index, field in enumerate(split_udt(value)):
+        for index, field in enumerate(kind.split(value)):
             if field is not None:
                 row.element(column, _FIELD.pack(index), field, parameters.ttl)
 
     return put_udt
 
 
-def _assign_set(assignment: ast.SetColumn, column: Column, spec: ColumnSpec, context: Context) -> Operation:
-    return set_value(column, spec, assignment.value, context)
+def _if_given(column: Column, term: BoundTerm, change: Change, *, reads: bool = False) -> Operation:
+    """The operation that makes a change with a term's value; null and unset change nothing."""
+    evaluate = term.evaluate
+
+    def execute(row: RowBuilder, parameters: UpdateParameters) -> None:
+        value = evaluate(parameters.values, parameters.options)
+        if value is not None and value is not UNSET:
+            change(row, parameters, value)  # type: ignore[arg-type]
+
+    return Operation(column, execute, reads=reads)
 
 
 def _assign_add(assignment: ast.AddToColumn, column: Column, spec: ColumnSpec, context: Context) -> Operation:
     kind = column.type
     if not kind.is_collection:
-        return _counter(assignment, column, spec, context, 1)
+        return _counter(assignment, column, spec, context)
     if not kind.is_multicell:
         raise InvalidRequest(f"Invalid operation ({assignment}) for frozen collection column {column.name}")
-    evaluate = prepare(assignment.value, spec, context).evaluate
-    put = _put_all(column)
-
-    def add(row: RowBuilder, parameters: UpdateParameters) -> None:
-        value = evaluate(parameters.values, parameters.options)
-        if value is not None and value is not UNSET:
-            put(row, parameters, value)  # type: ignore[arg-type]
-
-    return Operation(column, add)
-
-
-def _assign_subtract(
-    assignment: ast.SubtractFromColumn, column: Column, spec: ColumnSpec, context: Context
-) -> Operation:
-    kind = column.type
-    if not kind.is_collection:
-        return _counter(assignment, column, spec, context, -1)
-    if not kind.is_multicell:
-        raise InvalidRequest(f"Invalid operation ({assignment}) for frozen collection column {column.name}")
-    if isinstance(kind, ListType):
-        return _discard_from_list(kind, column, prepare(assignment.value, spec, context).evaluate)
-    keys = kind
+    if assignment.op == "+":
+        return _if_given(column, prepare(assignment.value, spec, context), _put_all(column))
     if isinstance(kind, MapType):
         if isinstance(assignment.value, ast.MapLiteral):
             raise InvalidRequest(
                 f"Value for a map substraction has to be a set, but was: '{assignment.value}'"
             )
-        keys = SetType(kind.key, frozen=True)
-        spec = spec._replace(type=keys)
-    assert isinstance(keys, SetType)
-    evaluate = prepare(assignment.value, spec, context).evaluate
-    split = keys.split
+        spec = spec._replace(type=SetType(kind.key, frozen=True))
+    term = prepare(assignment.value, spec, context)
 
-    def discard(row: RowBuilder, parameters: UpdateParameters) -> None:
-        value = evaluate(parameters.values, parameters.options)
-        if value is not None and value is not UNSET:
-            for element in split(value):  # type: ignore[arg-type]
-                row.delete_element(column, element)
-
-    return Operation(column, discard)
-
-
-def _discard_from_list(kind: ListType, column: Column, evaluate: Evaluate) -> Operation:
-    def discard(row: RowBuilder, parameters: UpdateParameters) -> None:
-        value = evaluate(parameters.values, parameters.options)
-        if value is None or value is UNSET:
-            return
-        discarded = set(kind.split(value))  # type: ignore[arg-type]
+    def discard_values(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
+        discarded = set(split_collection(value, "list"))
         elements = parameters.lists[column.id]
         for path, element in elements:
             if element in discarded:
                 row.delete_element(column, path)
         elements[:] = [each for each in elements if each[1] not in discarded]
 
-    return Operation(column, discard, reads=True)
+    def discard_keys(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
+        for element in split_collection(value, "set"):
+            row.delete_element(column, element)
+
+    is_list = isinstance(kind, ListType)
+    return _if_given(column, term, discard_values if is_list else discard_keys, reads=is_list)
 
 
 def _assign_prepend(
@@ -389,35 +371,25 @@ def _assign_prepend(
         raise InvalidRequest(f"Invalid operation ({text}) for non list column {column.name}")
     if not kind.is_multicell:
         raise InvalidRequest(f"Invalid operation ({text}) for frozen list column {column.name}")
-    evaluate = prepare(assignment.value, spec, context).evaluate
-    split = kind.split
 
-    def prepend(row: RowBuilder, parameters: UpdateParameters) -> None:
-        value = evaluate(parameters.values, parameters.options)
-        if value is None or value is UNSET:
-            return
-        elements = split(value)  # type: ignore[arg-type]
+    def prepend(row: RowBuilder, parameters: UpdateParameters, value: bytes) -> None:
+        elements = split_collection(value, "list")
         added = list(zip(parameters.list_cell_ids.prepended(len(elements)), elements, strict=True))
         row.elements(column, added, parameters.ttl)
         parameters.lists.get(column.id, [])[:0] = added
 
-    return Operation(column, prepend)
+    return _if_given(column, prepare(assignment.value, spec, context), prepend)
 
 
-def _counter(
-    assignment: ast.AddToColumn | ast.SubtractFromColumn,
-    column: Column,
-    spec: ColumnSpec,
-    context: Context,
-    sign: int,
-) -> Operation:
+def _counter(assignment: ast.AddToColumn, column: Column, spec: ColumnSpec, context: Context) -> Operation:
     if not column.type.is_counter:
-        sum_ = context.added("+" if sign > 0 else "-", assignment.value, spec)
+        sum_ = context.added(assignment.op, assignment.value, spec)
         if sum_ is not None:
             return set_term(column, sum_)
         raise InvalidRequest(f"Invalid operation ({assignment}) for non counter column {column.name}")
     term = prepare(assignment.value, spec, context)
     evaluate = term.evaluate
+    sign = 1 if assignment.op == "+" else -1
 
     def add(row: RowBuilder, parameters: UpdateParameters) -> None:
         value = evaluate(parameters.values, parameters.options)
@@ -569,13 +541,3 @@ def _index_in(
     if not 0 <= index < len(elements):
         raise InvalidRequest(f"List index {index} out of bound, list has size {len(elements)}")
     return index
-
-
-_ASSIGNMENTS: dict[type, Callable[[Any, Column, ColumnSpec, Context], Operation]] = {
-    ast.SetColumn: _assign_set,
-    ast.AddToColumn: _assign_add,
-    ast.SubtractFromColumn: _assign_subtract,
-    ast.PrependToColumn: _assign_prepend,
-    ast.SetElement: _assign_element,
-    ast.SetField: _assign_field,
-}

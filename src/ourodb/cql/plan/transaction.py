@@ -233,7 +233,7 @@ class TransactionPlan:
         summed = [
             table.columns[assignment.column]
             for assignment in update.assignments
-            if isinstance(assignment, ast.AddToColumn | ast.SubtractFromColumn)
+            if isinstance(assignment, ast.AddToColumn)
             and assignment.column in table.columns
             and table.columns[assignment.column].kind in (ColumnKind.STATIC, ColumnKind.REGULAR)
             and not table.columns[assignment.column].type.is_collection

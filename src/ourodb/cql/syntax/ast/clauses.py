@@ -163,26 +163,18 @@ class SetColumn:
 
 @dataclass(slots=True, unsafe_hash=True)
 class AddToColumn:
-    """``column = column + value`` or ``column += value``; also ``column = column -3``, which adds the constant -3."""
+    """``column = column + value`` or ``column += value``, or the same with ``-`` as op.
+
+    ``column = column -3`` adds the constant -3.
+    """
 
     column: str
+    op: str
     value: Term
 
     def __str__(self) -> str:
         column = quote_identifier(self.column)
-        return f"{column} = {column} + {self.value}"
-
-
-@dataclass(slots=True, unsafe_hash=True)
-class SubtractFromColumn:
-    """``column = column - value`` or ``column -= value``."""
-
-    column: str
-    value: Term
-
-    def __str__(self) -> str:
-        column = quote_identifier(self.column)
-        return f"{column} = {column} - {self.value}"
+        return f"{column} = {column} {self.op} {self.value}"
 
 
 @dataclass(slots=True, unsafe_hash=True)
@@ -221,7 +213,7 @@ class SetField:
         return f"{quote_identifier(self.column)}.{quote_identifier(self.field)} = {self.value}"
 
 
-Assignment: TypeAlias = SetColumn | AddToColumn | SubtractFromColumn | PrependToColumn | SetElement | SetField
+Assignment: TypeAlias = SetColumn | AddToColumn | PrependToColumn | SetElement | SetField
 
 
 ColumnOrPart: TypeAlias = ColumnRef | ElementRef | FieldRef

@@ -24,7 +24,6 @@ from ourodb.cql.syntax.ast import (
     SetColumn,
     SetElement,
     SetField,
-    SubtractFromColumn,
     Truncate,
     TypeHint,
     Update,
@@ -201,9 +200,9 @@ def _assignment(c: Cursor) -> Assignment:
     if c.accept("="):
         return _new_value(c, target)
     if c.accept("+="):
-        return AddToColumn(target, term(c))
+        return AddToColumn(target, "+", term(c))
     if c.accept("-="):
-        return SubtractFromColumn(target, term(c))
+        return AddToColumn(target, "-", term(c))
     if c.accept("["):
         key = term(c)
         c.expect("]", "=")
@@ -224,10 +223,10 @@ def _new_value(c: Cursor, target: str) -> Assignment:
             # `c = c -3` is the name and the number -3.
             added = c.take(INTEGER)
             _check_same(source, target, f"X = X {'-' if added[0] == '-' else '+'} <value>")
-            return AddToColumn(target, Constant(ConstantKind.INTEGER, added))
+            return AddToColumn(target, "+", Constant(ConstantKind.INTEGER, added))
         c.at += 1
         _check_same(source, target, f"X = X {following}<value>")
-        return AddToColumn(target, term(c)) if following == "+" else SubtractFromColumn(target, term(c))
+        return AddToColumn(target, following, term(c))
     value = term_before_column(c)
     if c.accept("+"):
         _check_same(column(c), target, "X = <value> + X")
