@@ -24,7 +24,7 @@ from ourodb.cql.analysis.operations import (
     set_term,
     set_value,
 )
-from ourodb.cql.analysis.restrictions import Restrictions
+from ourodb.cql.analysis.restrictions.statement import Restrictions
 from ourodb.cql.analysis.tables import modifiable_table
 from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.syntax import ast
@@ -74,9 +74,9 @@ class Modification:
     operations: tuple[Operation, ...]
     timestamp: BoundTerm | None
     ttl: BoundTerm | None
-    conditions: tuple[Condition, ...]
-    if_exists: bool
-    if_not_exists: bool
+    conditions: tuple[Condition, ...] = ()
+    if_exists: bool = False
+    if_not_exists: bool = False
 
     @property
     def is_conditional(self) -> bool:
@@ -102,10 +102,8 @@ def analyse_modification(statement: ModificationStatement, context: Context) -> 
         modification = _insert(statement, table, context)
     elif isinstance(statement, ast.InsertJson):
         modification = _insert_json(statement, table, context)
-    elif isinstance(statement, ast.Update):
-        modification = _update(statement, table, context)
     else:
-        modification = _delete(statement, table, context)
+        modification = _update_or_delete(statement, table, context)
     _check_conditional(modification)
     if modification.timestamp is not None:
         refuse_timestamp(table, context)
@@ -171,21 +169,18 @@ def _inserted(
         clustering = tuple(keys[column.name] for column in _clustering_given(table, keys))
     kind = ModificationKind.INSERT
     if table.compact_storage and table.regulars:
-        _check_compact(table, bool(operations))
+        if not operations and not table.clustering:
+            raise InvalidRequest("Some clustering keys are missing: column1")
+        if not operations:
+            raise InvalidRequest(
+                f"Column {table.regulars[0].name} is mandatory for this COMPACT STORAGE table"
+            )
         # Without a marker: the row is gone when its values are.
         kind = ModificationKind.UPDATE
+    key = RowKey(tuple(keys[column.name] for column in table.partition_key), clustering)
     timestamp, ttl = _attributes(statement.timestamp, statement.ttl, table, context)
     return Modification(
-        kind,
-        table,
-        RowKey(tuple(keys[column.name] for column in table.partition_key), clustering),
-        None,
-        tuple(operations),
-        timestamp,
-        ttl,
-        (),
-        False,
-        statement.if_not_exists,
+        kind, table, key, None, tuple(operations), timestamp, ttl, if_not_exists=statement.if_not_exists
     )
 
 
@@ -213,53 +208,28 @@ def _clustering_given(table: Table, names: Container[str]) -> Sequence[Column]:
     return given
 
 
-def _check_compact(table: Table, has_values: bool) -> None:
-    if has_values:
-        return
-    if not table.clustering:
-        raise InvalidRequest("Some clustering keys are missing: column1")
-    raise InvalidRequest(f"Column {table.regulars[0].name} is mandatory for this COMPACT STORAGE table")
-
-
-def _update(statement: ast.Update, table: Table, context: Context) -> Modification:
+def _update_or_delete(statement: ast.Update | ast.Delete, table: Table, context: Context) -> Modification:
     # Markers are numbered by their place in the text, so the order of these calls doesn't matter.
-    timestamp, ttl = _attributes(statement.timestamp, statement.ttl, table, context)
-    operations = [prepare_assignment(assignment, table, context) for assignment in statement.assignments]
+    if isinstance(statement, ast.Update):
+        kind = ModificationKind.UPDATE
+        timestamp, ttl = _attributes(statement.timestamp, statement.ttl, table, context)
+        operations = [prepare_assignment(assignment, table, context) for assignment in statement.assignments]
+    else:
+        kind = ModificationKind.DELETE
+        timestamp, ttl = _attributes(statement.timestamp, None, table, context)
+        operations = [prepare_deletion(deletion, table, context) for deletion in statement.deletions]
     conditions = tuple(prepare_condition(condition, table, context) for condition in statement.conditions)
     only_statics = _touches_only_statics(operations, conditions)
+    key, restrictions = _row_key(kind, statement.where, table, only_statics, context), None
+    if key is None:
+        restrictions = Restrictions(
+            kind, table, TableKeys(table), statement.where, context, only_statics=only_statics
+        )
+        is_of_range = kind is ModificationKind.DELETE and not only_statics and not restrictions.names_rows
+        if is_of_range and operations and not statement.if_exists and not conditions:
+            raise InvalidRequest("Range deletions are not supported for specific columns")
     return Modification(
-        ModificationKind.UPDATE,
-        table,
-        *_where(ModificationKind.UPDATE, statement.where, table, only_statics, context),
-        tuple(operations),
-        timestamp,
-        ttl,
-        conditions,
-        statement.if_exists,
-        False,
-    )
-
-
-def _delete(statement: ast.Delete, table: Table, context: Context) -> Modification:
-    timestamp, _ = _attributes(statement.timestamp, None, table, context)
-    operations = [prepare_deletion(deletion, table, context) for deletion in statement.deletions]
-    conditions = tuple(prepare_condition(condition, table, context) for condition in statement.conditions)
-    only_statics = _touches_only_statics(operations, conditions)
-    key, restrictions = _where(ModificationKind.DELETE, statement.where, table, only_statics, context)
-    whole_rows = restrictions is None or restrictions.names_rows
-    if operations and not only_statics and not whole_rows and not statement.if_exists and not conditions:
-        raise InvalidRequest("Range deletions are not supported for specific columns")
-    return Modification(
-        ModificationKind.DELETE,
-        table,
-        key,
-        restrictions,
-        tuple(operations),
-        timestamp,
-        None,
-        conditions,
-        statement.if_exists,
-        False,
+        kind, table, key, restrictions, tuple(operations), timestamp, ttl, conditions, statement.if_exists
     )
 
 
@@ -267,19 +237,6 @@ def _touches_only_statics(operations: Sequence[Operation], conditions: Sequence[
     """Whether the statement is about the static row alone, so that it needs no clustering values."""
     columns = [operation.column for operation in operations] + [condition.column for condition in conditions]
     return bool(operations) and all(column.kind is ColumnKind.STATIC for column in columns)
-
-
-def _where(
-    kind: ModificationKind,
-    where: tuple[ast.WhereItem, ...],
-    table: Table,
-    only_statics: bool,
-    context: Context,
-) -> tuple[RowKey | None, Restrictions | None]:
-    key = _row_key(kind, where, table, only_statics, context)
-    if key is not None:
-        return key, None
-    return None, Restrictions(kind, table, TableKeys(table), where, context, only_statics=only_statics)
 
 
 def _row_key(

@@ -6,7 +6,3 @@
 
 Source: Apache Cassandra 5, package ``cql3.restrictions``.
 """
-
-from ourodb.cql.analysis.restrictions.statement import DELETE, SELECT, UPDATE, Restrictions
-
-__all__ = ["DELETE", "SELECT", "UPDATE", "Restrictions"]

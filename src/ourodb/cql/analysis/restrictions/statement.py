@@ -51,7 +51,6 @@ _MEMBERSHIP = (ast.Operator.CONTAINS, ast.Operator.CONTAINS_KEY)
 
 SELECT = "SELECT"
 UPDATE = "UPDATE"
-DELETE = "DELETE"
 
 
 class Restrictions:
