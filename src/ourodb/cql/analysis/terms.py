@@ -174,40 +174,16 @@ def _all_set(elements: list[Value], where: str) -> list[bytes] | None:
 
 def _prepare_list(literal: ast.ListLiteral, receiver: ColumnSpec, context: Context) -> BoundTerm:
     type = receiver.type
-    if isinstance(type, VectorType):
-        return _prepare_vector(literal, receiver, type, context)
-    if not isinstance(type, ListType):
+    if isinstance(type, ListType):
+        return _prepare_elements("list", type, literal.elements, receiver, context)
+    if not isinstance(type, VectorType):
         raise no_list(type)
-    spec = receiver.of("value", type.element)
-    for element in literal.elements:
-        _check_assignable(element, spec, context, receiver, "list", "value")
-    parts = [_without_markers(element, spec, context, receiver, "list") for element in literal.elements]
-
-    def join(elements: list[Value]) -> Value:
-        found = _all_set(elements, "collections")
-        return UNSET if found is None else type.join(found)
-
-    return _composed(type, parts, join)
-
-
-def _prepare_vector(
-    literal: ast.ListLiteral, receiver: ColumnSpec, type: VectorType, context: Context
-) -> BoundTerm:
     if len(literal.elements) != type.dimension:
         raise InvalidRequest(
             f"Invalid vector literal for {receiver.name} of type {type}; "
             f"expected {type.dimension} elements, but given {len(literal.elements)}"
         )
-    spec = receiver.of("value", type.element)
-    for element in literal.elements:
-        _check_assignable(element, spec, context, receiver, "vector", "value")
-    parts = [prepare(element, spec, context) for element in literal.elements]
-
-    def join(elements: list[Value]) -> Value:
-        found = _all_set(elements, "vectors")
-        return UNSET if found is None else type.join(found)
-
-    return _composed(type, parts, join)
+    return _prepare_elements("vector", type, literal.elements, receiver, context)
 
 
 def _prepare_set(literal: ast.SetLiteral, receiver: ColumnSpec, context: Context) -> BoundTerm:
@@ -216,14 +192,29 @@ def _prepare_set(literal: ast.SetLiteral, receiver: ColumnSpec, context: Context
         return Constant(type, type.join([]))
     if not isinstance(type, SetType):
         raise _invalid_literal("set", receiver)
+    return _prepare_elements("set", type, literal.elements, receiver, context)
+
+
+def _prepare_elements(
+    kind: str,
+    type: ListType | SetType | VectorType,
+    terms: Sequence[ast.Selectable],
+    receiver: ColumnSpec,
+    context: Context,
+) -> BoundTerm:
     spec = receiver.of("value", type.element)
-    for element in literal.elements:
-        _check_assignable(element, spec, context, receiver, "set", "value")
-    parts = [_without_markers(element, spec, context, receiver, "set") for element in literal.elements]
+    for term in terms:
+        _check_assignable(term, spec, context, receiver, kind, "value")
+    if kind == "vector":
+        parts = [prepare(term, spec, context) for term in terms]
+    else:
+        parts = [_without_markers(term, spec, context, receiver, kind) for term in terms]
 
     def join(elements: list[Value]) -> Value:
-        found = _all_set(elements, "collections")
-        return UNSET if found is None else type.in_type_order(type.join(found))
+        found = _all_set(elements, "vectors" if kind == "vector" else "collections")
+        if found is None:
+            return UNSET
+        return type.in_type_order(type.join(found)) if kind == "set" else type.join(found)
 
     return _composed(type, parts, join)
 
@@ -270,19 +261,9 @@ def _prepare_udt(literal: ast.UdtLiteral, receiver: ColumnSpec, context: Context
         parts.append(prepare(value, spec, context))
     if given:
         raise InvalidRequest(f"Unknown field '{next(iter(given))}' in value of user defined type {type.name}")
-
-    def join(elements: list[Value]) -> Value:
-        return type.join([_set_field(type, index, element) for index, element in enumerate(elements)])
-
-    return _composed(type, parts, join)
-
-
-def _set_field(type: UserType, index: int, value: Value) -> bytes | None:
-    if isinstance(value, UnsetType):
-        raise InvalidRequest(
-            f"Invalid unset value for field '{type.field_names[index]}' of user defined type {type.name}"
-        )
-    return value
+    return _of_components(
+        type, parts, lambda index: f"field '{type.field_names[index]}' of user defined type {type.name}"
+    )
 
 
 def _prepare_tuple(literal: ast.TupleLiteral, receiver: ColumnSpec, context: Context) -> BoundTerm:
@@ -303,17 +284,20 @@ def _prepare_tuple(literal: ast.TupleLiteral, receiver: ColumnSpec, context: Con
                 f"Invalid tuple literal for {receiver.name}: component {index} is not of type {spec.type}"
             )
     parts = [prepare(element, spec, context) for element, spec in zip(literal.elements, specs, strict=False)]
+    return _of_components(type, parts, lambda index: f"tuple field number {index}")
+
+
+def _of_components(
+    type: TupleType | UserType, parts: list[BoundTerm], named: Callable[[int], str]
+) -> BoundTerm:
+    """The value of these components; ``named`` says how a message calls the one with an index."""
 
     def join(elements: list[Value]) -> Value:
-        return type.join([_set_component(index, element) for index, element in enumerate(elements)])
+        if UNSET in elements:
+            raise InvalidRequest(f"Invalid unset value for {named(elements.index(UNSET))}")
+        return type.join(elements)  # type: ignore[arg-type]
 
     return _composed(type, parts, join)
-
-
-def _set_component(index: int, value: Value) -> bytes | None:
-    if isinstance(value, UnsetType):
-        raise InvalidRequest(f"Invalid unset value for tuple field number {index}")
-    return value
 
 
 # --- type hints and calls -----------------------------------------------------------------------------------
