@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal, InvalidOperation
 from functools import cache
+from itertools import repeat
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis import type_names
@@ -256,25 +257,31 @@ def no_list(type: CqlType) -> InvalidRequest:
     return InvalidRequest(f"Unexpected receiver type '{type}'; only list and vector are expected")
 
 
-def contains_marker(term: ast.Selectable | None) -> bool:
-    """Whether there is a bind marker anywhere in the term."""
+def operands(term: ast.Selectable) -> Sequence[ast.Selectable]:
+    """The terms directly inside a term: what a call or an operator is applied to, the parts of a literal."""
     match term:
-        case ast.Marker():
-            return True
-        case ast.ListLiteral() | ast.SetLiteral() | ast.TupleLiteral():
-            return any(map(contains_marker, term.elements))
-        case ast.MapLiteral():
-            return any(contains_marker(key) or contains_marker(value) for key, value in term.entries)
-        case ast.UdtLiteral():
-            return any(contains_marker(value) for _, value in term.fields)
         case ast.FunctionCall():
-            return any(map(contains_marker, term.arguments))
-        case ast.TypeHint() | ast.Cast() | ast.Negation():
-            return contains_marker(term.operand)
+            return term.arguments
         case ast.Arithmetic():
-            return contains_marker(term.left) or contains_marker(term.right)
+            return term.left, term.right
+        case ast.TypeHint() | ast.Cast() | ast.Negation():
+            return (term.operand,)
+        case ast.ListLiteral() | ast.SetLiteral() | ast.TupleLiteral():
+            return term.elements
+        case ast.MapLiteral():
+            return [part for entry in term.entries for part in entry]
+        case ast.UdtLiteral():
+            return [value for _, value in term.fields]
         case _:
-            return False
+            return ()
+
+
+def contains(term: ast.Selectable, nodes: type | tuple[type, ...]) -> bool:
+    """Whether the term is one of these nodes, or has one anywhere inside."""
+    if isinstance(term, nodes):
+        return True
+    # Long literals are made of constants: these get their answer at once.
+    return not isinstance(term, ast.Constant) and any(map(contains, operands(term), repeat(nodes)))
 
 
 # --- calls --------------------------------------------------------------------------------------------------
@@ -309,22 +316,13 @@ class TermArgument:
 
     @property
     def is_marker(self) -> bool:
-        return contains_marker(self.term)
+        return contains(self.term, ast.Marker)
 
     def __str__(self) -> str:
         return str(self.term)
 
 
 Call: TypeAlias = ast.FunctionCall | ast.Arithmetic | ast.Negation
-
-
-def operands(call: Call) -> Sequence[ast.Selectable]:
-    """What a call or operator is applied to."""
-    if isinstance(call, ast.FunctionCall):
-        return call.arguments
-    if isinstance(call, ast.Negation):
-        return (call.operand,)
-    return (call.left, call.right)
 
 
 def find_function(

@@ -22,7 +22,7 @@ from ourodb.cql.analysis.bound import (
 )
 from ourodb.cql.analysis.fitting import (
     Call,
-    contains_marker,
+    contains,
     function_of,
     hinted,
     no_list,
@@ -132,7 +132,7 @@ def _invalid_literal(kind: str, receiver: ColumnSpec) -> InvalidRequest:
 def _without_markers(
     term: ast.Selectable, spec: ColumnSpec, context: Context, receiver: ColumnSpec, kind: str
 ) -> BoundTerm:
-    if contains_marker(term):
+    if contains(term, ast.Marker):
         raise InvalidRequest(
             f"Invalid {kind} literal for {receiver.name}: bind variables are not supported inside collection literals"
         )

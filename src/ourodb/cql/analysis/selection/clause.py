@@ -9,7 +9,15 @@ from collections.abc import Sequence
 
 from ourodb.cql.analysis import type_names
 from ourodb.cql.analysis.bound import ColumnSpec, Context
-from ourodb.cql.analysis.fitting import Call, TermArgument, exact_type, find_function, operands, test
+from ourodb.cql.analysis.fitting import (
+    Call,
+    TermArgument,
+    contains,
+    exact_type,
+    find_function,
+    operands,
+    test,
+)
 from ourodb.cql.analysis.functions.aggregates import count_rows
 from ourodb.cql.analysis.functions.casts import cast
 from ourodb.cql.analysis.functions.core import (
@@ -173,21 +181,7 @@ def select(
 
 def _has_selection(expression: ast.Selectable) -> bool:
     """Whether there is something in it that only a row can give."""
-    match expression:
-        case ast.ListLiteral() | ast.SetLiteral() | ast.TupleLiteral():
-            return any(map(_has_selection, expression.elements))
-        case ast.MapLiteral():
-            return any(_has_selection(key) or _has_selection(value) for key, value in expression.entries)
-        case ast.UdtLiteral():
-            return any(_has_selection(value) for _, value in expression.fields)
-        case ast.FunctionCall():
-            return any(map(_has_selection, expression.arguments))
-        case ast.TypeHint() | ast.Negation():
-            return _has_selection(expression.operand)
-        case ast.Arithmetic():
-            return _has_selection(expression.left) or _has_selection(expression.right)
-        case _:
-            return isinstance(expression, _SELECTION_NODES)
+    return contains(expression, _SELECTION_NODES)
 
 
 def _select_term(
@@ -340,14 +334,13 @@ def _select_collection(
     expected: CqlType | None,
 ) -> Selectable:
     type: CqlType | None = expected
+    flat = [_Part(part, table, context) for part in operands(expression)]
     if isinstance(expression, ast.MapLiteral):
-        flat = [_Part(part, table, context) for entry in expression.entries for part in entry]
         key = _first_type(flat[::2])
         value = _first_type(flat[1::2])
         if key is not None and value is not None:
             type = MapType(key, value)
     else:
-        flat = [_Part(part, table, context) for part in expression.elements]
         element = _first_type(flat)
         if element is not None:
             type = ListType(element) if isinstance(expression, ast.ListLiteral) else SetType(element)
