@@ -17,6 +17,7 @@ a client gets to see as the metadata of a PREPARED.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeAlias
 
 from ourodb.cql.analysis.functions.core import AnyFunction, Environment
@@ -226,14 +227,12 @@ def _marker_evaluator(
     return checked
 
 
+@dataclass(slots=True, eq=False)
 class Computed:
     """A term that each execution computes anew."""
 
-    __slots__ = ("evaluate", "type")
-
-    def __init__(self, type: CqlType, evaluate: Evaluate) -> None:
-        self.type = type
-        self.evaluate = evaluate
+    type: CqlType
+    evaluate: Evaluate
 
 
 BoundTerm: TypeAlias = Constant | Marker | Computed

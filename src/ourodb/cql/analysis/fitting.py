@@ -10,6 +10,7 @@ Source: Apache Cassandra 5, ``AssignmentTestable``, ``Constants.Literal``, ``Fun
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation
 from functools import cache
 from itertools import repeat
@@ -292,15 +293,13 @@ def hinted(hint: ast.TypeHint, context: Context, keyspace: str | None) -> CqlTyp
     return type_names.resolve_type(hint.type, keyspace or context.keyspace or SYSTEM, context.schema)
 
 
+@dataclass(slots=True, eq=False)
 class TermArgument:
     """A term as an argument of a call that is being resolved."""
 
-    __slots__ = ("context", "table", "term")
-
-    def __init__(self, term: ast.Selectable, context: Context, table: Table | None) -> None:
-        self.term = term
-        self.context = context
-        self.table = table
+    term: ast.Selectable
+    context: Context
+    table: Table | None
 
     def test(self, type: CqlType) -> Assignment:
         keyspace = self.table.keyspace if self.table is not None else ""

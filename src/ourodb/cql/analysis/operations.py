@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.bound import (
@@ -153,6 +154,7 @@ Change: TypeAlias = Callable[[RowBuilder, UpdateParameters, bytes], None]
 """What an operation does to a row with a value that is neither null nor unset."""
 
 
+@dataclass(slots=True, eq=False)
 class Operation:
     """One checked assignment or deletion.
 
@@ -164,22 +166,11 @@ class Operation:
         sign: 1 or -1 if ``term`` is added to a counter instead; else 0.
     """
 
-    __slots__ = ("column", "execute", "reads", "sign", "term")
-
-    def __init__(
-        self,
-        column: Column,
-        execute: Execute,
-        *,
-        reads: bool = False,
-        term: BoundTerm | None = None,
-        sign: int = 0,
-    ) -> None:
-        self.sign = sign
-        self.column = column
-        self.execute = execute
-        self.reads = reads
-        self.term = term
+    column: Column
+    execute: Execute
+    reads: bool = False
+    term: BoundTerm | None = None
+    sign: int = 0
 
 
 def prepare_assignment(assignment: ast.Assignment, table: Table, context: Context) -> Operation:

@@ -234,7 +234,7 @@ def count_rows() -> Aggregate:
         [],
         native.BIGINT,
         lambda environment: RowCount(),
-        column_name=lambda names: "count",
+        heading=lambda names: "count",
         reduction=COUNT,
     )
 

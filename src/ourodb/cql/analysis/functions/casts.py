@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import cache
 
 from ourodb.cql.analysis.functions import time
@@ -62,7 +63,7 @@ def cast(source: CqlType, target: CqlType) -> Function | None:
         target,
         execute,
         # What has the type already isn't cast.
-        column_name=lambda names: names[0] if source == target else f"cast({names[0]} as {target})",
+        heading=lambda names: names[0] if source == target else f"cast({names[0]} as {target})",
     )
 
 
@@ -100,10 +101,4 @@ def functions() -> Iterator[Function]:
             function = cast(source, target) if source != target else None
             if function is not None:
                 yield function
-                yield Function(
-                    f"castas{target}",
-                    function.argument_types,
-                    target,
-                    function.execute,
-                    column_name=function.column_name,
-                )
+                yield replace(function, name=f"castas{target}")

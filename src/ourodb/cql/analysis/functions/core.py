@@ -9,6 +9,7 @@ Source: Apache Cassandra 5, ``FunctionResolver``, ``FunctionFactory``, ``Abstrac
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from enum import IntEnum
 from typing import Protocol, TypeAlias, TypeVar
 
@@ -64,32 +65,28 @@ class Argument(Protocol):
 Execute: TypeAlias = Callable[[Sequence[bytes | None], Environment], bytes | None]
 
 
+@dataclass(slots=True, eq=False)
 class _Overload:
     """What scalar functions and aggregates have in common.
 
     Attributes:
         name: without its keyspace.
         keyspace: ``system``, but for functions of users.
-        column_name: the name of a result column, from the arguments' names.
+        heading: makes ``column_name``, where that doesn't read as a call.
         definition: from the schema, if a user has defined it.
     """
 
-    __slots__ = ("argument_types", "column_name", "definition", "keyspace", "name", "return_type")
+    name: str
+    argument_types: Sequence[CqlType]
+    return_type: CqlType
+    _: KW_ONLY
+    keyspace: str = SYSTEM
+    heading: Callable[[Sequence[str]], str] | None = None
+    definition: object = None
 
-    def __init__(
-        self,
-        name: str,
-        argument_types: Sequence[CqlType],
-        return_type: CqlType,
-        column_name: Callable[[Sequence[str]], str] | None,
-        keyspace: str,
-    ) -> None:
-        self.name = name
-        self.keyspace = keyspace
-        self.argument_types = tuple(argument_types)
-        self.return_type = return_type
-        self.definition: object = None
-        self.column_name = column_name or (lambda names: f"{keyspace}.{name}({', '.join(names)})")
+    def column_name(self, names: Sequence[str]) -> str:
+        """The name of a result column, from the arguments' names."""
+        return f"{self.qualified_name}({', '.join(names)})" if self.heading is None else self.heading(names)
 
     @property
     def qualified_name(self) -> str:
@@ -102,6 +99,7 @@ class _Overload:
         return f"{name} : ({arguments}) -> {self.return_type}"
 
 
+@dataclass(slots=True, eq=False)
 class Function(_Overload):
     """A scalar function.
 
@@ -111,24 +109,9 @@ class Function(_Overload):
         is_monotonic: with a greater first argument the result is never less, so GROUP BY may use it.
     """
 
-    __slots__ = ("execute", "is_monotonic", "is_pure")
-
-    def __init__(
-        self,
-        name: str,
-        argument_types: Sequence[CqlType],
-        return_type: CqlType,
-        execute: Execute,
-        *,
-        is_pure: bool = True,
-        is_monotonic: bool = False,
-        column_name: Callable[[Sequence[str]], str] | None = None,
-        keyspace: str = SYSTEM,
-    ) -> None:
-        super().__init__(name, argument_types, return_type, column_name, keyspace)
-        self.execute = execute
-        self.is_pure = is_pure
-        self.is_monotonic = is_monotonic
+    execute: Execute
+    is_pure: bool = True
+    is_monotonic: bool = False
 
 
 class AggregateState(Protocol):
@@ -142,6 +125,7 @@ class AggregateState(Protocol):
 NewState: TypeAlias = Callable[[Environment], AggregateState]
 
 
+@dataclass(slots=True, eq=False)
 class Aggregate(_Overload):
     """An aggregate function.
 
@@ -150,24 +134,8 @@ class Aggregate(_Overload):
         reduction: the kind of ``subtotals`` that its states take; empty: they need each value.
     """
 
-    __slots__ = ("new_state", "reduction")
-
-    is_pure = True
-
-    def __init__(
-        self,
-        name: str,
-        argument_types: Sequence[CqlType],
-        return_type: CqlType,
-        new_state: NewState,
-        *,
-        column_name: Callable[[Sequence[str]], str] | None = None,
-        keyspace: str = SYSTEM,
-        reduction: str = "",
-    ) -> None:
-        super().__init__(name, argument_types, return_type, column_name, keyspace)
-        self.new_state = new_state
-        self.reduction = reduction
+    new_state: NewState
+    reduction: str = ""
 
 
 AnyFunction: TypeAlias = Function | Aggregate
@@ -262,23 +230,14 @@ Make: TypeAlias = Callable[[Sequence[CqlType], CqlType | None], AnyFunction]
 """Creates a function from the argument types and the receiving type."""
 
 
+@dataclass(slots=True, eq=False)
 class Factory:
     """A generic function: creates the overload for a call's argument types."""
 
-    __slots__ = ("is_aggregate", "make", "name", "parameters")
-
-    def __init__(
-        self,
-        name: str,
-        parameters: Sequence[Parameter],
-        make: Make,
-        *,
-        is_aggregate: bool = False,
-    ) -> None:
-        self.name = name
-        self.is_aggregate = is_aggregate
-        self.parameters = tuple(parameters)
-        self.make = make
+    name: str
+    parameters: Sequence[Parameter]
+    make: Make
+    is_aggregate: bool = False
 
     def __str__(self) -> str:
         return f"{SYSTEM}.{self.name}({', '.join(parameter.shown for parameter in self.parameters)})"

@@ -192,7 +192,7 @@ def _operator(op: str, left: CqlType, right: CqlType, result: CqlType, execute: 
     def column_name(names: Sequence[str]) -> str:
         return f"{names[0]} {op} {names[1]}"
 
-    return Function(NAMES[op], (left, right), result, execute, column_name=column_name)
+    return Function(NAMES[op], (left, right), result, execute, heading=column_name)
 
 
 @cache
@@ -236,6 +236,6 @@ def negations() -> tuple[Function, ...]:
             return None if number is None else pack(-number)
 
         found.append(
-            Function("_negate", [type], type, null_on_null(negate), column_name=lambda names: f"-{names[0]}")
+            Function("_negate", [type], type, null_on_null(negate), heading=lambda names: f"-{names[0]}")
         )
     return tuple(found)

@@ -128,7 +128,11 @@ def functions_named(keyspace: Keyspace, name: str) -> list[Function | Aggregate]
         if aggregate.name == name:
             final = keyspace.functions.get((aggregate.final_function, (aggregate.state_type,)))
             returns = aggregate.state_type if final is None else final.return_type
-            found.append(_aggregate(keyspace.name, aggregate, parse(returns), parse))
+            types = [parse(text) for text in aggregate.argument_types]
+            rows = partial(_Rows, keyspace.name, aggregate)
+            found.append(
+                Aggregate(name, types, parse(returns), rows, keyspace=keyspace.name, definition=aggregate)
+            )
     return found
 
 
@@ -140,9 +144,9 @@ def _function(keyspace: str, function: UserFunction, parse: Callable[[str], CqlT
 
     types = [parse(text) for text in function.argument_types]
     returns = parse(function.return_type)
-    made = Function(function.name, types, returns, execute, is_pure=False, keyspace=keyspace)
-    made.definition = function
-    return made
+    return Function(
+        function.name, types, returns, execute, is_pure=False, keyspace=keyspace, definition=function
+    )
 
 
 class _Rows:
@@ -159,12 +163,3 @@ class _Rows:
 
     def result(self) -> bytes | None:
         return _result(self._environment, self._keyspace, self._aggregate, tuple(self._rows))
-
-
-def _aggregate(
-    keyspace: str, aggregate: UserAggregate, returns: CqlType, parse: Callable[[str], CqlType]
-) -> Aggregate:
-    types = [parse(text) for text in aggregate.argument_types]
-    made = Aggregate(aggregate.name, types, returns, partial(_Rows, keyspace, aggregate), keyspace=keyspace)
-    made.definition = aggregate
-    return made

@@ -124,14 +124,16 @@ def _as_json(selected: Sequence[Selectable], names: Sequence[str]) -> Selectable
         ]
         return f"{{{', '.join(entries)}}}".encode()
 
-    made = Function("[json]", types, native.TEXT, execute, column_name=lambda names: "[json]")
+    made = Function("[json]", types, native.TEXT, execute, heading=lambda names: "[json]")
     return call(made, selected)
 
 
 def of_column(column: Column) -> Selectable:
     """A column as it is."""
     get = row_value(column)
-    return Selectable(column.type, column.name, (column,), lambda values, environment: get, column=column)
+    return Selectable(
+        column.type, column.name, (column,), lambda values, environment: get, column=column, is_monotonic=True
+    )
 
 
 def select(
@@ -212,13 +214,8 @@ def _select_hinted(hint: ast.TypeHint, table: Table, context: Context) -> Select
     operand = select(hint.operand, table, context, type)
     if assignment_of_types(operand.type, type) is Assignment.NOT:
         raise InvalidRequest(f"Cannot assign value {hint} to {hint} of type {type}")
-    return Selectable(
-        type,
-        _hint_name(hint, table) + operand.name,
-        operand.columns,
-        None if operand.is_aggregate else operand.bind,
-        operand.group if operand.is_aggregate else None,
-    )
+    name = _hint_name(hint, table) + operand.name
+    return Selectable(type, name, operand.columns, operand.on_row, operand.on_group)
 
 
 # --- calls ---------------------------------------------------------------------------------------------------------
@@ -396,7 +393,7 @@ def _select_fields(
         pairs = zip(expression.fields, parts, strict=True)
         return "{" + ", ".join([f"{quote_identifier(field)}: {part}" for (field, _), part in pairs]) + "}"
 
-    return call(Function(str(expression), wanted, type.frozen(), execute, column_name=column_name), selected)
+    return call(Function(str(expression), wanted, type.frozen(), execute, heading=column_name), selected)
 
 
 def _select_tuple(expression: ast.TupleLiteral, table: Table, context: Context) -> Selectable:
@@ -422,7 +419,7 @@ def _composed(
     context: Context,
 ) -> Selectable:
     name = str(expression)
-    made = Function(name, wanted, type, execute, column_name=lambda names: name)
+    made = Function(name, wanted, type, execute, heading=lambda names: name)
     selected = [part.select(part_type, table, context) for part, part_type in zip(parts, wanted, strict=True)]
     return call(made, selected)
 

@@ -11,6 +11,7 @@ Source: Apache Cassandra 5, ``Selector``, ``SimpleSelector``, ``AbstractFunction
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Protocol, TypeAlias, cast
 
 from ourodb.cql.analysis.bound import BoundTerm
@@ -37,60 +38,41 @@ class GroupState(Protocol):
 NewGroup: TypeAlias = Callable[[], GroupState]
 
 
+@dataclass(slots=True, eq=False)
 class Selectable:
     """A selector.
 
     Attributes:
         name: of the result column.
         columns: those that it reads.
-        is_aggregate: an aggregate is inside.
+        on_row, on_group: behind ``bind`` and ``group``; it has the second if an aggregate is inside, else the first.
         column: the column that it is, when it is nothing else.
         aggregated: the arguments, when it is an aggregate of nothing but columns.
         is_monotonic: rows in the order of its one column are in its own order too.
     """
 
-    __slots__ = (
-        "_bind",
-        "_group",
-        "aggregated",
-        "column",
-        "columns",
-        "is_aggregate",
-        "is_monotonic",
-        "name",
-        "type",
-    )
+    type: CqlType
+    name: str
+    columns: Sequence[Column]
+    on_row: Bind | None = None
+    on_group: Callable[[Sequence[Value], Environment], NewGroup] | None = None
+    column: Column | None = None
+    aggregated: list[Column] | None = None
+    is_monotonic: bool = False
 
-    def __init__(
-        self,
-        type: CqlType,
-        name: str,
-        columns: Sequence[Column],
-        bind: Bind | None = None,
-        group: Callable[[Sequence[Value], Environment], NewGroup] | None = None,
-        column: Column | None = None,
-        *,
-        is_monotonic: bool = False,
-    ) -> None:
-        self.type = type
-        self.name = name
-        self.columns = tuple(columns)
-        self.is_aggregate = group is not None
-        self.column = column
-        self.aggregated: list[Column] | None = None
-        self.is_monotonic = is_monotonic or column is not None
-        self._bind = bind
-        self._group = group
+    @property
+    def is_aggregate(self) -> bool:
+        return self.on_group is not None
 
     def bind(self, values: Sequence[Value], environment: Environment) -> RowFunction:
         """The value on one row; only where ``is_aggregate`` is false."""
-        assert self._bind is not None
-        return self._bind(values, environment)
+        assert self.on_row is not None
+        return self.on_row(values, environment)
 
     def group(self, values: Sequence[Value], environment: Environment) -> NewGroup:
         """States for groups of rows."""
-        if self._group is not None:
-            return self._group(values, environment)
+        if self.on_group is not None:
+            return self.on_group(values, environment)
         on_row = self.bind(values, environment)
         constant = not self.columns
         return lambda: _OnFirstRow(on_row, constant)
@@ -145,7 +127,7 @@ def call(function: Function, arguments: Sequence[Selectable]) -> Selectable:
             function.return_type,
             name,
             columns,
-            group=lambda values, environment: _call_over_group(function, arguments, values, environment),
+            on_group=lambda values, environment: _call_over_group(function, arguments, values, environment),
         )
     execute = function.execute
 
@@ -201,10 +183,11 @@ def aggregate(function: Aggregate, arguments: Sequence[Selectable]) -> Selectabl
         on_row = [argument.bind(values, environment) for argument in arguments]
         return lambda: AggregateOverRows(function, function.new_state(environment), on_row)
 
-    made = Selectable(function.return_type, name, _columns_of(arguments), group=group)
     columns = [argument.column for argument in arguments if argument.column is not None]
-    made.aggregated = columns if len(columns) == len(arguments) else None
-    return made
+    aggregated = columns if len(columns) == len(arguments) else None
+    return Selectable(
+        function.return_type, name, _columns_of(arguments), on_group=group, aggregated=aggregated
+    )
 
 
 class AggregateOverRows:
