@@ -22,7 +22,7 @@ from ourodb.cql.analysis.functions.core import (
     Factory,
     Make,
     NewState,
-    any_type,
+    Parameter,
     failure,
 )
 from ourodb.cql.analysis.functions.numbers import (
@@ -276,12 +276,12 @@ def _sql_sum(type: CqlType) -> Aggregate:
 
 
 def functions() -> Iterator[Candidate]:
-    yield Factory("count", [any_type()], _count_values, is_aggregate=True)
-    yield Factory("min", [any_type()], _extreme(MIN, -1), is_aggregate=True)
-    yield Factory("max", [any_type()], _extreme(MAX, 1), is_aggregate=True)
+    yield Factory("count", [Parameter()], _count_values, is_aggregate=True)
+    yield Factory("min", [Parameter()], _extreme(MIN, -1), is_aggregate=True)
+    yield Factory("max", [Parameter()], _extreme(MAX, 1), is_aggregate=True)
     for name in ("sum", "avg"):
         for type in numeric_types():
             yield summing(name, type)
-    yield Factory("sql count", [any_type()], _sql_count, is_aggregate=True)
-    yield Factory("sql min", [any_type()], _sql_min, is_aggregate=True)
+    yield Factory("sql count", [Parameter()], _sql_count, is_aggregate=True)
+    yield Factory("sql min", [Parameter()], _sql_min, is_aggregate=True)
     yield from (_sql_sum(type) for type in numeric_types() if can_reduce(SUM, type))

@@ -142,58 +142,42 @@ AnyFunction: TypeAlias = Function | Aggregate
 Chosen = TypeVar("Chosen", bound=AnyFunction)
 
 
-Infer: TypeAlias = Callable[[Argument, "CqlType | None", "Sequence[CqlType | None]"], "CqlType | None"]
-"""Infers an argument's type from the argument, the call's receiving type, and the known argument types."""
-
-
-def _own_type(
-    argument: Argument, receiver: CqlType | None, types: Sequence[CqlType | None]
-) -> CqlType | None:
-    return argument.compatible_type()
-
-
+@dataclass(frozen=True, slots=True)
 class Parameter:
-    """A parameter of functions that a factory makes.
+    """A parameter of functions that a factory makes; by default of any type.
 
     Attributes:
         shown: how it reads in messages, ``numeric_set_or_list``.
         accepts: whether an argument's type will do.
         wants: for the message ``Function f requires <wants>, but found ...``.
-        infer: the type of an argument.
         is_optional: it may be left out; only at the end.
-    """
-
-    __slots__ = ("accepts", "infer", "is_optional", "shown", "wants")
-
-    def __init__(
-        self,
-        shown: str,
-        accepts: Callable[[CqlType], bool] = lambda type: True,
-        wants: str = "an argument",
-        infer: Infer = _own_type,
-        *,
-        is_optional: bool = False,
-    ) -> None:
-        self.shown = f"[{shown}]" if is_optional else shown
-        self.accepts = accepts
-        self.wants = wants
-        self.infer = infer
-        self.is_optional = is_optional
-
-
-def any_type(*, from_receiver: bool = False) -> Parameter:
-    """Return a parameter that accepts any type.
-
-    Args:
+        default: the type of an untyped argument.
         from_receiver: an untyped argument gets the result's type.
+        same_as: an untyped argument gets the type of the one with this index.
+        prefers_other: a typed argument does, too.
+        is_vector: ``[1, 2]`` is a vector here, not a list.
     """
+
+    shown: str = "any"
+    accepts: Callable[[CqlType], bool] = lambda type: True
+    wants: str = "an argument"
+    is_optional: bool = False
+    default: CqlType | None = None
+    from_receiver: bool = False
+    same_as: int | None = None
+    prefers_other: bool = False
+    is_vector: bool = False
 
     def infer(
-        argument: Argument, receiver: CqlType | None, types: Sequence[CqlType | None]
+        self, argument: Argument, receiver: CqlType | None, known: Sequence[CqlType | None]
     ) -> CqlType | None:
-        return argument.compatible_type() or (receiver if from_receiver else None)
-
-    return Parameter("any", infer=infer)
+        """An argument's type, given the call's receiving type and the argument types that are known so far."""
+        other = known[self.same_as] if self.same_as is not None and self.same_as < len(known) else None
+        if self.prefers_other and other is not None:
+            return other
+        if self.is_vector and argument.list_length is not None:
+            return VectorType(native.FLOAT, argument.list_length)
+        return argument.compatible_type() or (receiver if self.from_receiver else self.default) or other
 
 
 def one_of(shown: str, *types: CqlType, is_optional: bool = False) -> Parameter:
@@ -202,28 +186,8 @@ def one_of(shown: str, *types: CqlType, is_optional: bool = False) -> Parameter:
     def accepts(type: CqlType) -> bool:
         return any(assignment_of_types(type, wanted) is not Assignment.NOT for wanted in types)
 
-    def infer(argument: Argument, receiver: CqlType | None, known: Sequence[CqlType | None]) -> CqlType:
-        return argument.compatible_type() or types[0]
-
-    return Parameter(shown, accepts, f"an argument of type {shown}", infer, is_optional=is_optional)
-
-
-def same_as(index: int, parameter: Parameter, *, prefer_other: bool = False) -> Parameter:
-    """Return ``parameter``, changed so that an untyped argument gets the type of the one at ``index``.
-
-    Args:
-        prefer_other: a typed argument does, too.
-    """
-
-    def infer(
-        argument: Argument, receiver: CqlType | None, types: Sequence[CqlType | None]
-    ) -> CqlType | None:
-        other = types[index] if index < len(types) else None
-        if prefer_other and other is not None:
-            return other
-        return parameter.infer(argument, receiver, types) or other
-
-    return Parameter(parameter.shown, parameter.accepts, parameter.wants, infer)
+    wants = f"an argument of type {shown}"
+    return Parameter(f"[{shown}]" if is_optional else shown, accepts, wants, is_optional, default=types[0])
 
 
 Make: TypeAlias = Callable[[Sequence[CqlType], CqlType | None], AnyFunction]

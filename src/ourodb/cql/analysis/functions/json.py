@@ -11,7 +11,7 @@ from ourodb.cql.analysis.functions.core import (
     Factory,
     Function,
     Make,
-    any_type,
+    Parameter,
     failure,
     null_on_null,
     one_of,
@@ -58,6 +58,6 @@ def _from_json(name: str) -> Make:
 def functions() -> Iterator[Factory]:
     """By their names, and by those that they had up to Cassandra 4."""
     for name in ("to_json", "tojson"):
-        yield Factory(name, [any_type()], _to_json(name))
+        yield Factory(name, [Parameter()], _to_json(name))
     for name in ("from_json", "fromjson"):
         yield Factory(name, [one_of("text", native.TEXT)], _from_json(name))

@@ -14,9 +14,8 @@ from ourodb.cql.analysis.functions.core import (
     Factory,
     Function,
     Make,
-    any_type,
+    Parameter,
     one_of,
-    same_as,
 )
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
@@ -126,11 +125,11 @@ def _integer(value: bytes | None) -> int:
 
 
 def functions() -> Iterator[Factory]:
-    anything = any_type()
-    yield Factory("mask_null", [any_type(from_receiver=True)], _null)
+    anything = Parameter()
+    yield Factory("mask_null", [Parameter(from_receiver=True)], _null)
     yield Factory("mask_default", [anything], _default)
-    same = same_as(0, anything, prefer_other=True)
-    yield Factory("mask_replace", [any_type(from_receiver=True), same], _replace)
+    same = Parameter(same_as=0, prefers_other=True)
+    yield Factory("mask_replace", [Parameter(from_receiver=True), same], _replace)
     yield Factory("mask_hash", [anything, one_of("text", native.TEXT, is_optional=True)], _hash)
     parameters = (
         one_of("[text|varchar|ascii]", native.TEXT, native.ASCII),

@@ -8,17 +8,16 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from operator import mul
 
 from ourodb.cql.analysis.functions.core import (
     SYSTEM,
-    Argument,
     Factory,
     Function,
     Make,
     Parameter,
     null_on_null,
-    same_as,
 )
 from ourodb.cql.analysis.functions.numbers import packer
 from ourodb.cql.types import native
@@ -52,14 +51,6 @@ def _is_float_vector(type: CqlType) -> bool:
     return isinstance(type, VectorType) and type.element is native.FLOAT
 
 
-def _vector_type(
-    argument: Argument, receiver: CqlType | None, types: Sequence[CqlType | None]
-) -> CqlType | None:
-    """``[1, 2]`` is a vector here, not a list."""
-    length = argument.list_length
-    return argument.compatible_type() if length is None else VectorType(native.FLOAT, length)
-
-
 def _similarity(name: str, compare: Callable[[Vector, Vector], float]) -> Make:
     pack = packer(native.FLOAT)
 
@@ -77,8 +68,8 @@ def _similarity(name: str, compare: Callable[[Vector, Vector], float]) -> Make:
 
 
 def functions() -> Iterator[Factory]:
-    vector = Parameter("vector<float, n>", _is_float_vector, "a float vector argument", _vector_type)
-    parameters = (same_as(1, vector), same_as(0, vector))
+    vector = Parameter("vector<float, n>", _is_float_vector, "a float vector argument", is_vector=True)
+    parameters = (replace(vector, same_as=1), replace(vector, same_as=0))
     for name, compare in (
         ("similarity_cosine", _cosine),
         ("similarity_euclidean", _euclidean),
