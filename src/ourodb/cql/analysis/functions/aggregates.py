@@ -15,12 +15,12 @@ import math
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from decimal import ROUND_HALF_EVEN, Decimal
+from functools import partial
 
 from ourodb.cql.analysis.functions.core import (
     Aggregate,
     Candidate,
     Factory,
-    Make,
     NewState,
     Parameter,
     failure,
@@ -250,12 +250,9 @@ def _count_values(types: Sequence[CqlType], receiver: CqlType | None) -> Aggrega
     return _aggregate("count", types[0], native.BIGINT, COUNT, lambda environment: _CountValues())
 
 
-def _extreme(name: str, sign: int) -> Make:
-    def make(types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
-        type = types[0].frozen()
-        return _aggregate(name, type, type, name, lambda environment: _Extreme(type, sign))
-
-    return make
+def _extreme(name: str, sign: int, types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
+    type = types[0].frozen()
+    return _aggregate(name, type, type, name, lambda environment: _Extreme(type, sign))
 
 
 def _sql_count(types: Sequence[CqlType], receiver: CqlType | None) -> Aggregate:
@@ -277,8 +274,8 @@ def _sql_sum(type: CqlType) -> Aggregate:
 
 def functions() -> Iterator[Candidate]:
     yield Factory("count", [Parameter()], _count_values, is_aggregate=True)
-    yield Factory("min", [Parameter()], _extreme(MIN, -1), is_aggregate=True)
-    yield Factory("max", [Parameter()], _extreme(MAX, 1), is_aggregate=True)
+    yield Factory("min", [Parameter()], partial(_extreme, MIN, -1), is_aggregate=True)
+    yield Factory("max", [Parameter()], partial(_extreme, MAX, 1), is_aggregate=True)
     for name in ("sum", "avg"):
         for type in numeric_types():
             yield summing(name, type)

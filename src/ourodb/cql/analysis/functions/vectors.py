@@ -9,13 +9,13 @@ import math
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from operator import mul
 
 from ourodb.cql.analysis.functions.core import (
     SYSTEM,
     Factory,
     Function,
-    Make,
     Parameter,
     null_on_null,
 )
@@ -51,20 +51,17 @@ def _is_float_vector(type: CqlType) -> bool:
     return isinstance(type, VectorType) and type.element is native.FLOAT
 
 
-def _similarity(name: str, compare: Callable[[Vector, Vector], float]) -> Make:
-    pack = packer(native.FLOAT)
-
-    def make(types: Sequence[CqlType], receiver: CqlType | None) -> Function:
-        left, right = types
-        assert isinstance(left, VectorType)
-        assert isinstance(right, VectorType)
-        if left.dimension != right.dimension:
-            raise InvalidRequest("All arguments must have the same vector dimensions")
-        unpack = struct.Struct(f">{left.dimension}f").unpack
-        execute = null_on_null(lambda a, b: pack(compare(unpack(a), unpack(b))))
-        return Function(name, types, native.FLOAT, execute)
-
-    return make
+def _similarity(
+    name: str, compare: Callable[[Vector, Vector], float], types: Sequence[CqlType], receiver: CqlType | None
+) -> Function:
+    left, right = types
+    assert isinstance(left, VectorType)
+    assert isinstance(right, VectorType)
+    if left.dimension != right.dimension:
+        raise InvalidRequest("All arguments must have the same vector dimensions")
+    pack, unpack = packer(native.FLOAT), struct.Struct(f">{left.dimension}f").unpack
+    execute = null_on_null(lambda a, b: pack(compare(unpack(a), unpack(b))))
+    return Function(name, types, native.FLOAT, execute)
 
 
 def functions() -> Iterator[Factory]:
@@ -75,4 +72,4 @@ def functions() -> Iterator[Factory]:
         ("similarity_euclidean", _euclidean),
         ("similarity_dot_product", _dot_product),
     ):
-        yield Factory(name, parameters, _similarity(name, compare))
+        yield Factory(name, parameters, partial(_similarity, name, compare))
