@@ -8,9 +8,7 @@ Source: Apache Cassandra 5, ``Duration.addTo``, ``TimestampType``, ``SimpleDateT
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Mapping
 
-from ourodb.cql.analysis.functions.time import date_of_millis, millis_of_date
 from ourodb.cql.types.civil import MILLIS_PER_DAY, civil_from_days, days_from_civil, month_length
 from ourodb.cql.types.duration import Duration, duration_text
 
@@ -27,7 +25,8 @@ def add_months(days: int, months: int) -> int:
     return days_from_civil(year, month, min(day, month_length(year, month)))
 
 
-def _shift_millis(millis: int, months: int, days: int, nanos: int) -> int:
+def shift_millis(millis: int, months: int, days: int, nanos: int) -> int:
+    """Milliseconds since 1970, later by months, days and nanoseconds."""
     day, within = divmod(millis, MILLIS_PER_DAY)
     whole = abs(nanos) // 1_000_000
     return (add_months(day, months) + days) * MILLIS_PER_DAY + within + (whole if nanos >= 0 else -whole)
@@ -41,14 +40,6 @@ def pack_millis(millis: int) -> bytes:
         raise ValueError("the timestamp is out of range") from None
 
 
-def _shift_timestamp(value: bytes, months: int, days: int, nanos: int) -> bytes:
-    return pack_millis(_shift_millis(_LONG.unpack(value)[0], months, days, nanos))
-
-
-def _shift_date(value: bytes, months: int, days: int, nanos: int) -> bytes:
-    return date_of_millis(_shift_millis(millis_of_date(value), months, days, nanos))
-
-
 def check_precision(type_name: str, duration: Duration) -> None:
     """
     Raises:
@@ -60,10 +51,3 @@ def check_precision(type_name: str, duration: Duration) -> None:
         unit, is_fine = "millisecond", duration.nanoseconds % 1_000_000 != 0
     if is_fine:
         raise ValueError(f"The duration must have a {unit} precision. Was: {duration_text(duration)}")
-
-
-SHIFT: Mapping[str, Callable[[bytes, int, int, int], bytes]] = {
-    "timestamp": _shift_timestamp,
-    "date": _shift_date,
-}
-"""By the type's name: a (non-empty) value later by months, days and nanoseconds."""

@@ -6,7 +6,7 @@ Source: Apache Cassandra 5, ``CastFcts``.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache
 
@@ -46,11 +46,6 @@ def _to_text(source: CqlType, target: CqlType) -> Execute:
     return null_on_null(lambda value: target.encode(text_of(source, value)) if value else None)
 
 
-def _of_time(source: CqlType, pack: Callable[[int], bytes]) -> Execute:
-    to_millis = time.MILLIS_OF[source.cql_name]
-    return null_on_null(lambda value: pack(to_millis(value)) if value else None)
-
-
 @cache
 def cast(source: CqlType, target: CqlType) -> Function | None:
     """The function that converts, or None where there is no such cast."""
@@ -83,13 +78,13 @@ def _execute(source: CqlType, target: CqlType) -> Execute | None:
     if source is native.ASCII and target is native.TEXT:
         return lambda arguments, environment: arguments[0]
     if target is native.TIMESTAMP and source in (native.TIMEUUID, native.DATE):
-        return _of_time(source, _LONG.pack)
+        return time.converting(source, _LONG.pack)
     if source is native.TIMESTAMP and target in (native.BIGINT, native.VARINT):
-        return _of_time(source, packer(target))
+        return time.converting(source, packer(target))
     if source is native.BIGINT and target is native.DATE:
-        return _of_time(native.TIMESTAMP, time.date_of_millis)
+        return time.converting(native.TIMESTAMP, time.date_of_millis)
     if target is native.DATE and source in (native.TIMEUUID, native.TIMESTAMP):
-        return _of_time(source, time.date_of_millis)
+        return time.converting(source, time.date_of_millis)
     return None
 
 

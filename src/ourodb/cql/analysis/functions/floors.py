@@ -8,12 +8,14 @@ Source: Apache Cassandra 5, ``TimeFcts`` and ``Duration.floorTimestamp``; CASSAN
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 
 from ourodb.cql.analysis.functions.calendar import add_months, pack_millis
 from ourodb.cql.analysis.functions.core import Function, null_on_null
 from ourodb.cql.analysis.functions.time import MILLIS_OF, date_of_millis
 from ourodb.cql.types import native
+from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.civil import MILLIS_PER_DAY, NANOS_PER_DAY, civil_from_days
 from ourodb.cql.types.duration import DURATION, Duration, duration_text
 from ourodb.errors import InvalidRequest
@@ -47,13 +49,6 @@ def _floor_millis(millis: int, duration: Duration, start: int) -> int:
     return after(low)
 
 
-def _timestamp(millis: int) -> bytes:
-    try:
-        return pack_millis(millis)
-    except ValueError as error:
-        raise InvalidRequest(f"The floor cannot be computed: {error}") from None
-
-
 def _month(millis: int) -> int:
     year, month, _ = civil_from_days(millis // MILLIS_PER_DAY)
     return year * 12 + month
@@ -64,20 +59,24 @@ def _check_sign(duration: Duration) -> None:
         raise InvalidRequest("Negative durations are not supported by the floor function")
 
 
-def _check_millis(duration: Duration) -> None:
-    if duration.nanoseconds % MS_NS:
+def _floor(
+    source: CqlType, target: CqlType, value: bytes, length: bytes, start: bytes | None = None
+) -> bytes | None:
+    duration = DURATION.decode(length)
+    if not value or duration is None or start == b"":
+        return None
+    is_date = target is native.DATE
+    if duration.nanoseconds and (is_date or duration.nanoseconds % MS_NS):
+        what, unit = ("floor on date values", "day") if is_date else ("floor", "millisecond")
         raise InvalidRequest(
-            f"The floor cannot be computed for the {duration_text(duration)} duration as precision is "
-            "below 1 millisecond"
+            f"The {what} cannot be computed for the {duration_text(duration)} duration as precision is below 1 {unit}"
         )
-
-
-def _check_days(duration: Duration) -> None:
-    if duration.nanoseconds:
-        raise InvalidRequest(
-            f"The floor on date values cannot be computed for the {duration_text(duration)} duration as precision is "
-            "below 1 day"
-        )
+    since = 0 if start is None else MILLIS_OF[target.cql_name](start)
+    millis = _floor_millis(MILLIS_OF[source.cql_name](value), duration, since)
+    try:
+        return date_of_millis(millis) if is_date else pack_millis(millis)
+    except ValueError as error:
+        raise InvalidRequest(f"The floor cannot be computed: {error}") from None
 
 
 def _floor_time(value: bytes, length: bytes) -> bytes | None:
@@ -94,28 +93,9 @@ def _floor_time(value: bytes, length: bytes) -> bytes | None:
 
 
 def functions() -> Iterator[Function]:
-    for source, target, check, pack in (
-        (native.TIMESTAMP, native.TIMESTAMP, _check_millis, _timestamp),
-        (native.TIMEUUID, native.TIMESTAMP, _check_millis, _timestamp),
-        (native.DATE, native.DATE, _check_days, date_of_millis),
-    ):
-
-        def floor(
-            value: bytes,
-            length: bytes,
-            start: bytes | None = None,
-            of_value: Callable[[bytes], int] = MILLIS_OF[source.cql_name],
-            of_start: Callable[[bytes], int] = MILLIS_OF[target.cql_name],
-            check: Callable[[Duration], None] = check,
-            pack: Callable[[int], bytes] = pack,
-        ) -> bytes | None:
-            duration = DURATION.decode(length)
-            if not value or duration is None or start == b"":
-                return None
-            check(duration)
-            return pack(_floor_millis(of_value(value), duration, 0 if start is None else of_start(start)))
-
-        execute = null_on_null(floor)
+    for source in (native.TIMESTAMP, native.TIMEUUID, native.DATE):
+        target = native.DATE if source is native.DATE else native.TIMESTAMP
+        execute = null_on_null(partial(_floor, source, target))
         yield Function("floor", [source, native.DURATION], target, execute, is_monotonic=True)
         yield Function("floor", [source, native.DURATION, target], target, execute, is_monotonic=True)
     yield Function(

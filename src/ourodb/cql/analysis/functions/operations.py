@@ -27,6 +27,7 @@ from ourodb.cql.analysis.functions.numbers import (
     packer,
     to_decimal,
 )
+from ourodb.cql.analysis.functions.time import MILLIS_OF, date_of_millis
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.errors import RequestError
@@ -171,7 +172,8 @@ def _failed(op: str, left: CqlType, right: CqlType, reason: str) -> RequestError
 def _times(op: str, source: CqlType) -> Execute:
     sign = 1 if op == "+" else -1
     decode = native.DURATION.decode
-    shift = calendar.SHIFT[source.cql_name]
+    to_millis = MILLIS_OF[source.cql_name]
+    pack = date_of_millis if source is native.DATE else calendar.pack_millis
 
     def compute(value: bytes, duration: bytes) -> bytes | None:
         if not value or not duration:
@@ -181,7 +183,7 @@ def _times(op: str, source: CqlType) -> Execute:
         months, days, nanos = decoded
         try:
             calendar.check_precision(source.cql_name, decoded)
-            return shift(value, sign * months, sign * days, sign * nanos)
+            return pack(calendar.shift_millis(to_millis(value), sign * months, sign * days, sign * nanos))
         except ValueError as error:
             raise _failed(op, source, native.DURATION, str(error)) from None
 

@@ -9,9 +9,10 @@ Source: Apache Cassandra 5, ``TimeFcts``, ``UuidFcts``.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 
-from ourodb.cql.analysis.functions.core import Environment, Function, null_on_null
+from ourodb.cql.analysis.functions.core import Environment, Execute, Function, null_on_null
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.civil import DATE_EPOCH, MILLIS_PER_DAY
@@ -66,60 +67,44 @@ MILLIS_OF: dict[str, Callable[[bytes], int]] = {
 """By the type's name: milliseconds since 1970 of a (non-empty) value."""
 
 
-def _of_now(
-    compute: Callable[[Environment], bytes],
-) -> Callable[[Sequence[bytes | None], Environment], bytes]:
-    return lambda arguments, environment: compute(environment)
+def converting(source: CqlType, pack: Callable[[int], bytes]) -> Execute:
+    """The function from a value of a type of time to what ``pack`` makes of its milliseconds."""
+    to_millis = MILLIS_OF[source.cql_name]
+    return null_on_null(lambda value: pack(to_millis(value)) if value else None)
 
 
-def _conversions(
-    names: Sequence[str], sources: Sequence[CqlType], target: CqlType, pack: Callable[[int], bytes]
-) -> Iterator[Function]:
-    for name in names:
+def _of_now(name: str, type: CqlType, compute: Callable[[Environment], bytes]) -> Function:
+    return Function(name, [], type, lambda arguments, environment: compute(environment), is_pure=False)
+
+
+def _by_present_names() -> Iterator[Function]:
+    timeuuid_type, timestamp, date = native.TIMEUUID, native.TIMESTAMP, native.DATE
+    yield _of_now("now", timeuuid_type, new_timeuuid)
+    yield _of_now("uuid", native.UUID, random_uuid)
+    yield _of_now("current_timeuuid", timeuuid_type, new_timeuuid)
+    yield _of_now("current_timestamp", timestamp, lambda world: _LONG.pack(world.clock.wall_us() // 1000))
+    yield _of_now("current_date", date, lambda world: date_of_millis(world.clock.wall_us() // 1000))
+    yield _of_now(
+        "current_time", native.TIME, lambda world: _LONG.pack(world.clock.wall_us() % _DAY_US * 1000)
+    )
+    yield Function("min_timeuuid", [timestamp], timeuuid_type, converting(timestamp, min_timeuuid))
+    yield Function("max_timeuuid", [timestamp], timeuuid_type, converting(timestamp, max_timeuuid))
+    for name, sources, target in (
+        ("to_date", (timeuuid_type, timestamp), date),
+        ("to_timestamp", (timeuuid_type, date), timestamp),
+        ("to_unix_timestamp", (timeuuid_type, timestamp, date), native.BIGINT),
+        # Their names up to Cassandra 4, which applications still use.
+        ("dateof", (timeuuid_type,), timestamp),
+        ("unixtimestampof", (timeuuid_type,), native.BIGINT),
+    ):
+        pack = date_of_millis if target is date else _LONG.pack
         for source in sources:
-            to_millis = MILLIS_OF[source.cql_name]
-
-            def convert(value: bytes, to_millis: Callable[[bytes], int] = to_millis) -> bytes | None:
-                return pack(to_millis(value)) if value else None
-
-            yield Function(name, [source], target, null_on_null(convert), is_monotonic=True)
-
-
-def _bound(compute: Callable[[int], bytes]) -> Callable[[bytes], bytes | None]:
-    return lambda value: compute(_millis_of_timestamp(value)) if value else None
+            yield Function(name, [source], target, converting(source, pack), is_monotonic=True)
 
 
 def functions() -> Iterator[Function]:
-    """now(), uuid(), current_*(), min_/max_timeuuid(), to_date(), to_timestamp(), to_unix_timestamp()."""
-    timeuuid_type, timestamp, date = native.TIMEUUID, native.TIMESTAMP, native.DATE
-
-    def timestamp_now(environment: Environment) -> bytes:
-        return _LONG.pack(environment.clock.wall_us() // 1000)
-
-    def date_now(environment: Environment) -> bytes:
-        return date_of_millis(environment.clock.wall_us() // 1000)
-
-    def time_now(environment: Environment) -> bytes:
-        return _LONG.pack(environment.clock.wall_us() % _DAY_US * 1000)
-
-    for name in ("now", "current_timeuuid", "currenttimeuuid"):
-        yield Function(name, [], timeuuid_type, _of_now(new_timeuuid), is_pure=False)
-    yield Function("uuid", [], native.UUID, _of_now(random_uuid), is_pure=False)
-    for name in ("current_timestamp", "currenttimestamp"):
-        yield Function(name, [], timestamp, _of_now(timestamp_now), is_pure=False)
-    for name in ("current_date", "currentdate"):
-        yield Function(name, [], date, _of_now(date_now), is_pure=False)
-    for name in ("current_time", "currenttime"):
-        yield Function(name, [], native.TIME, _of_now(time_now), is_pure=False)
-    for name in ("min_timeuuid", "mintimeuuid"):
-        yield Function(name, [timestamp], timeuuid_type, null_on_null(_bound(min_timeuuid)))
-    for name in ("max_timeuuid", "maxtimeuuid"):
-        yield Function(name, [timestamp], timeuuid_type, null_on_null(_bound(max_timeuuid)))
-    yield from _conversions(("to_date", "todate"), (timeuuid_type, timestamp), date, date_of_millis)
-    yield from _conversions(("to_timestamp", "totimestamp"), (timeuuid_type, date), timestamp, _LONG.pack)
-    # Their names up to Cassandra 4, which applications still use.
-    yield from _conversions(("dateof",), (timeuuid_type,), timestamp, _LONG.pack)
-    yield from _conversions(("unixtimestampof",), (timeuuid_type,), native.BIGINT, _LONG.pack)
-    yield from _conversions(
-        ("to_unix_timestamp", "tounixtimestamp"), (timeuuid_type, timestamp, date), native.BIGINT, _LONG.pack
-    )
+    """now(), uuid(), current_*(), min_/max_timeuuid(), to_*(); each also by its name without underscores."""
+    for function in _by_present_names():
+        yield function
+        if "_" in function.name:
+            yield replace(function, name=function.name.replace("_", ""))
