@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation
-from functools import cache
 from itertools import repeat
 from typing import Final, TypeAlias
 
@@ -27,7 +26,8 @@ from ourodb.cql.analysis.functions.core import (
     resolve_operation,
 )
 from ourodb.cql.analysis.functions.native import find
-from ourodb.cql.analysis.functions.operations import negations, operators
+from ourodb.cql.analysis.functions.numbers import FLOATING, INTEGERS
+from ourodb.cql.analysis.functions.operations import NEGATIONS, operators
 from ourodb.cql.analysis.functions.user import functions_named
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
@@ -172,18 +172,15 @@ def exact_type(term: ast.Selectable, context: Context, table: Table | None) -> C
 # --- constants ----------------------------------------------------------------------------------------------
 
 
-@cache
-def _weakly_assignable(kind: Kind) -> frozenset[str]:
-    names = {
-        Kind.STRING: "ascii text inet date time timestamp",
-        Kind.INTEGER: "bigint counter date decimal double duration float int smallint time timestamp tinyint varint",
-        Kind.UUID: "uuid timeuuid",
-        Kind.FLOAT: "decimal double float",
-        Kind.BOOLEAN: "boolean",
-        Kind.HEX: "blob",
-        Kind.DURATION: "duration",
-    }
-    return frozenset(names[kind].split())
+_WEAKLY_ASSIGNABLE: Final = {
+    Kind.STRING: {"ascii", "text", "inet", "date", "time", "timestamp"},
+    Kind.INTEGER: {*INTEGERS, *FLOATING, "date", "time", "timestamp", "duration"},
+    Kind.UUID: {"uuid", "timeuuid"},
+    Kind.FLOAT: {*FLOATING},
+    Kind.BOOLEAN: {"boolean"},
+    Kind.HEX: {"blob"},
+    Kind.DURATION: {"duration"},
+}
 
 
 LONG_DIGITS_MAX: Final = 20
@@ -248,7 +245,7 @@ def test_constant(constant: ast.Constant, type: CqlType) -> Assignment:
         return Assignment.WEAK
     if type == preferred_type(constant):
         return Assignment.EXACT
-    return Assignment.WEAK if type.cql_name in _weakly_assignable(constant.kind) else Assignment.NOT
+    return Assignment.WEAK if type.cql_name in _WEAKLY_ASSIGNABLE[constant.kind] else Assignment.NOT
 
 
 # --- parts of terms -----------------------------------------------------------------------------------------
@@ -346,7 +343,7 @@ def find_function(
             context.called.append(found)
         return found
     if isinstance(call, ast.Negation):
-        return resolve_operation("-", negations(), arguments, receiver)
+        return resolve_operation("-", NEGATIONS, arguments, receiver)
     return resolve_operation(call.op, operators(call.op), arguments, receiver)
 
 

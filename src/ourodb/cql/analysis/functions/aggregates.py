@@ -26,11 +26,11 @@ from ourodb.cql.analysis.functions.core import (
     failure,
 )
 from ourodb.cql.analysis.functions.numbers import (
+    NUMERIC,
     ROUNDED,
     Number,
     add_exactly,
     divide_to_scale,
-    numeric_types,
     packer,
 )
 from ourodb.cql.analysis.functions.subtotals import COUNT, MAX, MIN, SUM, Subtotal, can_reduce
@@ -277,8 +277,8 @@ def functions() -> Iterator[Candidate]:
     yield Factory("min", [Parameter()], partial(_extreme, MIN, -1), is_aggregate=True)
     yield Factory("max", [Parameter()], partial(_extreme, MAX, 1), is_aggregate=True)
     for name in ("sum", "avg"):
-        for type in numeric_types():
+        for type in NUMERIC:
             yield summing(name, type)
     yield Factory("sql count", [Parameter()], _sql_count, is_aggregate=True)
     yield Factory("sql min", [Parameter()], _sql_min, is_aggregate=True)
-    yield from (_sql_sum(type) for type in numeric_types() if can_reduce(SUM, type))
+    yield from (_sql_sum(type) for type in NUMERIC if can_reduce(SUM, type))

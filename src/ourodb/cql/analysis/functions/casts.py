@@ -12,7 +12,7 @@ from functools import cache
 
 from ourodb.cql.analysis.functions import time
 from ourodb.cql.analysis.functions.core import Execute, Function, null_on_null
-from ourodb.cql.analysis.functions.numbers import FLOATING, numeric_types, packer, to_integer
+from ourodb.cql.analysis.functions.numbers import FLOATING, NUMERIC, packer, to_integer
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 
@@ -65,12 +65,11 @@ def cast(source: CqlType, target: CqlType) -> Function | None:
 def _execute(source: CqlType, target: CqlType) -> Execute | None:
     if source == target:
         return lambda arguments, environment: arguments[0]
-    numeric = numeric_types()
     texts = (native.TEXT, native.ASCII)
-    if source in numeric and target in numeric and target is not native.COUNTER:
+    if source in NUMERIC and target in NUMERIC and target is not native.COUNTER:
         return _number_to_number(source, target)
     to_text = (
-        *numeric, native.BOOLEAN, native.TIMEUUID, native.TIMESTAMP, native.DATE, native.TIME, native.UUID,
+        *NUMERIC, native.BOOLEAN, native.TIMEUUID, native.TIMESTAMP, native.DATE, native.TIME, native.UUID,
         native.INET,
     )  # fmt: skip
     if target in texts and source in to_text:

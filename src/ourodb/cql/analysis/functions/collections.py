@@ -11,7 +11,7 @@ from functools import cmp_to_key, partial
 
 from ourodb.cql.analysis.functions.aggregates import summing
 from ourodb.cql.analysis.functions.core import Environment, Factory, Function, Parameter, null_on_null
-from ourodb.cql.analysis.functions.numbers import is_numeric
+from ourodb.cql.analysis.functions.numbers import NUMERIC
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import ListType, MapType, SetType
@@ -20,7 +20,7 @@ _INT = struct.Struct(">i")
 
 
 def _is_numeric_sequence(type: CqlType) -> bool:
-    return isinstance(type, (ListType, SetType)) and is_numeric(type.element)
+    return isinstance(type, (ListType, SetType)) and type.element in NUMERIC
 
 
 def _of_map(name: str, side: int, types: Sequence[CqlType], receiver: CqlType | None) -> Function:

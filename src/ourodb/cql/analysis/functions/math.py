@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from decimal import Context, Decimal, Overflow
 
 from ourodb.cql.analysis.functions.core import Execute, Function, failure, null_on_null
-from ourodb.cql.analysis.functions.numbers import Number, exactly, numeric_types, packer, set_scale
+from ourodb.cql.analysis.functions.numbers import NUMERIC, Number, exactly, packer, set_scale
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 
@@ -96,5 +96,5 @@ def functions() -> Iterator[Function]:
         ("round", _round),
     )
     for name, compute in named:
-        for type in numeric_types():
+        for type in NUMERIC:
             yield Function(name, [type], type, _in_own_type(name, type, compute))

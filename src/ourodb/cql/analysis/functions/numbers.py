@@ -28,15 +28,7 @@ EXACT_DIGITS_MAX = 50_000
 INTEGER_BITS: dict[str, int] = {"tinyint": 8, "smallint": 16, "int": 32, "bigint": 64, "counter": 64}
 INTEGERS = ("tinyint", "smallint", "int", "bigint", "counter", "varint")
 FLOATING = ("float", "double", "decimal")
-NUMERIC = (*INTEGERS, *FLOATING)
-
-
-def numeric_types() -> list[CqlType]:
-    return [native.NATIVE_TYPES[name] for name in NUMERIC]
-
-
-def is_numeric(type: CqlType) -> bool:
-    return type.cql_name in NUMERIC
+NUMERIC = tuple(native.NATIVE_TYPES[name] for name in (*INTEGERS, *FLOATING))
 
 
 def wrap(number: int, bits: int) -> int:
@@ -56,8 +48,6 @@ def packer(type: CqlType) -> Callable[[Number], bytes]:
         return lambda number: type.encode(to_integer(number, None))
     if type.cql_name == "decimal":
         return lambda number: type.encode(to_decimal(number))
-    if type.cql_name == "float":
-        return lambda number: type.encode(_to_float32(_to_double(number)))
     return lambda number: type.encode(_to_double(number))
 
 
@@ -103,11 +93,6 @@ def exactly(digits: int) -> Context:
     if digits > EXACT_DIGITS_MAX:
         raise ValueError("the result has too many digits")
     return Context(prec=max(digits, 1), Emax=MAX_EMAX, Emin=MIN_EMIN)
-
-
-def _to_float32(number: float) -> float:
-    limit = 3.4028235677973366e38  # from here on a float is infinite
-    return math.copysign(math.inf, number) if abs(number) >= limit else number
 
 
 def _to_double(number: Number) -> float:

@@ -19,11 +19,11 @@ from ourodb.cql.analysis.functions.core import Environment, Execute, Function, f
 from ourodb.cql.analysis.functions.numbers import (
     FLOATING,
     INTEGER_BITS,
+    NUMERIC,
     ROUNDED,
     Number,
     divide_decimals,
     exactly,
-    numeric_types,
     packer,
     to_decimal,
 )
@@ -91,8 +91,7 @@ def _modulo_floats(left: float, right: float) -> float:
     return math.fmod(left, right) if right and not math.isinf(left) else math.nan
 
 
-def _floats(op: str) -> Callable[[float, float], float]:
-    return {**_PLAIN, "/": _divide_floats, "%": _modulo_floats}[op]
+_OF_FLOATS: dict[str, Callable[[float, float], float]] = {**_PLAIN, "/": _divide_floats, "%": _modulo_floats}
 
 
 def _modulo_decimals(left: Decimal, right: Decimal) -> Decimal:
@@ -110,14 +109,13 @@ def _quotient_of_decimals(left: Decimal, right: Decimal) -> Decimal:
     return divide_decimals(left, right)
 
 
-def _decimals(op: str) -> Callable[[Decimal, Decimal], Decimal]:
-    return {
-        "+": ROUNDED.add,
-        "-": ROUNDED.subtract,
-        "*": ROUNDED.multiply,
-        "/": _quotient_of_decimals,
-        "%": _modulo_decimals,
-    }[op]
+_OF_DECIMALS: dict[str, Callable[[Decimal, Decimal], Decimal]] = {
+    "+": ROUNDED.add,
+    "-": ROUNDED.subtract,
+    "*": ROUNDED.multiply,
+    "/": _quotient_of_decimals,
+    "%": _modulo_decimals,
+}
 
 
 def _decimal_of(type: CqlType) -> Callable[[Number], Decimal]:
@@ -142,14 +140,14 @@ def _numbers(op: str, left: CqlType, right: CqlType, result: CqlType) -> Execute
     decode_left, decode_right = left.decode, right.decode
     compute: Callable[[Number, Number], Number]
     if result is native.DECIMAL:
-        of_decimals = _decimals(op)
+        of_decimals = _OF_DECIMALS[op]
         left_decimal, right_decimal = _decimal_of(left), _decimal_of(right)
 
         def compute(a: Number, b: Number) -> Number:
             return of_decimals(left_decimal(a), right_decimal(b))
 
     else:
-        of_floats = _floats(op)
+        of_floats = _OF_FLOATS[op]
 
         def compute(a: Number, b: Number) -> Number:
             return of_floats(float(a), float(b))
@@ -200,10 +198,9 @@ def _operator(op: str, left: CqlType, right: CqlType, result: CqlType, execute: 
 @cache
 def operators(op: str) -> tuple[Function, ...]:
     """Return all overloads of a binary operator."""
-    numeric = numeric_types()
     found = []
-    for left in numeric:
-        for right in numeric:
+    for left in NUMERIC:
+        for right in NUMERIC:
             result = _result_type(left, right)
             found.append(_operator(op, left, right, result, _numbers(op, left, right, result)))
     if op == "+":
@@ -220,24 +217,17 @@ def operators(op: str) -> tuple[Function, ...]:
     return tuple(found)
 
 
-@cache
-def negations() -> tuple[Function, ...]:
-    """Return all overloads of the unary minus."""
-    found = []
-    for type in numeric_types():
-        pack, decode = packer(type), type.decode
+def _negation(type: CqlType) -> Function:
+    pack, decode = packer(type), type.decode
 
-        def negate(
-            value: bytes,
-            pack: Callable[[Number], bytes] = pack,
-            decode: Callable[[bytes], Number | None] = decode,
-        ) -> bytes | None:
-            number = decode(value) if value else None
-            if isinstance(number, Decimal):
-                return pack(number.copy_negate())
-            return None if number is None else pack(-number)
+    def negate(value: bytes) -> bytes | None:
+        number = decode(value) if value else None
+        if isinstance(number, Decimal):
+            return pack(number.copy_negate())
+        return None if number is None else pack(-number)
 
-        found.append(
-            Function("_negate", [type], type, null_on_null(negate), heading=lambda names: f"-{names[0]}")
-        )
-    return tuple(found)
+    return Function("_negate", [type], type, null_on_null(negate), heading=lambda names: f"-{names[0]}")
+
+
+NEGATIONS = tuple(map(_negation, NUMERIC))
+"""All overloads of the unary minus."""
