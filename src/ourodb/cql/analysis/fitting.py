@@ -124,7 +124,8 @@ def _test_tuple(literal: ast.TupleLiteral, receiver: ColumnSpec, context: Contex
 def _test_call(call: Call, receiver: ColumnSpec, context: Context) -> Assignment:
     # Whether the arguments are right is told when the call itself is prepared; here only its result counts.
     try:
-        function = function_of(call, receiver.type, receiver_table(receiver, context), context)
+        table = context.schema.table(receiver.keyspace, receiver.table)
+        function = function_of(call, receiver.type, table, context)
     except InvalidRequest:
         return Assignment.WEAK
     if function is None:
@@ -332,13 +333,8 @@ def find_function(
     if isinstance(call, ast.FunctionCall):
         holder = call.name.keyspace or (context.keyspace if table is None else table.keyspace)
         keyspace = context.schema.keyspaces.get(holder or "")
-        found = find(
-            call.name,
-            arguments,
-            receiver,
-            table,
-            lambda name: () if keyspace is None else functions_named(keyspace, name),
-        )
+        own = () if keyspace is None else functions_named(keyspace, call.name.name)
+        found = find(call.name, arguments, receiver, table, own)
         if found is not None and found.keyspace != SYSTEM:
             context.called.append(found)
         return found
@@ -361,7 +357,3 @@ def function_of(
     if isinstance(found, InvalidRequest):
         raise found
     return found
-
-
-def receiver_table(receiver: ColumnSpec, context: Context) -> Table | None:
-    return context.schema.table(receiver.keyspace, receiver.table)

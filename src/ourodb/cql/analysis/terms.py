@@ -27,7 +27,6 @@ from ourodb.cql.analysis.fitting import (
     hinted,
     no_list,
     operands,
-    receiver_table,
     test,
     test_constant,
 )
@@ -35,7 +34,6 @@ from ourodb.cql.analysis.functions.core import (
     Assignment,
     Environment,
     Function,
-    argument_name,
     assignment_of_types,
 )
 from ourodb.cql.syntax import ast
@@ -315,7 +313,7 @@ def _prepare_type_hint(hint: ast.TypeHint, receiver: ColumnSpec, context: Contex
 
 
 def _prepare_call(call: Call, receiver: ColumnSpec, context: Context) -> BoundTerm:
-    table = receiver_table(receiver, context)
+    table = context.schema.table(receiver.keyspace, receiver.table)
     function = function_of(call, receiver.type, table, context)
     if function is None:
         assert isinstance(call, ast.FunctionCall)
@@ -333,8 +331,9 @@ def _prepare_call(call: Call, receiver: ColumnSpec, context: Context) -> BoundTe
         )
     parts = []
     for index, (operand, type) in enumerate(zip(operands(call), function.argument_types, strict=True)):
-        name = argument_name(function, index)
-        parts.append(prepare(operand, ColumnSpec(receiver.keyspace, receiver.table, name, type), context))
+        # Clients see this name where the argument is a marker.
+        spec = receiver.part(f"arg{index}({function.qualified_name.lower()})", type)
+        parts.append(prepare(operand, spec, context))
     term = called(function, parts)
     return term if function.is_pure or function.definition is not None else context.drawn(term)
 

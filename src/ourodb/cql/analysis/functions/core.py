@@ -237,11 +237,6 @@ class Factory:
 Candidate: TypeAlias = Function | Aggregate | Factory
 
 
-def argument_name(function: AnyFunction, index: int) -> str:
-    """Name of the receiver of an argument, as clients see it when the argument is a marker."""
-    return f"arg{index}({function.qualified_name.lower()})"
-
-
 # --- how types fit types ------------------------------------------------------------------------------------
 
 

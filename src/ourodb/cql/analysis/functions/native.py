@@ -6,7 +6,7 @@ is read, so it is made for each.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
 
 from ourodb.cql.analysis.functions import (
@@ -68,17 +68,16 @@ def find(
     arguments: Sequence[Argument],
     receiver: CqlType | None,
     table: Table | None,
-    users: Callable[[str], Sequence[Candidate]] = lambda name: (),
+    own: Sequence[Candidate],
 ) -> AnyFunction | None:
     """The function that a call means, or None when there is none of that name.
 
     Args:
-        users: the functions of that name in the keyspace that is meant.
+        own: the functions of users that have that name in the keyspace that is meant.
     Raises:
         InvalidRequest: there are some, but the arguments fit none or several.
     """
     if name.keyspace is not None and name.keyspace != SYSTEM:
-        own = users(name.name)
         return resolve(str(name), own, arguments, receiver) if own else None
     if name.name == "token":
         if table is None:
@@ -86,7 +85,7 @@ def find(
         return resolve("token", [token_function(table)], arguments, receiver)
     candidates = functions_by_name().get(name.name, ())
     if name.keyspace is None:
-        candidates = (*candidates, *users(name.name))
+        candidates = (*candidates, *own)
     if not candidates:
         return None
     return resolve(str(name), candidates, arguments, receiver)
