@@ -84,7 +84,6 @@ def _like(restriction: Restriction) -> RowFilter:
 def _equals(restriction: Restriction, index: int, column: Column) -> RowFilter:
     get = row_value(column)
     evaluate = restriction.evaluate
-    assert evaluate is not None
 
     def bind(values: Sequence[Value], environment: Environment) -> RowTest:
         wanted = _checked(evaluate(values, environment)[0][index], column)
@@ -104,7 +103,6 @@ def _is_one_of(restriction: Restriction) -> RowFilter:
     get = row_value(column)
     canonical = column.type.canonical
     evaluate = restriction.evaluate
-    assert evaluate is not None
 
     def bind(values: Sequence[Value], environment: Environment) -> RowTest:
         found: list[ValueTuple] = evaluate(values, environment)

@@ -121,7 +121,6 @@ def _probes(restriction: Restriction, index: Index) -> Iterator[MakeProbes]:
         ]
         return
     evaluate = restriction.evaluate
-    assert evaluate is not None
 
     def equal(values: Sequence[Value], environment: Environment) -> list[Probe]:
         ((value,),) = evaluate(values, environment)

@@ -49,9 +49,7 @@ def tuples_of(
     restriction: Restriction, values: Sequence[Value], environment: Environment
 ) -> list[tuple[bytes, ...]]:
     """The values of an EQ or IN."""
-    evaluate = restriction.evaluate
-    assert evaluate is not None
-    return [_checked_tuple(found, restriction.columns) for found in evaluate(values, environment)]
+    return [_checked_tuple(found, restriction.columns) for found in restriction.evaluate(values, environment)]
 
 
 def combinations(
@@ -171,7 +169,6 @@ def token_range(
     As in Cassandra, the least token of all is no token but stands for "no bound", also after ``<=``.
     """
     if restriction.kind is Kind.EQ:
-        assert restriction.evaluate is not None
         only = Bound(restriction.evaluate, True, False)
         lower = upper = _token(only, values, environment)
         lower_inclusive = upper_inclusive = True

@@ -7,6 +7,7 @@ Source: Apache Cassandra 5, ``SingleColumnRelation``, ``MultiColumnRelation``, `
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import TypeAlias
 
@@ -15,7 +16,6 @@ from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.tables import find_column
 from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.syntax import ast
-from ourodb.cql.types import native
 from ourodb.cql.types.collection import CollectionType, ListType, MapType
 from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.wire.primitives import UnsetType, Value
@@ -42,17 +42,16 @@ class Kind(IntEnum):
     LIKE = 4
 
 
+@dataclass(slots=True, eq=False)
 class Bound:
     """One end of a slice."""
 
-    __slots__ = ("evaluate", "inclusive", "is_upper")
-
-    def __init__(self, evaluate: Evaluate, inclusive: bool, is_upper: bool) -> None:
-        self.evaluate = evaluate
-        self.inclusive = inclusive
-        self.is_upper = is_upper
+    evaluate: Evaluate
+    inclusive: bool
+    is_upper: bool
 
 
+@dataclass(slots=True, eq=False)
 class Membership:
     """One CONTAINS, CONTAINS KEY or map entry: the key, the value, or both that a collection must hold.
 
@@ -60,14 +59,12 @@ class Membership:
         index: the index whose analyzer decides whether texts are equal, if any.
     """
 
-    __slots__ = ("index", "key", "value")
-
-    def __init__(self, key: BoundTerm | None, value: BoundTerm | None, index: Index | None = None) -> None:
-        self.key = key
-        self.value = value
-        self.index = index
+    key: BoundTerm | None
+    value: BoundTerm | None
+    index: Index | None = None
 
 
+@dataclass(slots=True, eq=False)
 class Restriction:
     """A condition on one column, or on several taken together.
 
@@ -81,37 +78,19 @@ class Restriction:
         index: the index whose analyzer decides whether texts are equal, if any.
     """
 
-    __slots__ = ("columns", "evaluate", "index", "is_multi", "kind", "lower", "memberships", "term", "upper")
-
-    def __init__(
-        self,
-        columns: tuple[Column, ...],
-        kind: Kind,
-        *,
-        is_multi: bool = False,
-        evaluate: Evaluate | None = None,
-        term: BoundTerm | None = None,
-        bounds: Sequence[Bound] = (),
-        memberships: tuple[Membership, ...] = (),
-        index: Index | None = None,
-    ) -> None:
-        self.columns = columns
-        self.kind = kind
-        self.is_multi = is_multi
-        self.evaluate = evaluate
-        self.term = term
-        self.lower = next((bound for bound in bounds if not bound.is_upper), None)
-        self.upper = next((bound for bound in bounds if bound.is_upper), None)
-        self.memberships = memberships
-        self.index = index
+    columns: tuple[Column, ...]
+    kind: Kind
+    is_multi: bool = False
+    evaluate: Evaluate = lambda values, environment: []
+    term: BoundTerm | None = None
+    lower: Bound | None = None
+    upper: Bound | None = None
+    memberships: tuple[Membership, ...] = ()
+    index: Index | None = None
 
     @property
     def first(self) -> Column:
         return self.columns[0]
-
-    @property
-    def last(self) -> Column:
-        return self.columns[-1]
 
 
 # --- from relations to restrictions -------------------------------------------------------------------------
@@ -142,8 +121,8 @@ def restrict(item: ast.WhereItem, table: Table, context: Context) -> Iterator[Re
     elif isinstance(item, ast.BetweenRelation):
         _check_operator(column, "BETWEEN")
         _check_slice(column)
-        for term, op in ((item.low, Op.GTE), (item.high, Op.LTE)):
-            yield compared((column,), op, prepare(term, column_spec(table, column), context))
+        for op, term in comparisons(item):
+            yield compared((column,), op, one_value(prepare(term, column_spec(table, column), context)))
     else:
         yield _restrict_single(item, column, table, context)
 
@@ -165,7 +144,7 @@ def _check_slice(column: Column) -> None:
         raise InvalidRequest(f"Slice restrictions are not supported on {holders_of_durations(column.type)}")
 
 
-def _one(term: BoundTerm) -> Evaluate:
+def one_value(term: BoundTerm) -> Evaluate:
     evaluate = term.evaluate
     return lambda values, environment: [(evaluate(values, environment),)]
 
@@ -183,7 +162,7 @@ def _restrict_single(relation: ast.Relation, column: Column, table: Table, conte
             raise InvalidRequest(
                 f"LIKE restriction is only supported on properly indexed columns. {relation} is not valid."
             )
-        return Restriction((column,), Kind.LIKE, evaluate=_one(term), term=term, index=index)
+        return Restriction((column,), Kind.LIKE, evaluate=one_value(term), term=term, index=index)
     if op is Op.NOT_CONTAINS or op is Op.NOT_CONTAINS_KEY:
         raise NotSupported(f"The operator {op} in WHERE")
     _check_operator(column, op)
@@ -192,9 +171,9 @@ def _restrict_single(relation: ast.Relation, column: Column, table: Table, conte
     term = prepare(relation.value, column_spec(table, column), context)
     if op is Op.EQ:
         return Restriction(
-            (column,), Kind.EQ, evaluate=_one(term), term=term, index=_reading_index(table, column)
+            (column,), Kind.EQ, evaluate=one_value(term), term=term, index=_reading_index(table, column)
         )
-    return compared((column,), op, term)
+    return compared((column,), op, one_value(term))
 
 
 def _reading_index(table: Table, column: Column, part: str = "simple") -> Index | None:
@@ -207,15 +186,22 @@ def _reading_index(table: Table, column: Column, part: str = "simple") -> Index 
     return None
 
 
-def _bound(op: Op, evaluate: Evaluate) -> Bound:
-    return Bound(evaluate, op is Op.GTE or op is Op.LTE, op is Op.LT or op is Op.LTE)
+def comparisons(item: ast.Relation | ast.BetweenRelation) -> list[tuple[Op, ast.Term]]:
+    """The operators of a relation, each with its right side."""
+    if isinstance(item, ast.BetweenRelation):
+        return [(Op.GTE, item.low), (Op.LTE, item.high)]
+    return [(item.op, item.value)]
 
 
-def compared(columns: tuple[Column, ...], op: Op, term: BoundTerm) -> Restriction:
-    """The restriction of a column, or of the token of these columns, by ``=`` or an inequality."""
+def compared(
+    columns: tuple[Column, ...], op: Op, evaluate: Evaluate, *, is_multi: bool = False
+) -> Restriction:
+    """The restriction of columns, or of their token, by ``=`` or an inequality."""
     if op is Op.EQ:
-        return Restriction(columns, Kind.EQ, evaluate=_one(term))
-    return Restriction(columns, Kind.SLICE, bounds=[_bound(op, _one(term))])
+        return Restriction(columns, Kind.EQ, is_multi, evaluate)
+    bound = Bound(evaluate, op is Op.GTE or op is Op.LTE, op is Op.LT or op is Op.LTE)
+    lower, upper = (None, bound) if bound.is_upper else (bound, None)
+    return Restriction(columns, Kind.SLICE, is_multi, lower=lower, upper=upper)
 
 
 def _restrict_contains(relation: ast.Relation, column: Column, table: Table, context: Context) -> Restriction:
@@ -225,19 +211,13 @@ def _restrict_contains(relation: ast.Relation, column: Column, table: Table, con
         if not isinstance(type, MapType):
             raise InvalidRequest(f"Cannot use CONTAINS KEY on non-map column {column.name}")
         key = prepare(relation.value, spec.of("key", type.key), context)
-        return Restriction(
-            (column,),
-            Kind.CONTAINS,
-            memberships=(Membership(key, None, _reading_index(table, column, "keys")),),
-        )
-    if not isinstance(type, CollectionType):
+        membership = Membership(key, None, _reading_index(table, column, "keys"))
+    elif isinstance(type, CollectionType):
+        value = prepare(relation.value, spec.of("value", type.element), context)
+        membership = Membership(None, value, _reading_index(table, column, "values"))
+    else:
         raise InvalidRequest(f"Cannot use CONTAINS on non-collection column {column.name}")
-    value = prepare(relation.value, spec.of("value", type.element), context)
-    return Restriction(
-        (column,),
-        Kind.CONTAINS,
-        memberships=(Membership(None, value, _reading_index(table, column, "values")),),
-    )
+    return Restriction((column,), Kind.CONTAINS, memberships=(membership,))
 
 
 def _restrict_entry(
@@ -284,7 +264,7 @@ def _restrict_in(item: ast.InRelation, column: Column, table: Table, context: Co
         return Restriction((column,), Kind.IN, evaluate=elements)
     terms = [prepare(term, spec, context) for term in item.values]
     if len(terms) == 1:
-        return Restriction((column,), Kind.EQ, evaluate=_one(terms[0]), term=terms[0])
+        return Restriction((column,), Kind.EQ, evaluate=one_value(terms[0]), term=terms[0])
     evaluators = [term.evaluate for term in terms]
     return Restriction(
         (column,),
@@ -355,6 +335,14 @@ def _tuple_value(
     return of_marker
 
 
+def _tuples(terms: Sequence[ast.Term], columns: Sequence[Column], table: Table, context: Context) -> Evaluate:
+    tuples = [_tuple_value(term, columns, table, context) for term in terms]
+    if len(tuples) == 1:
+        (only,) = tuples
+        return lambda values, environment: [only(values, environment)]
+    return lambda values, environment: [value(values, environment) for value in tuples]
+
+
 def _restrict_tuple(
     item: ast.Relation | ast.InRelation | ast.BetweenRelation,
     target: ast.TupleRef,
@@ -367,29 +355,14 @@ def _restrict_tuple(
             raise NotSupported("The operator NOT IN in WHERE")
         yield _restrict_tuple_in(item, columns, table, context)
         return
-    pairs: list[tuple[ast.Term, Op]]
-    if isinstance(item, ast.BetweenRelation):
-        pairs = [(item.low, Op.GTE), (item.high, Op.LTE)]
-    else:
-        if item.op not in (Op.EQ, Op.LT, Op.LTE, Op.GT, Op.GTE):
-            raise InvalidRequest(f"{item.op} cannot be used for multi-column relations")
-        pairs = [(item.value, item.op)]
-    for term, op in pairs:
-        value = _tuple_value(term, columns, table, context)
-
-        def evaluate(
-            values: Sequence[Value],
-            environment: Environment,
-            value: Callable[[Sequence[Value], Environment], ValueTuple] = value,
-        ) -> list[ValueTuple]:
-            return [value(values, environment)]
-
-        if op is Op.EQ:
-            yield Restriction(columns, Kind.EQ, is_multi=True, evaluate=evaluate)
-        else:
+    for op, term in comparisons(item):
+        if op is Op.NEQ:
+            raise InvalidRequest(f"{op} cannot be used for multi-column relations")
+        evaluate = _tuples((term,), columns, table, context)
+        if op is not Op.EQ:
             for column in columns:
                 _check_slice(column)
-            yield Restriction(columns, Kind.SLICE, is_multi=True, bounds=[_bound(op, evaluate)])
+        yield compared(columns, op, evaluate, is_multi=True)
 
 
 def _restrict_tuple_in(
@@ -411,20 +384,11 @@ def _restrict_tuple_in(
             return [_split_tuple(tuple_type, element) for element in list_type.split(bound)]
 
         return Restriction(columns, Kind.IN, is_multi=True, evaluate=elements)
-    tuples = [_tuple_value(term, columns, table, context) for term in item.values]
-
-    def evaluate(values: Sequence[Value], environment: Environment) -> list[ValueTuple]:
-        return [value(values, environment) for value in tuples]
-
-    kind = Kind.EQ if len(tuples) == 1 else Kind.IN
-    return Restriction(columns, kind, is_multi=True, evaluate=evaluate)
+    kind = Kind.EQ if len(item.values) == 1 else Kind.IN
+    return Restriction(columns, kind, is_multi=True, evaluate=_tuples(item.values, columns, table, context))
 
 
 # --- merging ------------------------------------------------------------------------------------------------
-
-
-def _common(left: Restriction, right: Restriction) -> str:
-    return " ,".join(column.name for column in left.columns if column in right.columns)
 
 
 def merge(left: Restriction, right: Restriction) -> Restriction:
@@ -433,15 +397,10 @@ def merge(left: Restriction, right: Restriction) -> Restriction:
     Raises:
         InvalidRequest: they can't be combined.
     """
-    names = _common(left, right)
-    if left.kind is Kind.EQ:
-        raise InvalidRequest(
-            f"{names} cannot be restricted by more than one relation if it includes an Equal"
-        )
-    if left.kind is Kind.IN:
-        raise InvalidRequest(f"{names} cannot be restricted by more than one relation if it includes a IN")
-    if left.kind is Kind.LIKE:
-        raise InvalidRequest(f"{names} cannot be restricted by more than one relation if it includes a LIKE")
+    names = " ,".join(column.name for column in left.columns if column in right.columns)
+    if left.kind in (Kind.EQ, Kind.IN, Kind.LIKE):
+        what = "an Equal" if left.kind is Kind.EQ else f"a {left.kind.name}"
+        raise InvalidRequest(f"{names} cannot be restricted by more than one relation if it includes {what}")
     if left.kind is Kind.CONTAINS:
         if right.kind is not Kind.CONTAINS:
             raise InvalidRequest(
@@ -449,30 +408,26 @@ def merge(left: Restriction, right: Restriction) -> Restriction:
                 "or map-entry equality"
             )
         return Restriction(left.columns, Kind.CONTAINS, memberships=left.memberships + right.memberships)
-    return _merge_slices(left, right, names)
-
-
-def bounds_of_both(left: Restriction, right: Restriction, names: str) -> list[Bound]:
-    """Return the bounds of two slices of the columns ``names``; only one may have a start, and one an end."""
-    if left.lower is not None and right.lower is not None:
-        raise InvalidRequest(f"More than one restriction was found for the start bound on {names}")
-    if left.upper is not None and right.upper is not None:
-        raise InvalidRequest(f"More than one restriction was found for the end bound on {names}")
-    return [bound for bound in (left.lower, left.upper, right.lower, right.upper) if bound is not None]
-
-
-def _merge_slices(left: Restriction, right: Restriction, names: str) -> Restriction:
     if right.kind is not Kind.SLICE:
         raise InvalidRequest(
             f'Column "{names}" cannot be restricted by both an equality and an inequality relation'
         )
+    return merge_slices(left, right, names)
+
+
+def merge_slices(left: Restriction, right: Restriction, names: str) -> Restriction:
+    """Combine two slices of the columns ``names``; only one may have a start, and one an end."""
     if left.first is not right.first:
         raise InvalidRequest(
             f'Column "{names}" cannot be restricted by two inequalities not starting with the same column'
         )
-    bounds = bounds_of_both(left, right, names)
+    if left.lower is not None and right.lower is not None:
+        raise InvalidRequest(f"More than one restriction was found for the start bound on {names}")
+    if left.upper is not None and right.upper is not None:
+        raise InvalidRequest(f"More than one restriction was found for the end bound on {names}")
     columns = max(left.columns, right.columns, key=len)
-    return Restriction(columns, Kind.SLICE, is_multi=left.is_multi or right.is_multi, bounds=bounds)
+    lower, upper = left.lower or right.lower, left.upper or right.upper
+    return Restriction(columns, Kind.SLICE, left.is_multi or right.is_multi, lower=lower, upper=upper)
 
 
 class RestrictionSet:
@@ -505,11 +460,6 @@ class RestrictionSet:
 
     def __bool__(self) -> bool:
         return bool(self._of)
-
-
-def token_spec(table: Table) -> ColumnSpec:
-    """What ``token(...)`` on the left of a relation is compared with."""
-    return ColumnSpec(table.keyspace, table.name, "partition key token", native.BIGINT)
 
 
 def _index_for_like(table: Table, column: Column) -> Index | None:

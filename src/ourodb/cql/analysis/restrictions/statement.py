@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from ourodb.cql.analysis.bound import BoundTerm, Context
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions import keys as restriction_keys
 from ourodb.cql.analysis.restrictions.filters import RowFilter, RowTest, compile_filter
@@ -26,14 +26,16 @@ from ourodb.cql.analysis.restrictions.relations import (
     Kind,
     Restriction,
     RestrictionSet,
-    bounds_of_both,
     compared,
+    comparisons,
+    merge_slices,
+    one_value,
     restrict,
-    token_spec,
 )
 from ourodb.cql.analysis.tables import find_column
 from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.syntax import ast
+from ourodb.cql.types import BIGINT
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, ColumnKind, Index, Table
@@ -126,7 +128,7 @@ class Restrictions:
         self._probes: list[MakeProbes] = []
         filtering = allow_filtering or table.virtual
         for item in where:
-            if isinstance(item, (ast.Relation, ast.InRelation, ast.BetweenRelation)) and isinstance(
+            if isinstance(item, (ast.Relation, ast.BetweenRelation)) and isinstance(
                 item.target, ast.TokenRef
             ):
                 self.token = self._and_token(item, item.target, context)
@@ -327,28 +329,17 @@ class Restrictions:
             )
 
     def _and_token(
-        self,
-        item: ast.Relation | ast.InRelation | ast.BetweenRelation,
-        target: ast.TokenRef,
-        context: Context,
+        self, item: ast.Relation | ast.BetweenRelation, target: ast.TokenRef, context: Context
     ) -> Restriction | None:
         """Return the token restriction merged with one more relation."""
         columns = [find_column(self.table, name) for name in target.columns]
         _check_token_columns(columns, self.table)
-        spec = token_spec(self.table)
-        if isinstance(item, ast.InRelation):
-            raise InvalidRequest("IN cannot be used with the token function")
-        pairs: list[tuple[ast.Term, ast.Operator]]
-        if isinstance(item, ast.BetweenRelation):
-            pairs = [(item.low, ast.Operator.GTE), (item.high, ast.Operator.LTE)]
-        else:
-            if item.op is ast.Operator.NEQ:
-                raise InvalidRequest(f'Unsupported "!=" relation: {item}')
-            pairs = [(item.value, item.op)]
+        spec = ColumnSpec(self.table.keyspace, self.table.name, "partition key token", BIGINT)
         token = self.token
-        for value, op in pairs:
-            term = prepare(value, spec, context)
-            restriction = compared(tuple(columns), op, term)
+        for op, value in comparisons(item):
+            if op is ast.Operator.NEQ:
+                raise InvalidRequest(f'Unsupported "!=" relation: {item}')
+            restriction = compared(tuple(columns), op, one_value(prepare(value, spec, context)))
             token = restriction if token is None else _merge_tokens(token, restriction)
         return token
 
@@ -389,7 +380,6 @@ class Restrictions:
             )
         if not allow_filtering and needs_filtering(asked, self._groups):
             raise InvalidRequest(NEEDS_FILTERING)
-        _, filtered = self._split_clustering()
         names_rows = len(clustering) == len(self.table.clustering) and not filtered
         if self.is_range or not names_rows or any(each.kind is not Kind.EQ for each in clustering):
             self._probes = probes_for(self.table, restrictions)
@@ -436,14 +426,10 @@ class Restrictions:
                     f"(unless you use the token() function) for {self.kind} statements"
                 )
             return
-        if not restricted or self._leading:
-            self.is_range = True
-            if self._partition_needs_filtering() and not filtering:
-                raise InvalidRequest(NEEDS_FILTERING)
-        elif self._partition_needs_filtering():
-            if not filtering:
-                raise InvalidRequest(NEEDS_FILTERING)
-            self.is_range = True
+        is_filtered = self._partition_needs_filtering()
+        if is_filtered and not filtering:
+            raise InvalidRequest(NEEDS_FILTERING)
+        self.is_range = not restricted or bool(self._leading) or is_filtered
 
     def _check_clustering(self, filtering: bool, only_statics: bool) -> None:
         restrictions = self.clustering.all()
@@ -490,7 +476,7 @@ class Restrictions:
             if usable and (not prefix or prefix[-1].kind is not Kind.SLICE):
                 prefix.append(restriction)
                 if restriction.kind is not Kind.SLICE:
-                    position = restriction.last.position + 1
+                    position = restriction.columns[-1].position + 1
             else:
                 filtered.append(restriction)
         return prefix, filtered
@@ -546,5 +532,4 @@ def _merge_tokens(left: Restriction, right: Restriction) -> Restriction:
         raise InvalidRequest(
             f'Columns "{names}" cannot be restricted by both an equality and an inequality relation'
         )
-    bounds = bounds_of_both(left, right, names)
-    return Restriction(left.columns, Kind.SLICE, bounds=bounds)
+    return merge_slices(left, right, names)
