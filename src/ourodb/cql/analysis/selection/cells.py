@@ -137,23 +137,17 @@ def field(operand: Selectable, type: UserType, name: str, index: int) -> Selecta
 
 
 @dataclass(slots=True, eq=False)
-class PropertyTarget:
-    """What ``writetime`` or ``ttl`` is asked of: a column, or an element, slice or field of one.
+class Part:
+    """What of a column ``writetime`` or ``ttl`` is asked of: an element, a slice or a field; by default all of it.
 
     Attributes:
         key: of an element; ``low`` and ``high``: of a slice; ``field``: index of a field.
     """
 
-    column: Column
     key: BoundTerm | None = None
     low: BoundTerm | None = None
     high: BoundTerm | None = None
-    is_slice: bool = False
     field: int | None = None
-
-    @property
-    def is_one_cell(self) -> bool:
-        return not self.column.type.is_multicell or self.key is not None or self.field is not None
 
 
 def _cell_of(column: Column) -> Callable[[LiveRow], LiveCell | None]:
@@ -176,14 +170,13 @@ def _bound_value(term: BoundTerm | None, values: Sequence[Value], environment: E
 
 
 def _chosen(
-    target: PropertyTarget, values: Sequence[Value], environment: Environment
+    type: CqlType, target: Part, values: Sequence[Value], environment: Environment
 ) -> Callable[[LiveElement], bool]:
     """Whether an element is one that is asked for."""
-    type = target.column.type
     if target.field is not None:
         path = target.field.to_bytes(2, "big")
         return lambda element: element[0] == path
-    if not isinstance(type, (MapType, SetType)) or not (target.is_slice or target.key is not None):
+    if not isinstance(type, (MapType, SetType)) or not (target.key or target.low or target.high):
         return lambda element: True
     compare = key_type(type).compare
     key = _bound_value(target.key, values, environment)
@@ -197,9 +190,8 @@ def _chosen(
 
 
 def _moments(
-    target: PropertyTarget, values: Sequence[Value], environment: Environment
+    column: Column, target: Part, values: Sequence[Value], environment: Environment
 ) -> Callable[[LiveRow], list[Moment | None]]:
-    column = target.column
     if not column.type.is_multicell:
         cell_of = _cell_of(column)
 
@@ -209,7 +201,7 @@ def _moments(
 
         return of_cell
     elements = elements_of(column)
-    chosen = _chosen(target, values, environment)
+    chosen = _chosen(column.type, target, values, environment)
     type = column.type
     if isinstance(type, UserType) and target.field is None:
         count = len(type.field_names)
@@ -227,7 +219,7 @@ def _moments(
     return lambda row: [each[2:5] for each in elements(row) or () if chosen(each)]
 
 
-def cell_property(property: CellProperty, target: PropertyTarget, operand_name: str) -> Selectable:
+def cell_property(property: CellProperty, column: Column, target: Part, operand_name: str) -> Selectable:
     """``writetime(...)``, ``maxwritetime(...)``, ``ttl(...)``."""
     name = f"{property}({operand_name})"
     is_ttl = property is CellProperty.TTL
@@ -236,7 +228,7 @@ def cell_property(property: CellProperty, target: PropertyTarget, operand_name: 
     def bind_moments(
         values: Sequence[Value], environment: Environment
     ) -> Callable[[LiveRow], list[bytes | None]]:
-        moments = _moments(target, values, environment)
+        moments = _moments(column, target, values, environment)
         if not is_ttl:
             return lambda row: [None if each is None else _LONG.pack(each[0]) for each in moments(row)]
         now = environment.now_s
@@ -245,7 +237,8 @@ def cell_property(property: CellProperty, target: PropertyTarget, operand_name: 
         ]
 
     is_maximum = property is CellProperty.MAXWRITETIME
-    is_single = is_maximum or target.is_one_cell
+    is_one_cell = not column.type.is_multicell or target.key is not None or target.field is not None
+    is_single = is_maximum or is_one_cell
 
     def bind(values: Sequence[Value], environment: Environment) -> RowFunction:
         packed = bind_moments(values, environment)
@@ -261,4 +254,4 @@ def cell_property(property: CellProperty, target: PropertyTarget, operand_name: 
 
         return on_row
 
-    return Selectable(element_type if is_single else ListType(element_type), name, (target.column,), bind)
+    return Selectable(element_type if is_single else ListType(element_type), name, (column,), bind)

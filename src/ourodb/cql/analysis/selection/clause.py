@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ourodb.cql.analysis import type_names
-from ourodb.cql.analysis.bound import ColumnSpec, Context
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
 from ourodb.cql.analysis.fitting import (
     Call,
     TermArgument,
@@ -32,7 +32,7 @@ from ourodb.cql.analysis.functions.core import (
 )
 from ourodb.cql.analysis.row_values import row_value
 from ourodb.cql.analysis.selection import cells
-from ourodb.cql.analysis.selection.cells import PropertyTarget
+from ourodb.cql.analysis.selection.cells import Part
 from ourodb.cql.analysis.selection.selectable import Selectable, aggregate, call, of_term
 from ourodb.cql.analysis.tables import find_column
 from ourodb.cql.analysis.terms import prepare
@@ -153,14 +153,8 @@ def select(
             return aggregate(count_rows(), ())
         case ast.CellPropertySelection():
             return _select_property(expression, table, context)
-        case ast.FieldSelection():
-            operand = select(expression.operand, table, context)
-            type, index = _field(operand, expression.field)
-            return cells.field(operand, type, expression.field, index)
-        case ast.ElementSelection():
-            return _select_element(expression, table, context)
-        case ast.SliceSelection():
-            return _select_slice(expression, table, context)
+        case ast.FieldSelection() | ast.ElementSelection() | ast.SliceSelection():
+            return _select_part(expression, table, context)[0]
         case ast.Cast():
             return _select_cast(expression, table, context)
         case ast.TypeHint() if _has_selection(expression):
@@ -452,60 +446,43 @@ def _collection(operand: Selectable, what: str) -> CollectionType:
     return type
 
 
-def _key_spec(operand: Selectable, type: CollectionType, table: Table) -> ColumnSpec:
-    part = "key" if isinstance(type, MapType) else "value"
-    receiver = ColumnSpec(table.keyspace, table.name, operand.name, type)
-    return receiver.of(part, cells.key_type(type))
+def _key(
+    term: ast.Term, operand: Selectable, type: CollectionType, table: Table, context: Context
+) -> BoundTerm:
+    """What stands in the brackets of ``operand[...]``."""
+    whole = ColumnSpec(table.keyspace, table.name, operand.name, type)
+    role = "key" if isinstance(type, MapType) else "value"
+    return prepare(term, whole.of(role, cells.key_type(type)), context)
 
 
-def _select_element(expression: ast.ElementSelection, table: Table, context: Context) -> Selectable:
+def _select_part(
+    expression: ast.FieldSelection | ast.ElementSelection | ast.SliceSelection, table: Table, context: Context
+) -> tuple[Selectable, Part]:
+    """The selector of a field, an element or a slice, and which one that is."""
     operand = select(expression.operand, table, context)
-    type = _collection(operand, "Element")
-    key = prepare(expression.key, _key_spec(operand, type, table), context)
-    return cells.element(operand, type, key, str(expression.key))
-
-
-def _select_slice(expression: ast.SliceSelection, table: Table, context: Context) -> Selectable:
-    operand = select(expression.operand, table, context)
+    if isinstance(expression, ast.FieldSelection):
+        user_type, index = _field(operand, expression.field)
+        return cells.field(operand, user_type, expression.field, index), Part(field=index)
+    if isinstance(expression, ast.ElementSelection):
+        type = _collection(operand, "Element")
+        key = _key(expression.key, operand, type, table, context)
+        return cells.element(operand, type, key, str(expression.key)), Part(key=key)
     type = _collection(operand, "Slice")
-    spec = _key_spec(operand, type, table)
-    low = None if expression.low is None else prepare(expression.low, spec, context)
-    high = None if expression.high is None else prepare(expression.high, spec, context)
-    low_text = "" if expression.low is None else str(expression.low)
-    high_text = "" if expression.high is None else str(expression.high)
-    return cells.piece(operand, type, low, high, f"[{low_text}..{high_text}]")
+    low = None if expression.low is None else _key(expression.low, operand, type, table, context)
+    high = None if expression.high is None else _key(expression.high, operand, type, table, context)
+    text = f"[{expression.low or ''}..{expression.high or ''}]"
+    return cells.piece(operand, type, low, high, text), Part(low=low, high=high)
 
 
 def _select_property(expression: ast.CellPropertySelection, table: Table, context: Context) -> Selectable:
     property, operand = expression.property, expression.operand
-    selected = select(operand, table, context)
-    target = _property_target(operand, table, context)
-    column = target.column
+    if isinstance(operand, ast.FieldSelection | ast.ElementSelection | ast.SliceSelection):
+        selected, part = _select_part(operand, table, context)
+        if not isinstance(operand.operand, ast.ColumnRef):
+            raise NotSupported(f"A write time or TTL of {operand}")
+    else:
+        selected, part = select(operand, table, context), Part()
+    (column,) = selected.columns
     if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
         raise InvalidRequest(f"Cannot use selection function {property} on PRIMARY KEY part {column.name}")
-    return cells.cell_property(property, target, selected.name)
-
-
-def _property_target(operand: ast.Selectable, table: Table, context: Context) -> PropertyTarget:
-    match operand:
-        case ast.ColumnRef():
-            return PropertyTarget(find_column(table, operand.name))
-        case ast.ElementSelection(ast.ColumnRef(name), key):
-            column = find_column(table, name)
-            spec = _key_spec(of_column(column), _collection(of_column(column), "Element"), table)
-            return PropertyTarget(column, key=prepare(key, spec, context))
-        case ast.SliceSelection(ast.ColumnRef(name), low, high):
-            column = find_column(table, name)
-            spec = _key_spec(of_column(column), _collection(of_column(column), "Slice"), table)
-            return PropertyTarget(
-                column,
-                low=None if low is None else prepare(low, spec, context),
-                high=None if high is None else prepare(high, spec, context),
-                is_slice=True,
-            )
-        case ast.FieldSelection(ast.ColumnRef(name), field):
-            column = find_column(table, name)
-            _, index = _field(of_column(column), field)
-            return PropertyTarget(column, field=index)
-        case _:
-            raise NotSupported(f"A write time or TTL of {operand}")
+    return cells.cell_property(property, column, part, selected.name)
