@@ -79,7 +79,7 @@ def _of_function(statement: Any, keyspace: str, schema: Schema) -> Need:
         names = getattr(statement, "parameters", None)
         given = statement.argument_types if names is None else [part for _, part in names]
         resource = resources.of_function(
-            schema.keyspaces[keyspace], statement.name.name, types_of(given, keyspace, schema) or ()
+            schema.keyspaces[keyspace], statement.name.name, types_of(given, keyspace, schema)
         )
         if resource in _functions(schema, keyspace, statement.name.name):
             return ALTER, resource

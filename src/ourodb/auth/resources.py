@@ -106,7 +106,7 @@ def named(resource: ast.Resource, keyspace: str | None, schema: Schema) -> str:
                 raise InvalidRequest(
                     "In this context function name must be explictly qualified by a keyspace"
                 )
-            types = types_of(resource.argument_types, name.keyspace, schema) or ()
+            types = types_of(resource.argument_types, name.keyspace, schema)
             return of_function(schema.keyspaces[name.keyspace], name.name, types)
         return FUNCTIONS if resource.keyspace is None else of_functions(resource.keyspace)
     if resource.table is None and resource.keyspace is None:

@@ -9,7 +9,7 @@ Source: Apache Cassandra 5, the classes in ``cql3.statements.schema``, and ``Cli
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from uuid import UUID
 
@@ -101,14 +101,11 @@ def analyse_ddl(
             change = create_function(statement, schema, meant_keyspace(statement.name.keyspace, keyspace))
         case ast.CreateAggregate():
             change = create_aggregate(statement, schema, meant_keyspace(statement.name.keyspace, keyspace))
-        case ast.DropFunction(name, arguments, if_exists):
+        case ast.DropFunction(name, arguments, if_exists) | ast.DropAggregate(name, arguments, if_exists):
             holder = _authorized_in(name, keyspace, "DROP")
-            types = types_of(arguments, holder, schema)
-            change = changes.DropFunction(holder, name.name, types, if_exists)
-        case ast.DropAggregate(name, arguments, if_exists):
-            holder = _authorized_in(name, keyspace, "DROP")
-            types = types_of(arguments, holder, schema)
-            change = changes.DropAggregate(holder, name.name, types, if_exists)
+            types = None if arguments is None else types_of(arguments, holder, schema)
+            drop = changes.DropFunction if isinstance(statement, ast.DropFunction) else changes.DropAggregate
+            change = drop(holder, name.name, types, if_exists)
         case ast.CreateType():
             change = _create_type(statement, schema, keyspace)
         case ast.AlterType():
@@ -235,20 +232,22 @@ def _check_compact(
 
 def _check_written(statement: ast.CreateTable, written: str) -> None:
     """Raise the errors that Cassandra raises while it parses a CREATE TABLE."""
-    names: list[str] = []
-    for column in statement.columns:
-        if column.name in names:
-            raise InvalidRequest(f"Duplicate column '{column.name}' declaration for table '{written}'")
-        names.append(column.name)
+    if (name := _repeated(column.name for column in statement.columns)) is not None:
+        raise InvalidRequest(f"Duplicate column '{name}' declaration for table '{written}'")
     if len(statement.primary_keys) > 1:
         raise InvalidRequest(f"Multiple PRIMARY KEY specified for table '{written}' (exactly one required)")
-    ordered: list[str] = []
-    for name, _ in statement.clustering_order:
-        if name in ordered:
-            raise InvalidRequest(
-                f"Duplicate column '{name}' in CLUSTERING ORDER BY clause for table '{written}'"
-            )
-        ordered.append(name)
+    if (name := _repeated(name for name, _ in statement.clustering_order)) is not None:
+        raise InvalidRequest(f"Duplicate column '{name}' in CLUSTERING ORDER BY clause for table '{written}'")
+
+
+def _repeated(names: Iterable[str]) -> str | None:
+    """The first name that comes a second time."""
+    seen = set()
+    for name in names:
+        if name in seen:
+            return name
+        seen.add(name)
+    return None
 
 
 def _check_column(column: ast.ColumnDefinition) -> None:
@@ -430,22 +429,15 @@ def _create_type(statement: ast.CreateType, schema: Schema, in_use: str | None) 
     holder = schema.keyspaces.get(keyspace)
     fields: tuple[tuple[str, str], ...] = ()
     if holder is not None and name.name not in holder.types:
-        _check_fields(name.name, statement.fields)
+        if (twice := _repeated(field for field, _ in statement.fields)) is not None:
+            raise InvalidRequest(f"Duplicate field name '{twice}' in type '{name.name}'")
+        for _, field_type in statement.fields:
+            _check_field_type(field_type)
         fields = tuple(
             (field, resolve_type(field_type, keyspace, schema).cql_name)
             for field, field_type in statement.fields
         )
     return changes.CreateType(keyspace, name.name, fields, statement.if_not_exists)
-
-
-def _check_fields(type_name: str, fields: tuple[tuple[str, ast.TypeName], ...]) -> None:
-    names: list[str] = []
-    for field, _ in fields:
-        if field in names:
-            raise InvalidRequest(f"Duplicate field name '{field}' in type '{type_name}'")
-        names.append(field)
-    for _, field_type in fields:
-        _check_field_type(field_type)
 
 
 def _check_field_type(field_type: ast.TypeName) -> None:

@@ -19,25 +19,20 @@ from ourodb.schema.names import is_system_keyspace
 PYTHON = "python"
 
 
-def types_of(names: Sequence[ast.TypeName] | None, keyspace: str, schema: Schema) -> tuple[str, ...] | None:
-    """Types of arguments as ``system_schema`` has them; None: none are given."""
-    if names is None:
-        return None
+def types_of(names: Sequence[ast.TypeName], keyspace: str, schema: Schema) -> tuple[str, ...]:
+    """Types of arguments as ``system_schema`` has them."""
     return tuple(_type(name, keyspace, schema, "Argument") for name in names)
 
 
 def create_function(statement: ast.CreateFunction, schema: Schema, keyspace: str) -> Change:
     name = statement.name.name
-    if statement.or_replace and statement.if_not_exists:
-        raise InvalidRequest("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
-    _check_keyspace(schema, keyspace)
+    _check_creation(statement, schema, keyspace)
     names = tuple(each for each, _ in statement.parameters)
     if len(set(names)) < len(names):
         raise InvalidRequest(
             f"Duplicate argument names for given function {name} with argument names [{', '.join(names)}]"
         )
     types = types_of([part for _, part in statement.parameters], keyspace, schema)
-    assert types is not None
     returns = _type(statement.returns, keyspace, schema, "Return type")
     if statement.language != PYTHON:
         raise InvalidRequest(
@@ -79,11 +74,8 @@ def check_body(name: str, names: Sequence[str], body: str) -> None:
 
 
 def create_aggregate(statement: ast.CreateAggregate, schema: Schema, keyspace: str) -> Change:
-    if statement.or_replace and statement.if_not_exists:
-        raise InvalidRequest("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
-    _check_keyspace(schema, keyspace)
+    _check_creation(statement, schema, keyspace)
     types = types_of(statement.argument_types, keyspace, schema)
-    assert types is not None
     state = _type(statement.state_type, keyspace, schema, "State type")
     initial: str | None = None
     if statement.initial_condition is not None:
@@ -106,7 +98,11 @@ def create_aggregate(statement: ast.CreateAggregate, schema: Schema, keyspace: s
     )
 
 
-def _check_keyspace(schema: Schema, keyspace: str) -> None:
+def _check_creation(
+    statement: ast.CreateFunction | ast.CreateAggregate, schema: Schema, keyspace: str
+) -> None:
+    if statement.or_replace and statement.if_not_exists:
+        raise InvalidRequest("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
     if is_system_keyspace(keyspace):
         raise InvalidRequest(f"System keyspace '{keyspace}' is not user-modifiable")
     if keyspace not in schema.keyspaces:

@@ -60,7 +60,20 @@ def create_keyspace(
     history_s = history_of(statement.properties)
     if consistency == GLOBAL:
         cut = cut or Cut(Sharding())
-        return _with_leaders(statement, replication, cut, durable_writes, history_s), warnings
+        with_leaders = CreateKeyspaceWithLeaders(
+            statement.name,
+            replication.strategy,
+            dict(replication.options),
+            cut.sharding.by,
+            cut.sharding.key,
+            cut.sharding.at,
+            cut.bounds,
+            durable_writes=durable_writes is not False,
+            if_not_exists=statement.if_not_exists,
+            history_seconds=HISTORY_SECONDS if history_s is None else history_s,
+            takes_wishes=bool(takes_wishes_of(statement.properties)),
+        )
+        return with_leaders, warnings
     _refuse_options_of_leaders(statement.properties)
     if cut is not None:
         raise InvalidRequest(f"Only a keyspace with {CONSISTENCY} = '{GLOBAL}' has {SHARDING}")
@@ -78,28 +91,6 @@ def _refuse_options_of_leaders(properties: Properties) -> None:
     for name in (HISTORY, TIMESTAMPS):
         if name in properties:
             raise InvalidRequest(f"Only a keyspace with {CONSISTENCY} = '{GLOBAL}' has {name}")
-
-
-def _with_leaders(
-    statement: ast.CreateKeyspace,
-    replication: Replication,
-    cut: Cut,
-    durable_writes: bool | None,
-    history_s: int | None,
-) -> Change:
-    return CreateKeyspaceWithLeaders(
-        statement.name,
-        replication.strategy,
-        dict(replication.options),
-        cut.sharding.by,
-        cut.sharding.key,
-        cut.sharding.at,
-        cut.bounds,
-        durable_writes=durable_writes is not False,
-        if_not_exists=statement.if_not_exists,
-        history_seconds=HISTORY_SECONDS if history_s is None else history_s,
-        takes_wishes=bool(takes_wishes_of(statement.properties)),
-    )
 
 
 def alter_keyspace(
