@@ -62,6 +62,7 @@ _OF_RIGHTS: Final = (("role", TEXT), ("username", TEXT), ("resource", TEXT), ("p
 _EVERYWHERE: Final = "ALL"
 
 Columns = Sequence[tuple[str, CqlType]]
+Rows = Sequence[Sequence[Any]]
 
 
 class RoleStatements:
@@ -76,19 +77,6 @@ class RoleStatements:
         """Returns the members below a feature level. The node sets it."""
         self._metadata = metadata
         self.logins = logins
-        self._run: dict[type, Callable[[User, Any, str | None, int, Answer], None]] = {
-            ast.CreateRole: self._create,
-            ast.AlterRole: self._alter,
-            ast.DropRole: self._drop,
-            ast.GrantRole: self._grant_role,
-            ast.RevokeRole: self._revoke_role,
-            ast.GrantPermissions: self._grant,
-            ast.RevokePermissions: self._revoke,
-            ast.ListRoles: self._list_roles,
-            ast.ListUsers: self._list_users,
-            ast.ListSuperusers: self._list_superusers,
-            ast.ListPermissions: self._list_permissions,
-        }
 
     @property
     def _access(self) -> Access:
@@ -111,7 +99,24 @@ class RoleStatements:
             raise Unauthorized(
                 "You have to be logged in and not anonymous to perform this request: start nodes with --auth password"
             )
-        self._run[type(statement)](user, statement, keyspace, version, answer)
+        match statement:
+            case ast.CreateRole():
+                self._create(user, statement, answer)
+            case ast.AlterRole():
+                self._alter(user, statement, answer)
+            case ast.DropRole():
+                self._drop(user, statement, answer)
+            case ast.GrantRole(role, grantee) | ast.RevokeRole(role, grantee):
+                _check_privilege(user, AUTHORIZE, resources.of_role(role))
+                change = GrantRole if isinstance(statement, ast.GrantRole) else RevokeRole
+                self._submit(change(role, grantee), answer)
+            case ast.GrantPermissions() | ast.RevokePermissions():
+                self._grant_or_revoke(user, statement, keyspace, answer)
+            case ast.ListPermissions():
+                rows = self._permissions(user, statement, keyspace)
+                _answer(answer, "permissions", _OF_RIGHTS, rows, version)
+            case _:
+                _answer(answer, *self._list(user, statement), version)
 
     def _submit(self, change: AccessChange, answer: Answer) -> None:
         former = self.members_without(RELEASE_2)
@@ -133,9 +138,7 @@ class RoleStatements:
 
     # Roles
 
-    def _create(
-        self, user: User, statement: ast.CreateRole, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
+    def _create(self, user: User, statement: ast.CreateRole, answer: Answer) -> None:
         _check_privilege(user, CREATE, resources.ROLES)
         options = statement.options
         if options.superuser and not user.is_superuser:
@@ -155,9 +158,7 @@ class RoleStatements:
 
         self._with_password(options, create, answer)
 
-    def _alter(
-        self, user: User, statement: ast.AlterRole, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
+    def _alter(self, user: User, statement: ast.AlterRole, answer: Answer) -> None:
         options, name = statement.options, statement.name
         if options == ast.RoleOptions():
             raise InvalidRequest("ALTER [ROLE|USER] can't be empty")
@@ -198,9 +199,7 @@ class RoleStatements:
         answer.will_come()
         self.logins.hash(options.password, hashed)
 
-    def _drop(
-        self, user: User, statement: ast.DropRole, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
+    def _drop(self, user: User, statement: ast.DropRole, answer: Answer) -> None:
         name = statement.name
         _check_privilege(user, DROP, resources.of_role(name))
         if self._access.is_superuser(name) and not user.is_superuser:
@@ -211,56 +210,30 @@ class RoleStatements:
             raise InvalidRequest("Cannot DROP primary role for current login")
         self._submit(DropRole(name, statement.if_exists), answer)
 
-    def _grant_role(
-        self, user: User, statement: ast.GrantRole, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        _check_privilege(user, AUTHORIZE, resources.of_role(statement.role))
-        self._submit(GrantRole(statement.role, statement.grantee), answer)
-
-    def _revoke_role(
-        self, user: User, statement: ast.RevokeRole, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        _check_privilege(user, AUTHORIZE, resources.of_role(statement.role))
-        self._submit(RevokeRole(statement.role, statement.revokee), answer)
-
     # Rights
 
-    def _grant(
-        self, user: User, statement: ast.GrantPermissions, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        resource, said = self._checked(
-            user, statement.permissions, statement.resource, statement.grantee, keyspace
-        )
-        had = self._access.grants.get((statement.grantee, resource), ())
-        if known := [each for each in said if each in had]:
-            answer.warnings = [
-                f"Role '{statement.grantee}' was already granted {', '.join(known)} on {resources.shown(resource)}"
-            ]
-        self._submit(Grant(statement.grantee, resource, said), answer)
-
-    def _revoke(
-        self, user: User, statement: ast.RevokePermissions, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        resource, said = self._checked(
-            user, statement.permissions, statement.resource, statement.revokee, keyspace
-        )
-        had = self._access.grants.get((statement.revokee, resource), ())
-        if missing := [each for each in said if each not in had]:
-            answer.warnings = [
-                f"Role '{statement.revokee}' was not granted {', '.join(missing)} on {resources.shown(resource)}"
-            ]
-        self._submit(Revoke(statement.revokee, resource, said), answer)
-
-    def _checked(
+    def _grant_or_revoke(
         self,
         user: User,
-        permissions: tuple[str, ...] | None,
-        what: ast.Resource,
-        role: str,
+        statement: ast.GrantPermissions | ast.RevokePermissions,
         keyspace: str | None,
-    ) -> tuple[str, tuple[str, ...]]:
-        """Authorize a GRANT or REVOKE. Returns the resource's name, and the permissions that apply to it."""
-        resource = resources.named(what, keyspace, self._metadata.view.schema)
+        answer: Answer,
+    ) -> None:
+        role, grants = statement.grantee, isinstance(statement, ast.GrantPermissions)
+        resource = resources.named(statement.resource, keyspace, self._metadata.view.schema)
+        said = self._authorized(user, statement.permissions, resource, role)
+        had = self._access.grants.get((role, resource), ())
+        if needless := [each for each in said if (each in had) == grants]:
+            was = "already" if grants else "not"
+            answer.warnings = [
+                f"Role '{role}' was {was} granted {', '.join(needless)} on {resources.shown(resource)}"
+            ]
+        self._submit((Grant if grants else Revoke)(role, resource, said), answer)
+
+    def _authorized(
+        self, user: User, permissions: tuple[str, ...] | None, resource: str, role: str
+    ) -> tuple[str, ...]:
+        """Authorize a GRANT or REVOKE. Returns the permissions that apply to the resource."""
         applicable = resources.applicable(resource)
         said = (
             applicable if permissions is None else tuple(each for each in applicable if each in permissions)
@@ -277,7 +250,7 @@ class RoleStatements:
             raise InvalidRequest(f"Role {role} doesn't exist")
         if not self._is_there(resource):
             raise InvalidRequest(f"Resource {resources.shown(resource)} doesn't exist")
-        return resource, said
+        return said
 
     def _is_there(self, resource: str) -> bool:
         kind, _, rest = resource.partition("/")
@@ -302,37 +275,22 @@ class RoleStatements:
             names = access.roles_of(user.name, inherited=False)
         return [access.roles[name] for name in sorted(names)]
 
-    def _list_roles(
-        self, user: User, statement: ast.ListRoles, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        rows: list[tuple[Any, ...]] = [
-            (role.name, role.is_superuser, role.can_login, {}, _EVERYWHERE)
-            for role in self._listed(user, statement)
-        ]
-        _answer(answer, "roles", _OF_ROLES, rows, version)
+    def _list(
+        self, user: User, statement: ast.ListRoles | ast.ListUsers | ast.ListSuperusers
+    ) -> tuple[str, Columns, Rows]:
+        """The table, the columns and the rows of a list of roles."""
+        roles = self._listed(user, statement if isinstance(statement, ast.ListRoles) else ast.ListRoles())
+        rows: Rows
+        if isinstance(statement, ast.ListUsers):
+            rows = [(role.name, role.is_superuser, _EVERYWHERE) for role in roles if role.can_login]
+            return "users", _OF_USERS, rows
+        if isinstance(statement, ast.ListSuperusers):
+            rows = [(role.name,) for role in roles if self._access.is_superuser(role.name)]
+            return "roles", _OF_ROLES[:1], rows
+        rows = [(role.name, role.is_superuser, role.can_login, {}, _EVERYWHERE) for role in roles]
+        return "roles", _OF_ROLES, rows
 
-    def _list_users(
-        self, user: User, statement: ast.ListUsers, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        listed = self._listed(user, ast.ListRoles())
-        rows: list[tuple[Any, ...]] = [
-            (role.name, role.is_superuser, _EVERYWHERE) for role in listed if role.can_login
-        ]
-        _answer(answer, "users", _OF_USERS, rows, version)
-
-    def _list_superusers(
-        self, user: User, statement: ast.ListSuperusers, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
-        rows = [
-            (role.name,)
-            for role in self._listed(user, ast.ListRoles())
-            if self._access.is_superuser(role.name)
-        ]
-        _answer(answer, "roles", _OF_ROLES[:1], rows, version)
-
-    def _list_permissions(
-        self, user: User, statement: ast.ListPermissions, keyspace: str | None, version: int, answer: Answer
-    ) -> None:
+    def _permissions(self, user: User, statement: ast.ListPermissions, keyspace: str | None) -> Rows:
         access, grantee = self._access, statement.grantee
         chain: Iterable[str] | None = None
         if statement.resource is not None:
@@ -345,14 +303,13 @@ class RoleStatements:
         if not user.is_superuser and grantee not in access.roles_of(user.name):
             raise Unauthorized(f"You are not authorized to view {grantee or 'everyone'}'s permissions")
         names = None if grantee is None else access.roles_of(grantee)
-        rows = [
+        return [
             (name, name, resources.shown(resource), permission)
             for (name, resource), permissions in access.grants.items()
             if (names is None or name in names) and (chain is None or resource in chain)
             for permission in permissions
             if statement.permissions is None or permission in statement.permissions
         ]
-        _answer(answer, "permissions", _OF_RIGHTS, rows, version)
 
 
 def _check_privilege(user: User, permission: str, resource: str) -> None:
@@ -380,9 +337,7 @@ def _check_options(options: ast.RoleOptions) -> None:
             raise NotSupported(what)
 
 
-def _answer(
-    answer: Answer, table: str, columns: Columns, rows: Sequence[Sequence[Any]], version: int
-) -> None:
+def _answer(answer: Answer, table: str, columns: Columns, rows: Rows, version: int) -> None:
     if not rows:
         answer(None)
         return

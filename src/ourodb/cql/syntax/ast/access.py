@@ -63,7 +63,7 @@ class GrantRole:
 @dataclass(frozen=True, slots=True)
 class RevokeRole:
     role: str
-    revokee: str
+    grantee: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +135,7 @@ class RevokePermissions:
 
     permissions: tuple[str, ...] | None
     resource: Resource
-    revokee: str
+    grantee: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,8 +45,8 @@ _READERS = {
     "K_DROP": definitions.definition,
     "K_DESCRIBE": describe.describe,
     "K_DESC": describe.describe,
-    "K_GRANT": access.grant,
-    "K_REVOKE": access.revoke,
+    "K_GRANT": access.grant_or_revoke,
+    "K_REVOKE": access.grant_or_revoke,
     "K_LIST": access.list_access,
     "K_ADD": access.add_identity,
 }

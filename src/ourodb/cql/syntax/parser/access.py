@@ -172,30 +172,21 @@ def add_identity(c: Cursor) -> ast.AddIdentity:
     return ast.AddIdentity(added, identity(c), absent)
 
 
-def grant(c: Cursor) -> ast.GrantPermissions | ast.GrantRole:
-    c.expect("K_GRANT")
+def grant_or_revoke(
+    c: Cursor,
+) -> ast.GrantPermissions | ast.GrantRole | ast.RevokePermissions | ast.RevokeRole:
+    grants = c.tags[c.at] == "K_GRANT"
+    c.at += 1
+    before_grantee = "K_TO" if grants else "K_FROM"
     if not _permissions_ahead(c):
         role = role_name(c)
-        c.expect("K_TO")
-        return ast.GrantRole(role, role_name(c))
+        c.expect(before_grantee)
+        return (ast.GrantRole if grants else ast.RevokeRole)(role, role_name(c))
     permissions = _permissions(c)
     c.expect("K_ON")
     resource = _resource(c)
-    c.expect("K_TO")
-    return ast.GrantPermissions(permissions, resource, role_name(c))
-
-
-def revoke(c: Cursor) -> ast.RevokePermissions | ast.RevokeRole:
-    c.expect("K_REVOKE")
-    if not _permissions_ahead(c):
-        role = role_name(c)
-        c.expect("K_FROM")
-        return ast.RevokeRole(role, role_name(c))
-    permissions = _permissions(c)
-    c.expect("K_ON")
-    resource = _resource(c)
-    c.expect("K_FROM")
-    return ast.RevokePermissions(permissions, resource, role_name(c))
+    c.expect(before_grantee)
+    return (ast.GrantPermissions if grants else ast.RevokePermissions)(permissions, resource, role_name(c))
 
 
 def list_access(c: Cursor) -> ast.ListPermissions | ast.ListRoles | ast.ListUsers | ast.ListSuperusers:
