@@ -6,10 +6,10 @@ stored, so they must never change.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import msgspec
 
@@ -79,7 +79,22 @@ def apply(access: Access, change: AccessChange) -> Access:
     Raises:
         InvalidRequest: the change conflicts with the existing roles.
     """
-    return _CARRIERS[type(change)](access, change)
+    match change:
+        case CreateRole():
+            return _create(access, change)
+        case AlterRole():
+            return _alter(access, change)
+        case DropRole():
+            return _drop(access, change)
+        case GrantRole():
+            return _grant_role(access, change)
+        case RevokeRole():
+            return _revoke_role(access, change)
+    if change.role not in access.roles:
+        raise InvalidRequest(f"Role {change.role} doesn't exist")
+    before, said = {*access.grants.get((change.role, change.resource), ())}, {*change.permissions}
+    after = before | said if isinstance(change, Grant) else before - said
+    return _with_grant(access, change.role, change.resource, after)
 
 
 def _create(access: Access, change: CreateRole) -> Access:
@@ -139,29 +154,6 @@ def _revoke_role(access: Access, change: RevokeRole) -> Access:
     if change.name not in member.member_of:
         raise InvalidRequest(f"{change.member} is not a member of {change.name}")
     return _with_role(access, _without(member, change.name))
-
-
-def _grant(access: Access, change: Grant) -> Access:
-    _check_grantee(access, change.role)
-    before = access.grants.get((change.role, change.resource), ())
-    return _with_grant(access, change.role, change.resource, {*before, *change.permissions})
-
-
-def _revoke(access: Access, change: Revoke) -> Access:
-    _check_grantee(access, change.role)
-    before = access.grants.get((change.role, change.resource), ())
-    return _with_grant(access, change.role, change.resource, {*before} - {*change.permissions})
-
-
-_CARRIERS: dict[type[AccessChange], Callable[[Access, Any], Access]] = {
-    CreateRole: _create,
-    AlterRole: _alter,
-    DropRole: _drop,
-    GrantRole: _grant_role,
-    RevokeRole: _revoke_role,
-    Grant: _grant,
-    Revoke: _revoke,
-}
 
 
 def follow_schema(access: Access, before: Schema, after: Schema, creator: str = "") -> Access:
@@ -243,8 +235,3 @@ def _check_there(access: Access, *names: str) -> None:
     for name in names:
         if name not in access.roles:
             raise InvalidRequest(f"{name} doesn't exist")
-
-
-def _check_grantee(access: Access, name: str) -> None:
-    if name not in access.roles:
-        raise InvalidRequest(f"Role {name} doesn't exist")

@@ -15,7 +15,12 @@ Need = tuple[str, str]
 """(permission, resource)."""
 
 _OF_KEYSPACES: dict[type, str] = {ast.AlterKeyspace: ALTER, ast.DropKeyspace: DROP}
-_OF_TABLES: dict[type, str] = {ast.AlterTable: ALTER, ast.DropTable: DROP}
+_OF_TABLES: dict[type, str] = {
+    ast.AlterTable: ALTER,
+    ast.DropTable: DROP,
+    ast.Truncate: MODIFY,
+    ast.CreateIndex: ALTER,
+}
 _IN_KEYSPACES: dict[type, str] = {
     ast.CreateTable: CREATE,
     ast.CreateTableLike: CREATE,
@@ -54,10 +59,6 @@ def need_of(statement: Any, keyspace: str | None, schema: Schema) -> Need | None
         return None
     if kind in _OF_TABLES:
         return _OF_TABLES[kind], resources.of_table(holder, name.name)
-    if kind is ast.Truncate:
-        return MODIFY, resources.of_table(holder, name.name)
-    if kind is ast.CreateIndex:
-        return ALTER, resources.of_table(holder, name.name)
     if kind in (ast.CreateFunction, ast.CreateAggregate):
         return _of_function(statement, holder, schema)
     if kind in (ast.DropFunction, ast.DropAggregate):
