@@ -107,6 +107,20 @@ BIG_OLD = mutation(PLAIN, 1, b"old" + BIG)
 BIG_NEW = mutation(PLAIN, 2, b"new" + BIG)
 
 
+@pytest.mark.parametrize("fast", [(), (ONE,), (TWO,), (ONE, TWO)])
+@pytest.mark.parametrize("own", [BIG_NEW, BIG_OLD], ids=["equal", "behind"])
+def test_nodes_change_their_hash_one_by_one(fast: tuple[NodeId, ...], own: Mutation) -> None:
+    story = Story(held=[own, BIG_NEW, BIG_NEW])
+    for node in fast:
+        story.net.nodes[node].peers.has_fast_digests = True
+    watched = story.read()
+    story.net.deliver_all()
+    assert story.value(watched.fetch.chunk) == story.held(ONE) == b"new" + BIG
+    assert story.node.fetches.mismatches == (own is BIG_OLD or len(fast) == 1)
+    assert story.node.fetches.repairs == (own is BIG_OLD)
+    story.check_nothing_waits()
+
+
 def test_replicas_that_agree_are_asked_once() -> None:
     story = Story(held=[NEW, NEW, OLD])
     watched = story.read()

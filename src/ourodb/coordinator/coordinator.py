@@ -104,7 +104,7 @@ class Coordinator:
         """Enable the messages that all members now understand."""
         self.fetches.reads_named = view.feature_level >= RELEASE_2
         self.fetches.reads_ranges = view.feature_level >= RELEASE_3
-        self.reads_frozen = self._has_bundles = view.feature_level >= RELEASE_3
+        self.reads_frozen = self._has_bundles = self.peers.has_fast_digests = view.feature_level >= RELEASE_3
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""

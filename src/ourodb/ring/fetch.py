@@ -32,7 +32,6 @@ from ourodb.replication.replica.reads import (
     KeysCommand,
     RangeCommand,
     ReadCommand,
-    true_digest,
     true_digesting,
 )
 from ourodb.replication.routes import Route
@@ -54,7 +53,7 @@ from ourodb.storage.meaning import DIGEST_BYTES, dropped_from, lacking
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.record import CorruptRecord
 from ourodb.storage.row import Wait
-from ourodb.time_slices import SlicedWork
+from ourodb.time_slices import SlicedWork, finish
 
 Answered = bytes | Chunk
 """A replica's reply: a chunk, encoded or decoded, or a digest, which is shorter than any encoded chunk."""
@@ -298,7 +297,7 @@ class Fetch:
         is_large = len(partitions) == 1 and len(partitions[0].writes) > ELEMENTS_AT_ONCE
         if not is_large and not self._reads_side_by_side():
             return None
-        return (yield from true_digesting(self.command, chunk))
+        return (yield from true_digesting(self.command, chunk, self._context.peers.has_fast_digests))
 
     def _is_wanted(self, node: NodeId, tries: int) -> bool:
         """Whether the fetch still waits for a reply that took several time slices."""
@@ -508,7 +507,7 @@ class Fetch:
             chunk = self._chunk_of(node)
             if chunk is None:
                 return None
-            digests.append(true_digest(self.command, chunk))
+            digests.append(finish(true_digesting(self.command, chunk, self._context.peers.has_fast_digests)))
         return all(found == digests[0] for found in digests)
 
     def _are_equal(self) -> bool:

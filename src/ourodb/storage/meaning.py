@@ -26,6 +26,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Final
 
+from mmh3 import hash_bytes
+
 from ourodb import limits
 from ourodb.storage.keys import (
     ELEMENT_MARK,
@@ -134,8 +136,14 @@ def digesting(
     now_s: int,
     gc_grace_s: int,
     dropped: Dropped | None = None,
+    is_fast: bool = False,
 ) -> SlicedWork[bytes]:
-    """``digest``, in slices where a partition has many records."""
+    """``digest``, in slices where a partition has many records.
+
+    Args:
+        is_fast: hash with MurmurHash3 in place of BLAKE2. A writer can make two rows collide in it, so it is for reads,
+            and not for repair.
+    """
     parts: list[bytes] = []
     lengths, suffix_size, meaning_size = b"", 0, 0
     for partition in partitions:
@@ -158,7 +166,8 @@ def digesting(
     if end is not None:
         position, bound = end
         parts += (_END.pack(0, len(position), bound is not None), position, bound or b"")
-    return hashlib.blake2b(b"".join(parts), digest_size=DIGEST_BYTES).digest()
+    whole = b"".join(parts)
+    return hash_bytes(whole) if is_fast else hashlib.blake2b(whole, digest_size=DIGEST_BYTES).digest()
 
 
 def _are_plain_rows(writes: list[KeyedRecord]) -> bool:

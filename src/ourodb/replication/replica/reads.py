@@ -491,14 +491,9 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
     return command, bool(flags & DIGEST)
 
 
-def digest_of(command: ReadCommand, chunk: Chunk) -> bytes:
+def digesting_of(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
     """Return the reply to a request for a digest: the digest, or the encoded chunk if that is small."""
-    return _short_form(chunk) or true_digest(command, chunk)
-
-
-def digesting_of(command: ReadCommand, chunk: Chunk) -> SlicedWork[bytes]:
-    """``digest_of``, in slices."""
-    return _short_form(chunk) or (yield from true_digesting(command, chunk))
+    return _short_form(chunk) or (yield from true_digesting(command, chunk, is_fast))
 
 
 def _short_form(chunk: Chunk) -> bytes | None:
@@ -510,20 +505,10 @@ def _short_form(chunk: Chunk) -> bytes | None:
     return encoded if len(encoded) <= DIGEST_WORTH_BYTES else None
 
 
-def true_digest(command: ReadCommand, chunk: Chunk) -> bytes:
-    """The digest of a chunk."""
-    return finish(true_digesting(command, chunk))
-
-
-def true_digesting(command: ReadCommand, chunk: Chunk) -> SlicedWork[bytes]:
-    """``true_digest``, in slices."""
-    return digesting(
-        chunk.partitions,
-        chunk.end,
-        command.now_s,
-        comparable_s(command.rows.table.options),
-        dropped_from(command.rows.keys),
-    )
+def true_digesting(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
+    """The digest of a chunk; ``is_fast`` is ``Peers.has_fast_digests``."""
+    gc_grace_s, dropped = comparable_s(command.rows.table.options), dropped_from(command.rows.keys)
+    return digesting(chunk.partitions, chunk.end, command.now_s, gc_grace_s, dropped, is_fast)
 
 
 # READ_ROW: u8 flags | i64 now (s) | u32 incarnation | u32 length, position | clustering key

@@ -28,7 +28,6 @@ from ourodb.replication.replica.reads import (
     RangeCommand,
     ReadCommand,
     decode_command,
-    digest_of,
     digesting_of,
 )
 from ourodb.replication.replica.writes import Pieces, Writes
@@ -269,7 +268,10 @@ class Replica:
             self._read_failed(verb, body, epoch, results, number, error)
             return
         if isinstance(chunk, Chunk):
-            _give(results, number, digest_of(command, chunk) if digest else chunk.encode())
+            is_fast = self._peers.has_fast_digests
+            _give(
+                results, number, finish(digesting_of(command, chunk, is_fast)) if digest else chunk.encode()
+            )
             return
         # Partials, since compiled closures that refer to each other would form a reference cycle.
         again = partial(self.read, verb, body, epoch, results, number)
@@ -295,7 +297,8 @@ class Replica:
             return
         yield 1
         digest = digest and not command.is_of_names
-        reply = yield from digesting_of(command, chunk) if digest else chunk.encoding()
+        is_fast = self._peers.has_fast_digests
+        reply = yield from digesting_of(command, chunk, is_fast) if digest else chunk.encoding()
         _give(results, number, reply)
 
     def _check_fence(self, command: ReadCommand, epoch: int) -> None:
