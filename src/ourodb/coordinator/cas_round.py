@@ -1,24 +1,29 @@
 """Carries out conditional statements on the ring: a round of Paxos, or one step where this node is the only replica.
 
 ``coordinator.cas`` says what to read, and decides. A refusal may have to show a row that wasn't read; another round
-then reads that.
+then reads that. The only replica takes the steps of a bundle (``session.bundles``) one after the other.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from ourodb import limits
 from ourodb.coordinator.cas import Bound, CasDecision, ConditionalWrites
 from ourodb.coordinator.coordinator import Coordinator
+from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.wire.codes import LOCAL_SERIAL
+from ourodb.cql.wire.connection import Request
+from ourodb.cql.wire.requests import decode_execute
 from ourodb.errors import CasWriteUnknown, InvalidRequest, OuroError, RequestError
 from ourodb.ranges.transactions.gateway import OnOutcome
 from ourodb.ranges.write_messages import Outcome
 from ourodb.replication.consistency import misuse_of_commit, unavailable
 from ourodb.replication.replica.reads import SlicesCommand
-from ourodb.replication.replica.writes import as_request_error
+from ourodb.replication.replica.writes import as_request_error, log_if_bug
+from ourodb.replication.routes import Route
 from ourodb.ring.paxos.context import PaxosContext
 from ourodb.ring.paxos.proposer import Decision, Proposer
 from ourodb.schema.model import Table
@@ -63,7 +68,7 @@ class CasRound:
     """One attempt to decide the statements of a request."""
 
     __slots__ = (
-        "_conditional", "_coordinator", "_decision", "_partitions", "_paxos", "_read", "_request", "_unread", "_writes",
+        "_alone", "_conditional", "_coordinator", "_partitions", "_paxos", "_read", "_request", "_unread", "_writes",
     )  # fmt: skip
 
     def __init__(
@@ -89,23 +94,17 @@ class CasRound:
         self._read = conditional.reads(request.bound, request.options)
         self._partitions: list[Mutation] = []
         """What a quorum has stored."""
-        self._decision: CasDecision | None = None
-        """Of the only replica."""
+        self._alone: Alone | None = None
 
     def start(self) -> None:
         """Raises a RequestError only if nothing was begun."""
-        read, options = self._read, self._request.options
+        read, request, options = self._read, self._request, self._request.options
         serial, level = options.serial_consistency, options.consistency
         route = self._coordinator.route_of(read.table.keyspace, read.position)
-        misuse = misuse_of_commit(level, route.keyspace)
-        if misuse is not None:
-            raise misuse
-        if route.alone:
-            required = route.electorates(local_only=serial == LOCAL_SERIAL)[0].required
-            if required > 1:
-                raise unavailable(serial, required, 1)
-            route.write_need(level)
-            self._writes.run_once(self._step, self._stepped, CasWriteUnknown(serial, 0, 1), self._start_anew)
+        if _decides_alone(route, options):
+            alone = self._alone = Alone(self._conditional, self._paxos)
+            step = partial(alone.step, request.bound, options, read.position, request.in_batch)
+            self._writes.run_once(step, self._stepped, CasWriteUnknown(serial, 0, 1), self._start_anew)
             return
         rows_max = limits.CHUNK_ROWS_MAX if self._unread else read.rows_max
         rows, slices = self._writes.rows.of(read.table), self._unread or read.slices
@@ -169,23 +168,88 @@ class CasRound:
             raise InvalidRequest("The rows that the conditions are about are too many, or too large")
         return ALL_ROWS if read.shows_first else ()
 
-    # On the only replica
+    def _stepped(self, error: RequestError | None) -> None:
+        assert self._alone is not None
+        self._decided(self._alone.decision, error)
 
-    def _step(self) -> Wait | None:
-        read, paxos = self._read, self._paxos
+
+class Alone:
+    """Decides statements where this node is the only replica, one request at a time.
+
+    Attributes:
+        decision: of the last ``step`` that didn't wait.
+    """
+
+    __slots__ = ("_conditional", "_paxos", "decision")
+
+    def __init__(self, conditional: ConditionalWrites, paxos: PaxosContext) -> None:
+        self.decision: CasDecision | None = None
+        self._conditional = conditional
+        self._paxos = paxos
+
+    def step(
+        self, bound: Sequence[Bound], options: ExecuteOptions, position: bytes, in_batch: bool
+    ) -> Wait | None:
+        """Read, decide and apply; a step of ``Writes.run_once``."""
+        paxos, decide = self._paxos, partial(self._decide, bound, options, position, in_batch)
         return paxos.acceptor.decide_alone(
-            read.table.incarnation, read.position, paxos.next_ballot, self._decide_here
+            bound[0].plan.table.incarnation, position, paxos.next_ballot, decide
         )
 
-    def _decide_here(self, timestamp: int) -> Mutation | Wait | None:
-        request = self._request
-        decision = self._conditional.decide(
-            request.bound, request.options, timestamp, in_batch=request.in_batch, position=self._read.position
-        )
+    def _decide(
+        self, bound: Sequence[Bound], options: ExecuteOptions, position: bytes, in_batch: bool, timestamp: int
+    ) -> Mutation | Wait | None:
+        decision = self._conditional.decide(bound, options, timestamp, in_batch=in_batch, position=position)
         if isinstance(decision, Wait):
             return decision
-        self._decision = decision
+        self.decision = decision
         return decision.mutation
 
-    def _stepped(self, error: RequestError | None) -> None:
-        self._decided(self._decision, error)
+    def decide_together(
+        self,
+        plan: ModificationPlan,
+        requests: list[Request],
+        positions: list[bytes],
+        route: Route,
+        options: ExecuteOptions,
+        done: Callable[[list[bytes], RequestError | None], None],
+    ) -> int:
+        """Decide the EXECUTEs of a bundle, up to the first that is wrong or rare. Returns how many those are.
+
+        Unless they are none, ``done`` gets the bodies of their RESULTs in a later pass. The others have had no effect.
+        """
+        bodies: list[bytes] = []
+        try:
+            for at, request in enumerate(requests):
+                parameters = decode_execute(options.version, request[3]).parameters
+                if not at:
+                    options.serial_consistency = parameters.serial_consistency
+                    if not _decides_alone(route, options):
+                        break
+                if parameters.serial_consistency != options.serial_consistency:
+                    break
+                if self.step([Bound(plan, parameters.values)], options, positions[at], False) is not None:
+                    break
+                assert self.decision is not None
+                bodies.append(self._conditional.body(self.decision, options.version))
+        except Exception as error:
+            # Those before have to be answered.
+            log_if_bug(error)
+        self.decision = None
+        if bodies:
+            unknown = CasWriteUnknown(options.serial_consistency, 0, 1)
+            self._paxos.writing.writes.when_synced(partial(done, bodies), unknown)
+        return len(bodies)
+
+
+def _decides_alone(route: Route, options: ExecuteOptions) -> bool:
+    """Whether this node is the only replica. Raises a RequestError if the levels are wrong, or it isn't enough."""
+    misuse = misuse_of_commit(options.consistency, route.keyspace)
+    if misuse is not None:
+        raise misuse
+    if route.alone:
+        required = route.electorates(local_only=options.serial_consistency == LOCAL_SERIAL)[0].required
+        if required > 1:
+            raise unavailable(options.serial_consistency, required, 1)
+        route.write_need(options.consistency)
+    return route.alone

@@ -26,7 +26,7 @@ from ourodb.coordinator.cas import (
     RowsOf,
     distinct_plans,
 )
-from ourodb.coordinator.cas_round import CasRound, ReadModifyWrite
+from ourodb.coordinator.cas_round import Alone, CasRound, ReadModifyWrite
 from ourodb.coordinator.coordinator import Coordinator, read_level_of
 from ourodb.coordinator.pieces import Pieces
 from ourodb.cql.analysis.operations import BallotCellIds
@@ -87,6 +87,7 @@ class Modifier:
         self._conditional = conditional
         self._paxos = paxos
         self.counters = counters
+        self.alone = Alone(conditional, paxos)
         self._batches = batches
         self._gateway = gateway
         self._jobs = jobs

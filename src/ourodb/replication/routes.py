@@ -373,6 +373,8 @@ class KeyspaceRoutes:
         self._routes: list[Route | None] = [None] * len(self._sets)
         self._made: dict[tuple[ReplicaSet, ReplicaSet | None], Route] = {}
         self._first: dict[tuple[frozenset[NodeId], frozenset[NodeId]], Route] = {}
+        self.may_be_alone = not keyspace.has_leaders and all(len(one.nodes) == 1 for one in self._sets[:1])
+        """Whether it is worth asking for ``Route.alone``."""
 
     def _overlay(self, placement: Placement, after: Placement, *, reads_after: bool) -> None:
         self._bounds, self._sets, self._others = [], [], []

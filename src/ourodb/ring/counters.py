@@ -195,7 +195,7 @@ class Counters:
         written = self._shards.add_each(recipe, amounts, now_s)
         if written:
             added = done if route.alone else partial(self._replicate, written, route, level, done)
-            self._context.writes.run_once(_nothing, added, unknown, _nothing)
+            self._context.writes.when_synced(added, unknown)
         return len(written)
 
     def _add(self, addition: _Addition, route: Route, done: OnWritten) -> None:
@@ -322,10 +322,6 @@ class Counters:
             done(CoordinatorBehind("the coordinator has missed that reads go elsewhere"))
         else:
             done(OuroError("the leader of a counter must be one of its replicas"))
-
-
-def _nothing() -> None:
-    pass
 
 
 def _leaders(route: Route) -> list[tuple[NodeId, Link]]:

@@ -7,21 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-import structlog
-
 from ourodb.cql.plan.modification import CounterDelta
 from ourodb.cql.plan.recipes import IncrementRecipe
-from ourodb.errors import OuroError
-from ourodb.ports import Clock
+from ourodb.ports import Clock, Later
+from ourodb.replication.replica.writes import log_if_bug
 from ourodb.schema.model import Column, Table
+from ourodb.storage.apply import apply_over
 from ourodb.storage.counter import increment
+from ourodb.storage.families import DATA
 from ourodb.storage.keys import TableKeys
 from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.record import COUNTER, Row, encode_row, greatest_timestamp
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
-
-log = structlog.get_logger()
 
 
 class Shards:
@@ -66,34 +63,25 @@ class Shards:
         """
         written: list[Mutation] = []
         wall_us = self._clock.wall_us()
-        for one in amounts:
-            try:
-                mutation = self._add_one(recipe, one, wall_us, now_s)
-            except Exception as error:
-                # Those before have to be answered. The ordinary way reports the error, unless only bundles have it.
-                if not isinstance(error, OuroError):
-                    log.error("internal error", exc_info=error)
-                break
-            if mutation is None:
-                break
-            written.append(mutation)
+        try:
+            rows = self._rows.known(amounts[0].incarnation)
+            deleted = rows.maybe_deleted([one.position for one in amounts])
+            for one in amounts[: deleted[0]] if deleted else amounts:
+                self._rows.check_open_at(one.incarnation, one.position)
+                suffix, record = one.writes[0]
+                key = rows.use.incarnation + one.position + suffix
+                stored = rows.store.get(DATA, key)
+                if isinstance(stored, Later):
+                    break
+                added = recipe.added(record, stored, self._node, self._incarnation, wall_us)
+                if added is None:
+                    break
+                apply_over(rows.store, rows.use, one.position, suffix, key, stored, added)
+                written.append(Mutation(one.incarnation, one.position, [(suffix, added)], now_s))
+        except Exception as error:
+            # Those before have to be answered.
+            log_if_bug(error)
         return written
-
-    def _add_one(
-        self, recipe: IncrementRecipe, amounts: Mutation, wall_us: int, now_s: int
-    ) -> Mutation | None:
-        suffix, record = amounts.writes[0]
-        deltas = recipe.deltas(record)
-        shards = self._rows.known(amounts.incarnation).get_shards(amounts.position, suffix[1:], now_s)
-        if deltas is None or isinstance(shards, Wait):
-            return None
-        timestamp = greatest_timestamp(record)
-        clock, row = max(wall_us, timestamp), Row()
-        for column_id, delta in deltas.items():
-            shard = increment(shards.get(column_id), self._node, self._incarnation, clock, delta)
-            row.cells[column_id] = (timestamp, COUNTER, 0, shard, 0)
-        mutation = Mutation(amounts.incarnation, amounts.position, [(suffix, encode_row(row))], now_s)
-        return mutation if self._rows.apply(mutation, now_s) is None else None
 
     @staticmethod
     def added(

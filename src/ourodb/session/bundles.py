@@ -15,9 +15,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-import structlog
-
 from ourodb import limits
+from ourodb.coordinator.cas_round import Alone
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
 from ourodb.coordinator.read import encoded_row, tombstone_failure
@@ -32,7 +31,6 @@ from ourodb.cql.wire.connection import Request
 from ourodb.cql.wire.requests import decode_execute
 from ourodb.errors import (
     UNDONE,
-    OuroError,
     Outdated,
     Overloaded,
     ReadTimeout,
@@ -42,7 +40,7 @@ from ourodb.errors import (
 )
 from ourodb.observe.metrics import Tally
 from ourodb.ports import LATER, MICROS, Clock, Random
-from ourodb.replication.replica.writes import as_request_error
+from ourodb.replication.replica.writes import as_request_error, log_if_bug
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.ring.counters import Counters
 from ourodb.session.answer import Answer
@@ -64,8 +62,6 @@ from ourodb.storage.tombstones import TooManyTombstones
 
 if TYPE_CHECKING:
     from ourodb.cql.plan.recipe import Bound
-
-log = structlog.get_logger()
 
 _SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
 
@@ -175,6 +171,12 @@ class Bundle:
         for request in requests:
             self.session.carry_out(self.answer_to(request))
 
+    def keep(self, count: int) -> None:
+        """Count the first requests as in flight, and decline the others."""
+        self.decline(self.requests[count:])
+        del self.requests[count:]
+        self.will_come()
+
     def decline_some(self) -> list[Request]:
         """Decline the requests while the client has room for their responses. Returns the others."""
         self.has_come()
@@ -212,6 +214,7 @@ class Bundles:
         shapes: Shapes,
         coordinator: Coordinator,
         counters: Counters,
+        alone: Alone,
         signposts: Signposts,
         rows: Rows,
         clock: Clock,
@@ -223,6 +226,7 @@ class Bundles:
         self._shapes = shapes
         self._coordinator = coordinator
         self._counters = counters
+        self._alone = alone
         self._signposts = signposts
         self._rows = rows
         self._clock = clock
@@ -250,7 +254,7 @@ class Bundles:
             else:
                 end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
         except Exception as error:
-            _log_if_bug(error)
+            log_if_bug(error)
             return at
         self._slices_left = limits.REQUESTS_PER_TURN
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
@@ -265,10 +269,12 @@ class Bundles:
             for route, part in parts:
                 if not isinstance(plan, ModificationPlan):
                     left += self._read(part, plan, route)
-                elif plan.increments is None:
-                    self._write(part, route)
-                else:
+                elif plan.increments is not None:
                     self._count(part, plan.increments, route)
+                elif plan.condition_recipe is not None:
+                    self._decide(part, plan, route)
+                else:
+                    self._write(part, route)
             if left:
                 requests[end - len(left) : end] = left
                 end -= len(left)
@@ -284,6 +290,10 @@ class Bundles:
         self._prepared.touch(id)
         if isinstance(plan, ModificationPlan) and plan.increments is not None:
             return plan.increments.recipe
+        if isinstance(plan, ModificationPlan) and plan.condition_recipe is not None:
+            return (
+                plan.condition_recipe if self._coordinator.routes(plan.table.keyspace).may_be_alone else None
+            )
         if isinstance(plan, SelectPlan) and plan.recipe is None:
             plan.slices_to_decline = max(plan.slices_to_decline - 1, 0)
             return None if plan.slices_to_decline else plan.slice_recipe
@@ -369,9 +379,31 @@ class Bundles:
         if self._coordinator.takes_together(route):
             done = partial(self._written, bundle)
             count = self._counters.add_together(recipe, bundle.items, route, bundle.level, bundle.now_s, done)
-        bundle.decline(bundle.requests[count:])
-        del bundle.requests[count:]
-        bundle.will_come()
+        bundle.keep(count)
+
+    def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:
+        """Start statements with conditions. One that was decided is never declined."""
+        version, done = bundle.session.connection.version, partial(self._decided, bundle)
+        options = ExecuteOptions(
+            self._clock,
+            self._random,
+            self._next_us(),
+            bundle.now_s,
+            consistency=bundle.level,
+            version=version,
+        )
+        bundle.keep(
+            self._alone.decide_together(plan, bundle.requests, bundle.positions, route, options, done)
+        )
+
+    def _decided(self, bundle: Bundle, bodies: list[bytes], error: RequestError | None) -> None:
+        bundle.has_come()
+        if error is not None:
+            bundle.fail(error)
+            return
+        for at, request in enumerate(bundle.requests):
+            bundle.session.connection.send_result(request[0], bodies[at])
+        bundle.count(bundle.requests)
 
     def _write_each(self, bundle: Bundle, doubt: RequestError | None) -> None:
         """Args:
@@ -492,7 +524,7 @@ class Bundles:
             for at in rows.maybe_deleted(positions[:count]):
                 found[at] = None
         except Exception as error:
-            _log_if_bug(error)
+            log_if_bug(error)
             bundle.decline(bundle.requests)
             return []
         connection, answered, declined = session.connection, [], []
@@ -541,7 +573,7 @@ class Bundles:
                 bundle.answer_to(request).error(failure)
                 continue
             except Exception as error:
-                _log_if_bug(error)
+                log_if_bug(error)
             if found is None:
                 bundle.decline([request])
             else:
@@ -558,11 +590,5 @@ def _resolved(
     try:
         return encoded_row(plan, rows.get_row(position, rows.keys.clustering_of(key, position), now_s))
     except Exception as error:
-        _log_if_bug(error)
+        log_if_bug(error)
         return Wait(key)
-
-
-def _log_if_bug(error: Exception) -> None:
-    """The ordinary way reports an error to the client. It would hide one that only bundles have."""
-    if not isinstance(error, OuroError):
-        log.error("internal error", exc_info=error)

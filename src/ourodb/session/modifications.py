@@ -34,6 +34,7 @@ class Modifications:
         self._conditional = conditional
         self._modifier = modifier
         self.counters = modifier.counters
+        self.alone = modifier.alone
 
     def running(
         self,

@@ -184,6 +184,7 @@ class QueryProcessor:
             self._shapes,
             coordinator,
             modifications.counters,
+            modifications.alone,
             self._signposts,
             rows,
             clock,

@@ -123,13 +123,26 @@ def apply_plain(store: Store, use: TableUse, position: bytes, suffix: bytes, rec
     """Apply one row record that has neither TTL nor tombstones."""
     key = use.incarnation + position + suffix
     stored = store.get(DATA, key)
+    if isinstance(stored, Later):
+        return Wait(key)
+    apply_over(store, use, position, suffix, key, stored, record)
+    return None
+
+
+def apply_over(
+    store: Store,
+    use: TableUse,
+    position: bytes,
+    suffix: bytes,
+    key: bytes,
+    stored: bytes | None,
+    record: bytes,
+) -> None:
+    """``apply_plain``, for a caller that has just read what is stored under the key."""
     if stored is not None:
-        if stored is LATER:
-            return Wait(key)
-        assert not isinstance(stored, Later)
         record = merge(stored, record)
         if record is stored:
-            return None
+            return
     use.is_written = True
     if use.watched is not None and use.watched == position:
         use.watched = None
@@ -139,7 +152,6 @@ def apply_plain(store: Store, use: TableUse, position: bytes, suffix: bytes, rec
         store.apply(((DATA, key, record),))
     else:
         store.apply(((DATA, key, record), *use.indexes.changes(position, suffix, stored, record)))
-    return None
 
 
 def apply_all(

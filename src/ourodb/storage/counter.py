@@ -67,6 +67,8 @@ def merge_shards(left: bytes, right: bytes) -> bytes:
     """For each (node, incarnation) the shard with the greater clock, then the greater count."""
     if left == right:
         return left
+    if len(left) == len(right) == SHARD_BYTES and left.startswith(right[:_OWNER_BYTES]):
+        return right if _clock_and_count(left) < _clock_and_count(right) else left
     shards = {
         left[at : at + _OWNER_BYTES]: left[at : at + SHARD_BYTES] for at in range(0, len(left), SHARD_BYTES)
     }

@@ -21,7 +21,7 @@ from ourodb.cql.analysis.operations import CellIds, UpdateParameters
 from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key, checked
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_write
+from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_read, recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UNSET, Value
@@ -176,6 +176,7 @@ class ModificationPlan:
         wishes: its USING TIMESTAMP only says where it stands among the statements of a batch: a leader gives the time.
         recipe: of a plain row, or None.
         recipe_if_applied: of the row that it writes if its conditions hold, or None.
+        condition_recipe: finds the partition of a statement with conditions, or None.
         increments: the recipe of an update of one row's counters, or None.
         source: the text, and the keyspace for names that have none, of which a leader makes the same plan. In a batch
             that is one text, only the first statement has it, and stands for all.
@@ -185,6 +186,7 @@ class ModificationPlan:
     __slots__ = (
         "called",
         "changes_lists",
+        "condition_recipe",
         "increments",
         "keys",
         "modification",
@@ -221,6 +223,10 @@ class ModificationPlan:
         recipe = None if self.wishes else recipe_of_write(modification, keys, len(self.variables))
         self.recipe = None if modification.is_conditional or self.table.is_counter else recipe
         self.recipe_if_applied = recipe if modification.is_conditional else None
+        key = modification.key if modification.is_conditional and not self.called else None
+        self.condition_recipe = (
+            None if key is None else recipe_of_read(keys, len(self.variables), key.partition, ())
+        )
         counts = self.table.is_counter and modification.kind is ModificationKind.UPDATE and not has_leaders
         self.increments = IncrementRecipe(recipe, modification) if counts and recipe is not None else None
 

@@ -12,8 +12,9 @@ from ourodb.cql.analysis.modifications import Modification, ModificationKind
 from ourodb.cql.analysis.operations import LONG_MIN
 from ourodb.cql.plan.recipe import DELETE, INSERT, READ, UPDATE, Recipe
 from ourodb.schema.model import ColumnKind
+from ourodb.storage.counter import increment
 from ourodb.storage.keys import TableKeys, composite_position, single_position
-from ourodb.storage.record import UniformShape, is_plain
+from ourodb.storage.record import UniformShape, greatest_timestamp, is_of_counters, is_plain, shards_in
 
 if TYPE_CHECKING:
     from ourodb.cql.plan.recipe import Source
@@ -25,25 +26,36 @@ class IncrementRecipe:
     """An UPDATE that adds to counters of one row.
 
     Attributes:
-        recipe: makes a mutation whose cells hold the amounts. It is never stored: ``deltas`` reads its record.
+        recipe: makes a mutation whose cells hold the amounts. It is never stored: ``added`` reads its record.
     """
 
-    __slots__ = ("_amounts", "_offset", "_signs", "recipe")
+    __slots__ = ("_amounts", "_shape", "_signs", "recipe")
 
     def __init__(self, recipe: Recipe, modification: Modification) -> None:
         self.recipe = recipe
         self._signs = sorted([(each.column.id, each.sign) for each in modification.operations])
-        self._offset = UniformShape([column_id for column_id, _ in self._signs]).values_offset
+        self._shape = UniformShape([column_id for column_id, _ in self._signs])
         self._amounts = struct.Struct(">" + "4xq" * len(self._signs))
 
-    def deltas(self, record: bytes) -> dict[int, int] | None:
-        """Return what is added, by column id. Returns None if an amount is null, unset, empty or can't be negated."""
-        if not is_plain(record) or len(record) != self._offset + self._amounts.size:
+    def added(
+        self, record: bytes, stored: bytes | None, node: bytes, incarnation: int, wall_us: int
+    ) -> bytes | None:
+        """Return the row of a node's shards with the amounts added, as ``counter.increment`` makes them.
+
+        Returns None if an amount is null, unset, empty or can't be negated, or if the stored row has a tombstone.
+        """
+        offset = self._shape.values_offset
+        if not is_plain(record) or len(record) != offset + self._amounts.size:
             return None
-        amounts = self._amounts.unpack_from(record, self._offset)
-        if LONG_MIN in amounts:
+        amounts = self._amounts.unpack_from(record, offset)
+        if LONG_MIN in amounts or not (stored is None or is_of_counters(stored)):
             return None
-        return {column_id: sign * amounts[at] for at, (column_id, sign) in enumerate(self._signs)}
+        known, timestamp = {} if stored is None else shards_in(stored), greatest_timestamp(record)
+        shards = [
+            increment(known.get(column_id), node, incarnation, max(wall_us, timestamp), sign * amounts[at])
+            for at, (column_id, sign) in enumerate(self._signs)
+        ]
+        return self._shape.counters_record(timestamp, shards)
 
 
 def recipe_of_read(

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import structlog
 
@@ -249,6 +250,10 @@ class Writes:
 
         self.run(noted, noted_done, sync=True, again=again)
 
+    def when_synced(self, done: OnWritten, unknown: RequestError) -> None:
+        """As ``run_once``, for steps that the caller has just applied."""
+        self.run(_nothing, partial(_told, done, unknown), sync=True)
+
     def settle(self) -> None:
         """End the loop pass: write the batch to the store, and acknowledge."""
         try:
@@ -294,6 +299,14 @@ class Writes:
                 done(error)
 
 
+def _nothing() -> None:
+    pass
+
+
+def _told(done: OnWritten, unknown: RequestError, error: RequestError | None) -> None:
+    done(None if error is None else unknown)
+
+
 def _acknowledge(waiting: Sequence[OnWritten], error: Exception | None) -> None:
     refusal = None if error is None else as_request_error(error)
     for done in waiting:
@@ -316,3 +329,9 @@ def as_request_error(error: Exception) -> RequestError:
         return ServerError(str(error))
     log.error("internal error", exc_info=error)
     return internal_error(error)
+
+
+def log_if_bug(error: Exception) -> None:
+    """For a declined request: the ordinary way reports errors, but would hide one that only bundles have."""
+    if not isinstance(error, OuroError):
+        log.error("internal error", exc_info=error)
