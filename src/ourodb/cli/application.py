@@ -1,6 +1,7 @@
 """Declares the commands of ``ouro`` with their options and help; ``serve`` is only listed here.
 
-Each command imports what it needs when it runs, so that one command's libraries don't slow down another.
+Each command imports what it needs when it runs, so that one command's libraries don't slow down another. It returns its
+exit code, or raises AdminError (``Commands.invoke``).
 """
 
 from __future__ import annotations
@@ -14,7 +15,9 @@ from typing import Annotated, Any
 import typer
 
 from ourodb import __version__
+from ourodb.cli.admin import AdminError, ask, candidates, names, number_of
 from ourodb.cli.arguments import Commands, admin_addresses, with_port
+from ourodb.cli.credentials import current
 from ourodb.cli.folding import folded_errors, refuse
 
 application = typer.Typer(
@@ -84,7 +87,6 @@ def ouro(
     ] = None,
 ) -> None:
     """OuroDB, a distributed database that speaks CQL."""
-    from ourodb.cli.credentials import current
 
     try:
         current.say(user, password, tls_ca, tls_cert, tls_key)
@@ -95,11 +97,11 @@ def ouro(
 @application.command(
     context_settings={"ignore_unknown_options": True, "allow_extra_args": True}, add_help_option=False
 )
-def serve(context: typer.Context) -> None:
+def serve(context: typer.Context) -> int:
     """Start a node and run it in the foreground; with --cores, one for each core."""
     from ourodb.cli.serve import serve as run_node
 
-    raise typer.Exit(run_node(context.args))
+    return run_node(context.args)
 
 
 HERE = "the ring in ./ouro-ring, else 127.0.0.1:{}"
@@ -149,7 +151,7 @@ def up(
         ),
     ] = False,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Start a ring on this machine, in the background: nodes on 127.0.0.1, 127.0.0.2, ...
 
     The ring is saved in its folder. Run the command again to start those of its nodes that have stopped.
@@ -158,7 +160,7 @@ def up(
     from ourodb.cli.up import up as bring_up
 
     asked = Asked(nodes, dcs, racks, cql_port, peer_port, admin_port, tuple(serve_options or ()), tls, force)
-    raise typer.Exit(bring_up(Path(data), asked, as_json=json))
+    return bring_up(Path(data), asked, as_json=json)
 
 
 @application.command()
@@ -169,11 +171,11 @@ def down(
     ] = None,
     kill: Annotated[bool, typer.Option("--kill", help="Stop at once, with SIGKILL.")] = False,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Stop a ring that `ouro up` started, or one of its nodes."""
     from ourodb.cli.up import down as bring_down
 
-    raise typer.Exit(bring_down(Path(data), kill=kill, node=node, as_json=json))
+    return bring_down(Path(data), kill=kill, node=node, as_json=json)
 
 
 application.command("start", help="The same as up.")(up)
@@ -186,38 +188,21 @@ def logs(
     lines: Annotated[int, typer.Option("--lines", "-n", min=0, metavar="N", help="The last N lines.")] = 20,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Follow until Ctrl-C.")] = False,
     data: Folder = "ouro-ring",
-) -> None:
+) -> int:
     """Show the logs of the nodes that `ouro up` started."""
     from ourodb.cli.logs import logs as show
 
-    raise typer.Exit(show(Path(data), node, count=lines, follow=follow))
-
-
-def _asking(admin: str | None, data: str | None, command: Callable[[list[str]], int]) -> None:
-    """Run a command that calls the admin API, and exit with its code; an error is reported in one line."""
-    from ourodb.cli.admin import AdminError, candidates
-
-    try:
-        code = command(list(candidates(admin, data)))
-    except AdminError as error:
-        code = refuse(f"ouro: {error}")
-    raise typer.Exit(code)
+    return show(Path(data), node, count=lines, follow=follow)
 
 
 def _showing(
-    admin: str | None,
-    data: str | None,
-    as_json: bool,
-    render: Callable[[Any, int], Any],
-    path: str,
-    **body: str | None,
-) -> None:
-    """Print one node's report, as ``_asking`` does; a field of the request's body that is None is left out."""
-    from ourodb.cli.admin import ask
+    addresses: Sequence[str], as_json: bool, render: Callable[[Any, int], Any], path: str, **body: str | None
+) -> int:
+    """Print one node's report; a field of the request's body that is None is left out."""
     from ourodb.cli.console import print_report
 
     asked = {name: value for name, value in body.items() if value is not None} or None
-    _asking(admin, data, lambda addresses: print_report(ask(addresses, path, asked), render, as_json=as_json))
+    return print_report(ask(addresses, path, asked), render, as_json=as_json)
 
 
 class Form(enum.StrEnum):
@@ -265,9 +250,8 @@ def shell(
     ] = "",
     timeout: Annotated[float, typer.Option(help="Seconds to wait for an answer.")] = 60.0,
     data: Data = None,
-) -> None:
+) -> int:
     """Run CQL: at a prompt, or from -e, -f or standard input."""
-    from ourodb.cli.admin import AdminError
     from ourodb.cli.shell.addresses import clients_ports
     from ourodb.cli.shell.run import shell as run_shell
     from ourodb.cli.shell.shell import SPREADSHEET, Asked
@@ -282,10 +266,10 @@ def shell(
     try:
         addresses = clients_ports(address, data)
     except AdminError as error:
-        raise typer.Exit(refuse(f"ouro shell: {error}")) from None
+        return refuse(f"ouro shell: {error}")
     shape = SPREADSHEET if spreadsheet else form.value
     asked = Asked(addresses, keyspace, execute or (), file or (), shape, encoding, timeout)
-    raise typer.Exit(run_shell(asked))
+    return run_shell(asked)
 
 
 @application.command()
@@ -294,12 +278,12 @@ def status(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Show the nodes of the ring, and what needs attention."""
-    from ourodb.cli.admin import names
     from ourodb.cli.status import rendered
 
-    _showing(admin, data, json, partial(rendered, names=names(admin, data)), "/status", keyspace=keyspace)
+    render = partial(rendered, names=names(admin, data))
+    return _showing(candidates(admin, data), json, render, "/status", keyspace=keyspace)
 
 
 @application.command(context_settings={"ignore_unknown_options": True})
@@ -312,11 +296,11 @@ def ring(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Show which nodes hold which token ranges, or one key."""
     from ourodb.cli.ring import ring as show
 
-    _asking(admin, data, lambda addresses: show(addresses, keyspace, table, key or (), as_json=json))
+    return show(candidates(admin, data), keyspace, table, key or (), as_json=json)
 
 
 @application.command()
@@ -327,11 +311,11 @@ def tables(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Show each table's size, rows, tombstones and last repair on a node."""
     from ourodb.cli.tables import tables as show
 
-    _asking(admin, data, lambda addresses: show(addresses, name, as_json=json))
+    return show(candidates(admin, data), name, as_json=json)
 
 
 @application.command()
@@ -340,11 +324,11 @@ def ranges(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Show the ranges of keyspaces with leaders: their size, their leader, and how far their replicas lag."""
     from ourodb.cli.ranges import rendered
 
-    _showing(admin, data, json, rendered, "/ranges", keyspace=keyspace)
+    return _showing(candidates(admin, data), json, rendered, "/ranges", keyspace=keyspace)
 
 
 @application.command()
@@ -354,15 +338,12 @@ def lead(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Make another node the leader of a range; no request fails meanwhile."""
-    from ourodb.cli.admin import names, number_of
     from ourodb.cli.ranges import lead as hand_over
 
-    def led(addresses: list[str]) -> int:
-        return hand_over(addresses, number, number_of(addresses, node, names(admin, data)), as_json=json)
-
-    _asking(admin, data, led)
+    addresses = candidates(admin, data)
+    return hand_over(addresses, number, number_of(addresses, node, names(admin, data)), as_json=json)
 
 
 @application.command()
@@ -376,17 +357,13 @@ def move(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Move a replica of a range to another node; no request fails meanwhile."""
-    from ourodb.cli.admin import names, number_of
     from ourodb.cli.ranges import move as carry
 
-    def moved(addresses: list[str]) -> int:
-        known = names(admin, data)
-        pair = number_of(addresses, giver, known), number_of(addresses, receiver, known)
-        return carry(addresses, number, *pair, waits=wait, as_json=json)
-
-    _asking(admin, data, moved)
+    addresses, known = candidates(admin, data), names(admin, data)
+    pair = number_of(addresses, giver, known), number_of(addresses, receiver, known)
+    return carry(addresses, number, *pair, waits=wait, as_json=json)
 
 
 @application.command()
@@ -399,19 +376,19 @@ def split(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Split a range in two, so that two nodes can lead them. Large ranges split automatically."""
     from ourodb.cli.ranges import split as cut
 
-    _asking(admin, data, lambda addresses: cut(addresses, number, at, as_json=json))
+    return cut(candidates(admin, data), number, at, as_json=json)
 
 
 @application.command()
-def gossip(admin: Admin = None, data: Data = None, json: AsJson = False) -> None:
+def gossip(admin: Admin = None, data: Data = None, json: AsJson = False) -> int:
     """Show a node's gossip state: what it knows of the other nodes."""
     from ourodb.cli.gossip import rendered
 
-    _showing(admin, data, json, rendered, "/gossip")
+    return _showing(candidates(admin, data), json, rendered, "/gossip")
 
 
 @application.command()
@@ -424,16 +401,13 @@ def decommission(
     data: Data = None,
     wait: Wait = True,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Move a live node's rows to the other nodes, and take it out of the cluster."""
-    from ourodb.cli.admin import names, number_of
     from ourodb.cli.leaving import leave
 
-    def decommissioned(addresses: list[str]) -> int:
-        numbers = [] if node is None else [number_of(addresses, node, names(admin, data))]
-        return leave(addresses, numbers, is_dead=False, wait=wait, as_json=json)
-
-    _asking(admin, data, decommissioned)
+    addresses = candidates(admin, data)
+    numbers = [] if node is None else [number_of(addresses, node, names(admin, data))]
+    return leave(addresses, numbers, is_dead=False, wait=wait, as_json=json)
 
 
 @application.command()
@@ -446,16 +420,13 @@ def remove(
     data: Data = None,
     wait: Wait = True,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Remove nodes that are gone for good; their rows are copied from the replicas that remain."""
-    from ourodb.cli.admin import names, number_of
     from ourodb.cli.leaving import leave
 
-    def removed(addresses: list[str]) -> int:
-        numbers = list(dict.fromkeys(number_of(addresses, one, names(admin, data)) for one in node))
-        return leave(addresses, numbers, is_dead=True, wait=wait, as_json=json, is_forced=force)
-
-    _asking(admin, data, removed)
+    addresses = candidates(admin, data)
+    numbers = list(dict.fromkeys(number_of(addresses, one, names(admin, data)) for one in node))
+    return leave(addresses, numbers, is_dead=True, wait=wait, as_json=json, is_forced=force)
 
 
 @application.command()
@@ -469,16 +440,14 @@ def heal(
     data: Data = None,
     wait: Wait = True,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Show or control the automatic removal of nodes that stay down."""
     from ourodb.cli.healing import heal as show
 
     asked = [name for name, is_asked in (("pause", pause), ("resume", resume), ("now", now)) if is_asked]
     if len(asked) > 1:
-        raise typer.Exit(refuse("ouro heal: one of --pause, --resume and --now"))
-    _asking(
-        admin, data, lambda addresses: show(addresses, asked[0] if asked else None, wait=wait, as_json=json)
-    )
+        return refuse("ouro heal: one of --pause, --resume and --now")
+    return show(candidates(admin, data), asked[0] if asked else None, wait=wait, as_json=json)
 
 
 @application.command()
@@ -489,27 +458,27 @@ def repair(
     data: Data = None,
     wait: Wait = True,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Compare the ring's replicas now, and make them equal. Nodes also do this automatically, once a day."""
     from ourodb.cli.repair import repair as compare
 
-    _asking(admin, data, lambda addresses: compare(addresses, keyspace, table, wait=wait, as_json=json))
+    return compare(candidates(admin, data), keyspace, table, wait=wait, as_json=json)
 
 
 @application.command()
-def rebalance(admin: Admin = None, data: Data = None, wait: Wait = True, json: AsJson = False) -> None:
+def rebalance(admin: Admin = None, data: Data = None, wait: Wait = True, json: AsJson = False) -> int:
     """Even out the nodes' shares of the ring, changing the tokens of as few nodes as possible."""
     from ourodb.cli.operations import rebalance as even
 
-    _asking(admin, data, lambda addresses: even(addresses, wait=wait, as_json=json))
+    return even(candidates(admin, data), wait=wait, as_json=json)
 
 
 @application.command()
-def operations(admin: Admin = None, data: Data = None, json: AsJson = False) -> None:
+def operations(admin: Admin = None, data: Data = None, json: AsJson = False) -> int:
     """Show running and finished moves of rows between nodes."""
     from ourodb.cli.operations import rendered
 
-    _showing(admin, data, json, rendered, "/operations")
+    return _showing(candidates(admin, data), json, rendered, "/operations")
 
 
 metadata_commands = typer.Typer(
@@ -519,14 +488,14 @@ application.add_typer(metadata_commands, name="metadata", invoke_without_command
 
 
 @metadata_commands.callback()
-def metadata(context: typer.Context, admin: Admin = None, data: Data = None, json: AsJson = False) -> None:
+def metadata(context: typer.Context, admin: Admin = None, data: Data = None, json: AsJson = False) -> int:
     """Show the metadata log, which holds schema and members: its voters, leader and last entries."""
     if context.invoked_subcommand is not None:
         context.obj = (admin, data, json)
-        return
+        return 0
     from ourodb.cli.metadata import rendered
 
-    _showing(admin, data, json, lambda report, _: rendered(report), "/metadata")
+    return _showing(candidates(admin, data), json, lambda report, _: rendered(report), "/metadata")
 
 
 @metadata_commands.command()
@@ -536,14 +505,14 @@ def recover(
     data: Data = None,
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Recover from a majority of voters that is lost for good: the node that is asked becomes the only voter."""
     from ourodb.cli.metadata import recover as give_up
 
     # What stands before the subcommand counts as well.
     outer_admin, outer_data, outer_json = context.obj
     admin, data, json = admin or outer_admin, data or outer_data, json or outer_json
-    _asking(admin, data, lambda addresses: give_up(addresses, yes=yes, as_json=json))
+    return give_up(candidates(admin, data), yes=yes, as_json=json)
 
 
 view_commands = typer.Typer(help="Check materialized views and indexes.", no_args_is_help=True)
@@ -559,11 +528,11 @@ def verify(
     admin: Admin = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Compare views and indexes with their tables' rows, and repair any difference."""
     from ourodb.cli.views import verify as compare
 
-    _asking(admin, data, lambda addresses: compare(list(dict.fromkeys(addresses)), name, as_json=json))
+    return compare(list(dict.fromkeys(candidates(admin, data))), name, as_json=json)
 
 
 user_commands = typer.Typer(
@@ -583,11 +552,11 @@ def add(
         str | None, typer.Option(metavar="DIR", help="Folder of a node, or a ring, on this machine.")
     ] = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Create a superuser, or make an existing user one with a new password."""
     from ourodb.cli.users import add as add_user
 
-    _asking(admin, data, lambda addresses: add_user(addresses, name, password, as_json=json))
+    return add_user(candidates(admin, data), name, password, as_json=json)
 
 
 @application.command()
@@ -603,11 +572,11 @@ def certificates(
         str, typer.Option(metavar="DIR", help="Folder for them and their authority.")
     ] = "ouro-tls",
     days: Annotated[int, typer.Option(min=1, max=3650, help="Days for which they are valid.")] = 825,
-) -> None:
+) -> int:
     """Make TLS certificates for the nodes of several machines; run it again to add or renew some."""
     from ourodb.cli.certificates import certificates as make
 
-    raise typer.Exit(make(machines or (), client or (), out, days))
+    return make(machines or (), client or (), out, days)
 
 
 class Workload(enum.StrEnum):
@@ -707,13 +676,11 @@ def bench(
     timeout: Annotated[float, typer.Option(help="Seconds without any answer after which to give up.")] = 10.0,
     json: Annotated[str, typer.Option(help="File for the report as JSON; - for standard output.")] = "",
     quiet: Annotated[bool, typer.Option("--quiet", help="Show no progress.")] = False,
-) -> None:
+) -> int:
     """Put load on a CQL server, Cassandra included, and measure throughput and latency."""
     from ourodb.bench.options import BenchError, Options
-    from ourodb.cli.admin import AdminError
     from ourodb.cli.bench import bench as run_bench
     from ourodb.cli.bench import parse_replication, servers
-    from ourodb.cli.credentials import current
 
     try:
         asked = servers(hosts, data)
@@ -755,8 +722,8 @@ def bench(
         )
         options.check()
     except (BenchError, AdminError) as error:
-        raise typer.Exit(refuse(f"ouro bench: {error}")) from None
-    raise typer.Exit(run_bench(options, json, quiet))
+        return refuse(f"ouro bench: {error}")
+    return run_bench(options, json, quiet)
 
 
 Admins = Annotated[
@@ -776,12 +743,11 @@ def snapshot(
     admin: Admins = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Take a snapshot of a running node, or of every node of a ring, into `snapshots` in its data folder."""
     from ourodb.cli.snapshot import Nodes, make
 
-    first = admin[0] if admin else None
-    _asking(first, data, lambda found: make(Nodes.of(found, admin, data), name, as_json=json))
+    return make(Nodes.of(admin, data), name, as_json=json)
 
 
 @application.command()
@@ -792,15 +758,12 @@ def snapshots(
     admin: Admins = None,
     data: Data = None,
     json: AsJson = False,
-) -> None:
+) -> int:
     """List or delete a running node's snapshots, or those of every node of a ring."""
     from ourodb.cli.snapshot import Nodes, discard, show
 
-    def act(found: list[str]) -> int:
-        nodes = Nodes.of(found, admin, data, joins_ring=False)
-        return discard(nodes, delete, as_json=json) if delete else show(nodes, as_json=json)
-
-    _asking(admin[0] if admin else None, data, act)
+    nodes = Nodes.of(admin, data, joins_ring=False)
+    return discard(nodes, delete, as_json=json) if delete else show(nodes, as_json=json)
 
 
 @application.command()
@@ -858,7 +821,7 @@ def restore(
         float, typer.Option(help="Give up after the cluster accepts nothing for this many seconds.")
     ] = 60.0,
     json: AsJson = False,
-) -> None:
+) -> int:
     """Restore one snapshot into an empty data folder, or several into a running cluster of any shape.
 
     In a cluster, rows keep their timestamps and TTLs, so sending them again changes nothing: an interrupted restore can
@@ -868,12 +831,12 @@ def restore(
 
     if data is not None:
         if into:
-            raise typer.Exit(refuse("ouro restore: say where to with one of --data and --into"))
+            return refuse("ouro restore: say where to with one of --data and --into")
         if table:
-            raise typer.Exit(refuse("ouro restore: --table takes --into, not --data"))
+            return refuse("ouro restore: --table takes --into, not --data")
         if len(snapshots) > 1:
-            raise typer.Exit(refuse("ouro restore: one data folder takes one snapshot"))
-        raise typer.Exit(into_folder(snapshots[0], data, as_json=json))
+            return refuse("ouro restore: one data folder takes one snapshot")
+        return into_folder(snapshots[0], data, as_json=json)
     asked = Asked(
         snapshots,
         into or [],
@@ -887,4 +850,4 @@ def restore(
         patience_s=patience,
         as_json=json,
     )
-    raise typer.Exit(into_cluster(asked))
+    return into_cluster(asked)

@@ -6,14 +6,15 @@ words first. An option that both have (``--password`` of ``ouro user add``) belo
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv6Address
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import typer
 from typer.core import TyperGroup
 
+from ourodb.cli.admin import AdminError
+from ourodb.cli.folding import refuse
 from ourodb.cli.local import layout
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.config import expanded
@@ -41,9 +42,16 @@ class Commands(TyperGroup):
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         name = args[0]
         if name in INSTEAD and name not in self.commands:
-            sys.stderr.write(f"ouro {name}: {INSTEAD[name]}\n")
-            raise typer.Exit(2)
+            raise typer.Exit(refuse(f"ouro {name}: {INSTEAD[name]}"))
         return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: Any) -> NoReturn:
+        """Run the command, and exit with the code that it returns; a failed admin request takes one line."""
+        try:
+            code = super().invoke(ctx)
+        except AdminError as error:
+            code = refuse(f"ouro: {error}")
+        raise typer.Exit(code)
 
 
 def _arranged(root: Any, words: Sequence[str]) -> list[str]:

@@ -35,17 +35,15 @@ class Nodes(NamedTuple):
     are_several: bool
 
     @classmethod
-    def of(
-        cls, found: Sequence[str], admins: Sequence[str] | None, data: str | None, *, joins_ring: bool = True
-    ) -> Nodes:
+    def of(cls, admins: Sequence[str] | None, data: str | None, *, joins_ring: bool = True) -> Nodes:
         """Return all nodes that the operator named, otherwise all nodes of the folder.
 
         Args:
-            found: the result of ``candidates``.
             joins_ring: add the nodes of the ring in ``data`` to ``admins``.
         Raises:
             AdminError: as ``candidates``.
         """
+        found = candidates(admins[0] if admins else None, data)
         if not admins:
             return cls(found, data is not None or bool(names(None, None)))
         ring = candidates(None, data) if joins_ring and data is not None and names(None, data) else ()
