@@ -6,11 +6,10 @@ exit code, or raises AdminError (``Commands.invoke``).
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -205,14 +204,6 @@ def _showing(
     return print_report(ask(addresses, path, asked), render, as_json=as_json)
 
 
-class Form(enum.StrEnum):
-    """How ``ouro shell`` prints rows."""
-
-    TABLE = "table"
-    JSON = "json"
-    CSV = "csv"
-
-
 @application.command()
 def shell(
     address: Annotated[
@@ -232,8 +223,8 @@ def shell(
         str, typer.Option("--keyspace", "-k", metavar="NAME", help="Default keyspace for table names.")
     ] = "",
     format: Annotated[
-        Form, typer.Option(help="Output: a table, a JSON object per line, or CSV.")
-    ] = Form.TABLE,
+        Literal["table", "json", "csv"], typer.Option(help="Output: a table, a JSON object per line, or CSV.")
+    ] = "table",
     json: Annotated[bool, typer.Option("--json", help="The same as --format json.")] = False,
     spreadsheet: Annotated[
         bool,
@@ -256,8 +247,8 @@ def shell(
     from ourodb.cli.shell.run import shell as run_shell
     from ourodb.cli.shell.shell import SPREADSHEET, Asked
 
-    form = Form.JSON if json else format
-    if spreadsheet and form != Form.CSV:
+    form = "json" if json else format
+    if spreadsheet and form != "csv":
         raise typer.BadParameter("it goes with --format csv", param_hint="--spreadsheet")
     if address is not None and port is not None:
         if with_port(address, port) == address:
@@ -267,7 +258,7 @@ def shell(
         addresses = clients_ports(address, data)
     except AdminError as error:
         return refuse(f"ouro shell: {error}")
-    shape = SPREADSHEET if spreadsheet else form.value
+    shape = SPREADSHEET if spreadsheet else form
     asked = Asked(addresses, keyspace, execute or (), file or (), shape, encoding, timeout)
     return run_shell(asked)
 
@@ -579,33 +570,9 @@ def certificates(
     return make(machines or (), client or (), out, days)
 
 
-class Workload(enum.StrEnum):
-    """Names of the load generator's workloads."""
-
-    KV = "kv"
-    WIDE = "wide"
-    RANGE = "range"
-    TRANSFER = "transfer"
-    CONDITION = "condition"
-    APPEND = "append"
-    BATCH = "batch"
-    SCAN = "scan"
-    COUNTER = "counter"
-    UNPREPARED = "unprepared"
-
-
-class Distribution(enum.StrEnum):
-    """Names of the load generator's key distributions."""
-
-    UNIFORM = "uniform"
-    ZIPF = "zipf"
-
-
-class Compression(enum.StrEnum):
-    """Names of the load generator's compressions."""
-
-    NONE = "none"
-    LZ4 = "lz4"
+Workload = Literal[
+    "kv", "wide", "range", "transfer", "condition", "append", "batch", "scan", "counter", "unprepared"
+]
 
 
 @application.command()
@@ -619,7 +586,7 @@ def bench(
             " scan: the whole table, in pages."
             " counter: additions to counters. unprepared: kv with literals."
         ),
-    ] = Workload.KV,
+    ] = "kv",
     hosts: Annotated[
         str | None,
         typer.Option(
@@ -629,7 +596,7 @@ def bench(
     ] = None,
     data: Data = None,
     keys: Annotated[int, typer.Option(help="Rows that the table holds.")] = 100_000,
-    distribution: Annotated[Distribution, typer.Option(help="How keys are drawn.")] = Distribution.UNIFORM,
+    distribution: Annotated[Literal["uniform", "zipf"], typer.Option(help="How keys are drawn.")] = "uniform",
     zipf_exponent: Annotated[float, typer.Option(help="Skew of --distribution zipf.")] = 0.99,
     rows_per_partition: Annotated[int, typer.Option(help="Rows of a wide partition.")] = 1_000,
     slice_rows: Annotated[int, typer.Option("--slice", help="Rows that a range read returns.")] = 100,
@@ -658,8 +625,8 @@ def bench(
     ] = False,
     protocol: Annotated[int, typer.Option(help="Version of the native protocol: 3, 4 or 5.")] = 5,
     compression: Annotated[
-        Compression, typer.Option(help="Compression of the connection.")
-    ] = Compression.NONE,
+        Literal["none", "lz4"], typer.Option(help="Compression of the connection.")
+    ] = "none",
     consistency: Annotated[str, typer.Option(help="Consistency level of all requests.")] = "ONE",
     keyspace: Annotated[str, typer.Option(help="Keyspace; made when it doesn't exist.")] = "ouro_bench",
     replication: Annotated[
@@ -685,10 +652,10 @@ def bench(
     try:
         asked = servers(hosts, data)
         options = Options(
-            workload=workload.value,
+            workload=workload,
             hosts=asked,
             keys=keys,
-            distribution=distribution.value,
+            distribution=distribution,
             zipf_exponent=zipf_exponent,
             rows_per_partition=rows_per_partition,
             slice_rows=slice_rows,
@@ -708,7 +675,7 @@ def bench(
             follow_leaders=follow_leaders,
             follow_tokens=follow_tokens,
             protocol=protocol,
-            compression=compression.value,
+            compression=compression,
             consistency=consistency.upper(),
             keyspace=keyspace,
             replication=parse_replication(replication),
