@@ -300,11 +300,10 @@ def check_options(options: Sequence[str]) -> Config:
     return config
 
 
-def bring_up(ring: LocalRing, *, quiet: bool = False, force: bool = False) -> None:
+def bring_up(ring: LocalRing, *, force: bool = False) -> None:
     """Start the nodes that aren't running, and wait until all agree.
 
     Args:
-        quiet: show no progress.
         force: nodes that lost their data rejoin even if they held the only replica of some rows.
     Raises:
         LayoutError: a port is in use, or the folder can't be written.
@@ -320,7 +319,7 @@ def bring_up(ring: LocalRing, *, quiet: bool = False, force: bool = False) -> No
     try:
         for node in absent:
             ring.start(node, *(["--force"] if force else []))
-        _wait(ring, absent, quiet=quiet)
+        _wait(ring, absent)
     except (UpError, LayoutError, KeyboardInterrupt):
         if before is not None and before.is_formed:
             _go_back(ring, before, absent)
@@ -344,23 +343,11 @@ def _go_back(ring: LocalRing, before: RingPlan, started: Sequence[NodePlan]) -> 
     layout.save(ring.folder, replace(before, nodes=nodes))
 
 
-def _wait(ring: LocalRing, started: Sequence[NodePlan], *, quiet: bool) -> None:
-    output = console()
+def _wait(ring: LocalRing, started: Sequence[NodePlan]) -> None:
     until = time.monotonic() + UP_SECONDS_MAX
     missing = {node.name: "starts" for node in ring.nodes}
     steps: set[tuple[str, str]] = set()
-    with (
-        Live(
-            _progress(ring, missing),
-            console=output,
-            transient=True,
-            refresh_per_second=10,
-            redirect_stdout=False,
-            redirect_stderr=False,
-        )
-        if not quiet and output.is_terminal
-        else _Silent() as live
-    ):
+    with Live(_progress(ring, missing), console=console(), transient=True, refresh_per_second=10) as live:
         while True:
             missing = disagreement(ring.nodes, look(ring.nodes))
             if not missing:
@@ -407,19 +394,6 @@ def _await_rest(ring: LocalRing) -> None:
 
 def _joining(status: Mapping[str, Any]) -> list[int]:
     return [member["id"] for member in status.get("members", ()) if member["movement"] == "join"]
-
-
-class _Silent:
-    """Replaces ``Live`` when no progress is shown."""
-
-    def __enter__(self) -> _Silent:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        pass
-
-    def update(self, table: Table) -> None:
-        pass
 
 
 def _progress(ring: LocalRing, missing: Mapping[str, str]) -> Table:
@@ -520,7 +494,6 @@ def down(folder: Path, *, kill: bool, node: str | None, as_json: bool = False) -
         kill: with SIGKILL.
         node: as ``chosen`` takes it.
     """
-    output = console()
     try:
         ring = LocalRing.load(folder)
         numbers = (
@@ -531,7 +504,7 @@ def down(folder: Path, *, kill: bool, node: str | None, as_json: bool = False) -
             running = [one for one in meant if ring.pid(one) is not None]
             if not running and ring.plan.is_of_cores and any(is_running(ring.data(one)) for one in meant):
                 raise LayoutError(_of_cores(folder))
-            with output.status("stopping") if output.is_terminal else _Silent():
+            with console().status("stopping"):
                 left = ring.stop(running, kill=kill, timeout_s=DOWN_SECONDS_MAX)
     except LayoutError as error:
         sys.stderr.write(f"ouro down: {error}\n")
