@@ -20,6 +20,7 @@ from ourodb.bench.run import PhaseResult, Second, run
 from ourodb.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.admin import PORT, beside, meant
 from ourodb.cli.console import console
+from ourodb.cli.folding import refuse
 from ourodb.cli.shell.addresses import with_way_in
 from ourodb.net.contact import is_running
 
@@ -34,8 +35,7 @@ def bench(options: Options, json_file: str, quiet: bool) -> int:
         with _Live(options, out, quiet) as live:
             outcome = run(options, live.watch)
     except (BenchError, OSError) as error:
-        print(f"ouro bench: {with_way_in(str(error), 'ouro bench --hosts HOST:PORT')}", file=sys.stderr)
-        return 2
+        return refuse(f"ouro bench: {with_way_in(str(error), 'ouro bench --hosts HOST:PORT')}")
     if not quiet or json_file != "-":
         out.print(render(outcome))
     if json_file:

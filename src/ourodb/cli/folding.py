@@ -76,10 +76,10 @@ def say_result(report: object, *lines: str, as_json: bool) -> None:
         say("\n".join(lines))
 
 
-def refuse(text: str) -> int:
+def refuse(text: str, code: int = 2) -> int:
     """Print why a command fails, and return its exit code."""
     sys.stderr.write(f"{text}\n")
-    return 2
+    return code
 
 
 def nodes_are(nodes: Sequence[object]) -> str:

@@ -14,9 +14,7 @@ Exit codes: 0; 1 when nodes didn't come up, or didn't go down; 2 when it couldn'
 from __future__ import annotations
 
 import argparse
-import json
 import os
-import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
@@ -32,7 +30,7 @@ from ourodb import NOT_COMPILED, is_compiled
 from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.credentials import CA, current
-from ourodb.cli.folding import say
+from ourodb.cli.folding import refuse, say, say_json, say_result
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.local.layout import DEFAULT_FOLDER, LayoutError, NodePlan, RingPlan
@@ -107,20 +105,17 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
                 bring_up(ring)
             _await_rest(ring)
     except LayoutError as error:
-        sys.stderr.write(f"ouro up: {error}\n")
-        return 2
+        return refuse(f"ouro up: {error}")
     except UpError as error:
-        sys.stderr.write(f"ouro up: {error}\n")
-        return 1
+        return refuse(f"ouro up: {error}", 1)
     except KeyboardInterrupt:
         if ring is not None and any(ring.pid(node) is not None for node in ring.nodes):
             what = f"not waited for; stop the nodes with: ouro down --data {shown(folder)}"
         else:
             what = "interrupted; no node runs"
-        sys.stderr.write(f"ouro up: {what}\n")
-        return 130
+        return refuse(f"ouro up: {what}", 130)
     if as_json:
-        sys.stdout.write(json.dumps(_report(ring, running)) + "\n")
+        say_json(_report(ring, running))
         return 0
     tell(ring, running, time.monotonic() - started_s)
     if asked.options and running:
@@ -507,22 +502,14 @@ def down(folder: Path, *, kill: bool, node: str | None, as_json: bool = False) -
             with console().status("stopping"):
                 left = ring.stop(running, kill=kill, timeout_s=DOWN_SECONDS_MAX)
     except LayoutError as error:
-        sys.stderr.write(f"ouro down: {error}\n")
-        return 2
+        return refuse(f"ouro down: {error}")
     if left:
         names = ", ".join(f"{ring.called(one, numbers)} (process {ring.pid(one)})" for one in left)
-        sys.stderr.write(
-            f"ouro down: after {DOWN_SECONDS_MAX:.0f} s these still run: {names}; end them with --kill\n"
+        return refuse(
+            f"ouro down: after {DOWN_SECONDS_MAX:.0f} s these still run: {names}; end them with --kill", 1
         )
-        return 1
-    if as_json:
-        stopped = {
-            "stopped": [one.name for one in running],
-            "ids": [numbers[one.name] or None for one in running],
-        }
-        sys.stdout.write(json.dumps(stopped) + "\n")
-        return 0
+    report = {"stopped": [one.name for one in running], "ids": [numbers[one.name] or None for one in running]}
     names = ", ".join(ring.called(one, numbers) for one in running)
-    how = "killed" if kill else "stopped"
-    say(f"{how} {names} in {shown(folder)}" if names else f"nothing ran in {shown(folder)}")
+    what = f"{'killed' if kill else 'stopped'} {names}" if names else "nothing ran"
+    say_result(report, f"{what} in {shown(folder)}", as_json=as_json)
     return 0

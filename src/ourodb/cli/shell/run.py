@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import sys
 
+from ourodb.cli.folding import refuse
 from ourodb.cli.shell.addresses import with_way_in
 from ourodb.cli.shell.commands import CommandError, Exit
 from ourodb.cli.shell.session import ConnectionLost, Session
@@ -33,11 +34,13 @@ def shell(asked: Asked) -> int:
     except Exit:
         pass
     except LookupError:
-        return _end(f"there is no encoding {asked.encoding}; name one as Python does: --encoding latin-1")
+        return refuse(
+            f"ouro shell: there is no encoding {asked.encoding}; name one as Python does: --encoding latin-1"
+        )
     except RequestError as error:
-        return _end(error.message)
+        return refuse(f"ouro shell: {error.message}")
     except (ConnectionLost, CommandError) as error:
-        return _end(with_way_in(str(error), "ouro shell HOST PORT"))
+        return refuse(f"ouro shell: {with_way_in(str(error), 'ouro shell HOST PORT')}")
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
@@ -45,8 +48,3 @@ def shell(asked: Asked) -> int:
         sys.stdout = None
         return 0
     return 2 if running.has_failed else 0
-
-
-def _end(reason: str) -> int:
-    print(f"ouro shell: {reason}", file=sys.stderr)
-    return 2
