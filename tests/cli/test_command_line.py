@@ -71,11 +71,7 @@ def test_what_is_wrong_takes_one_line(
 def test_a_node_that_is_told_nonsense_says_so_in_one_line(
     line: str, told: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    try:
-        code: object = serve(line.split())
-    except SystemExit as end:
-        code = end.code
-    assert code == 2
+    assert serve(line.split()) == 2
     (said,) = capsys.readouterr().err.splitlines()
     assert told in said
 

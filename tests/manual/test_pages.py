@@ -6,14 +6,13 @@ there, or link to nowhere.
 
 from __future__ import annotations
 
-import argparse
 import re
 import shutil
 import subprocess
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 import pytest
 import typer
@@ -105,14 +104,9 @@ def parse(command: Any, words: list[str], outer: Any = None) -> None:
         _, inner, rest = command.resolve_command(context, [*context._protected_args, *context.args])
         parse(inner, rest, context)
     elif command.name == "serve":
-        parser(Refusing).parse_args(words)
+        parser().parse_args(words)
     elif "serve_options" in context.params:
-        parser(Refusing).parse_args(context.params["serve_options"] or ())
-
-
-class Refusing(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        raise UsageError(message)
+        parser().parse_args(context.params["serve_options"] or ())
 
 
 def test_commands_are_found_in_every_kind_of_block() -> None:

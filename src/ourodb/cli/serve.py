@@ -35,16 +35,15 @@ from ourodb.errors import (
 
 
 class _Parser(argparse.ArgumentParser):
-    """Reports a usage error in one line."""
+    """Leaves it to its caller to report a usage error."""
 
     def error(self, message: str) -> NoReturn:
-        say(f"{self.prog}: {message}; {self.prog} --help shows all options", sys.stderr)
-        self.exit(CANT_START)
+        raise ConfigurationProblem(message)
 
 
-def parser(kind: type[argparse.ArgumentParser] = _Parser) -> argparse.ArgumentParser:
-    """The parser of ``ouro serve``."""
-    result = kind(
+def parser() -> argparse.ArgumentParser:
+    """The parser of ``ouro serve``; it raises ConfigurationProblem."""
+    result = _Parser(
         prog="ouro serve",
         usage="%(prog)s [OPTION]...",
         description="Start a node and run it in the foreground.",
@@ -68,7 +67,11 @@ def parser(kind: type[argparse.ArgumentParser] = _Parser) -> argparse.ArgumentPa
 
 def serve(arguments: Sequence[str]) -> int:
     """Run a node until it is told to stop; returns the exit code."""
-    parsed = vars(parser().parse_args(arguments))
+    try:
+        parsed = vars(parser().parse_args(arguments))
+    except ConfigurationProblem as problem:
+        say(f"ouro serve: {problem}; ouro serve --help shows all options", sys.stderr)
+        return CANT_START
     file = parsed.pop("config")
     try:
         config = load(parsed, os.environ, file)

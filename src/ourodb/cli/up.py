@@ -13,14 +13,13 @@ Exit codes: 0; 1 when nodes didn't come up, or didn't go down; 2 when it couldn'
 
 from __future__ import annotations
 
-import argparse
 import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from rich.live import Live
 from rich.table import Table
@@ -267,25 +266,18 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
     return plan.grown(more) if more else plan
 
 
-class _Parser(argparse.ArgumentParser):
-    """Parses the options after --."""
-
-    def error(self, message: str) -> NoReturn:
-        raise LayoutError(f"after --: {message}")
-
-
 def check_options(options: Sequence[str]) -> Config:
     """Parse options for ``ouro serve``, before anything is saved or started.
 
     Raises:
         LayoutError: they are invalid, or ``up`` sets them for each node itself.
     """
-    given = vars(parser(_Parser).parse_args(options))
-    for name in OWN_OPTIONS:
-        if given.get(name) is not None:
-            raise LayoutError(f"after --: --{name.replace('_', '-')} is set by ouro up for each node")
-    file = given.pop("config")
     try:
+        given = vars(parser().parse_args(options))
+        for name in OWN_OPTIONS:
+            if given.get(name) is not None:
+                raise ConfigurationProblem(f"--{name.replace('_', '-')} is set by ouro up for each node")
+        file = given.pop("config")
         config = load(given, {}, file)
     except ConfigurationProblem as error:
         raise LayoutError(f"after --: {error}") from error
