@@ -6,7 +6,9 @@ exit code, or raises AdminError (``Commands.invoke``).
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Sequence
+from contextlib import redirect_stderr
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -17,7 +19,7 @@ from ourodb import __version__
 from ourodb.cli.admin import AdminError, ask, candidates, names, number_of
 from ourodb.cli.arguments import Commands, admin_addresses, with_port
 from ourodb.cli.credentials import current
-from ourodb.cli.folding import folded_errors, refuse
+from ourodb.cli.folding import folding, refuse
 
 application = typer.Typer(
     name="ouro",
@@ -35,7 +37,7 @@ UsageError: Any = typer.BadParameter.__base__
 
 def run(arguments: Sequence[str]) -> int:
     """Run a command, and return its exit code. A usage error is reported in one sentence."""
-    with folded_errors():
+    with redirect_stderr(folding(sys.stderr)):
         return _run(arguments)
 
 

@@ -11,8 +11,7 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from collections.abc import Sequence
 from typing import IO, Any, Final, cast
 
 INDENT: Final = "  "
@@ -104,15 +103,6 @@ class Folding:
         return getattr(self.terminal, name)
 
 
-@contextmanager
-def folded_output() -> Iterator[None]:
-    """Fold standard output meanwhile, if it is a terminal."""
-    with redirect_stdout(cast("IO[str]", Folding(sys.stdout)) if sys.stdout.isatty() else sys.stdout):
-        yield
-
-
-@contextmanager
-def folded_errors() -> Iterator[None]:
-    """Wrap everything written to standard error during the block, if that is a terminal."""
-    with redirect_stderr(cast("IO[str]", Folding(sys.stderr)) if sys.stderr.isatty() else sys.stderr):
-        yield
+def folding(file: IO[str]) -> IO[str]:
+    """Return a stream that wraps what is written to this one, if that is a terminal."""
+    return cast("IO[str]", Folding(file)) if file.isatty() else file

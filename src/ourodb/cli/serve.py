@@ -12,14 +12,14 @@ import os
 import sys
 from argparse import SUPPRESS
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import replace
 from importlib import import_module
 from typing import NoReturn
 
 from ourodb.cli import rejoining
 from ourodb.cli.core_count import count_for
-from ourodb.cli.folding import folded_errors, folded_output, say
+from ourodb.cli.folding import folding, say
 from ourodb.cli.local.layout import LayoutError, holds_store, is_there
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED
 from ourodb.config import OPTIONS, Config, load
@@ -77,7 +77,8 @@ def serve(arguments: Sequence[str]) -> int:
         config = load(parsed, os.environ, file)
         config = replace(config, cores=config.cores or count_for(config.data_path))
         # A program reads logs in JSON, a line at a time, even from a container's terminal.
-        with folded_output(), folded_errors() if config.log_format == "text" else nullcontext():
+        errors = folding(sys.stderr) if config.log_format == "text" else sys.stderr
+        with redirect_stdout(folding(sys.stdout)), redirect_stderr(errors):
             if config.cores > 1:
                 if config.rejoin != "off":
                     raise ConfigurationProblem(
