@@ -13,6 +13,7 @@ from typing import Any
 from console import Patience, console, heading
 from death import LOOK_S, MISSING_SHOWN_MAX, Passengers
 
+from ourodb.cli.console import Bar
 from ourodb.cli.local import layout
 from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.operations import rendered
@@ -102,19 +103,20 @@ def _watch(
     console.print(what)
     patience = Patience(awaited)
     before, started = Counter(passengers.counts), time.monotonic()
-    with MoveBar(f"waiting until {awaited}", console) as bar:
+    with Bar(f"waiting until {awaited}", console) as bar:
+        progress = MoveBar(bar)
         while True:
             status = ring.ask(WITNESS, "/status")
             move = status["move"]
             if move is None and happened(status):
                 break
             if move is not None:
-                bar.show(move)
+                progress.show(move)
             copied = move and [(one["ranges_done"], one["rows"]) for one in move["copying"].values()]
             states = [(one["state"], one["movement"]) for one in status["members"]]
             patience.look(str((states, copied, move and (move["stage"], move["led_ranges_left"]))))
             time.sleep(LOOK_S)
-        bar.end(awaited)
+        bar.show(awaited, 1, 1)
     counts = Counter(passengers.counts) - before
     failed = f"[red]{counts['failed']:,} failed[/]" if counts["failed"] else "none failed"
     seconds = time.monotonic() - started

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from ourodb.cli import move_bar
+from ourodb.cli.console import Bar
 from ourodb.cli.move_bar import MoveBar, pace
 
 pytestmark = pytest.mark.slow
@@ -40,15 +41,16 @@ def test_a_bar_tells_ranges_rows_bytes_rate_and_time_left(
     seconds = iter((10.0, 12.0))
     monkeypatch.setattr(move_bar, "time", SimpleNamespace(monotonic=lambda: next(seconds)))
     monkeypatch.setenv("COLUMNS", "160")
-    bar = MoveBar("node 4 waits for its turn")
-    bar.show(move(10, 1_000_000))
-    bar.show(move(20, 5_000_000))
+    bar = Bar("node 4 waits for its turn")
+    progress = MoveBar(bar)
+    progress.show(move(10, 1_000_000))
+    progress.show(move(20, 5_000_000))
     with bar:
         pass
     shown = " ".join(capsys.readouterr().err.split())
     assert "node 4 is joining: 20 of 40 ranges, 25,000,000 rows" in shown
     assert "1.9 MiB/s, 4 s left" in shown
-    bar.show(move(40, 9_000_000, stage="switched"))
+    progress.show(move(40, 9_000_000, stage="switched"))
     with bar:
         pass
     assert "reads go to the new replicas" in capsys.readouterr().err

@@ -32,7 +32,8 @@ def bench(options: Options, json_file: str, quiet: bool) -> int:
         if json_file and json_file != "-":
             # Found out before the run rather than after it.
             Path(json_file).open("a").close()
-        with _Live(options, out, quiet) as live:
+        live = _Live(options, out, quiet)
+        with live.progress:
             outcome = run(options, live.watch)
     except (BenchError, OSError) as error:
         return refuse(f"ouro bench: {with_way_in(str(error), 'ouro bench --hosts HOST:PORT')}")
@@ -94,7 +95,7 @@ class _Live:
 
     def __init__(self, options: Options, out: Console, quiet: bool) -> None:
         self._options = options
-        self._progress = Progress(
+        self.progress = Progress(
             TextColumn("{task.description:>8}"),
             BarColumn(12),
             TextColumn("{task.fields[figures]}"),
@@ -105,16 +106,9 @@ class _Live:
         )
         self._tasks: dict[str, int] = {}
 
-    def __enter__(self) -> _Live:
-        self._progress.start()
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self._progress.stop()
-
     def watch(self, phase: PhaseResult, second: Second) -> None:
         """See ``run.Watch``."""
-        progress = self._progress
+        progress = self.progress
         if phase.name not in self._tasks:
             self._tasks[phase.name] = progress.add_task(phase.name, total=self._total(phase.name), figures="")
         task = progress.tasks[self._tasks[phase.name]]

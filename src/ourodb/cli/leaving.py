@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ourodb.cli.admin import AdminError, NoAnswerError, ask, change
+from ourodb.cli.console import Bar
 from ourodb.cli.folding import nodes_are, say_result
 from ourodb.cli.move_bar import MoveBar
 
@@ -86,7 +87,8 @@ def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> boo
     """
     has_begun = False
     idle_since = answered = time.monotonic()
-    with MoveBar(f"node {node} waits for its turn") as bar:
+    with Bar(f"node {node} waits for its turn") as bar:
+        progress = MoveBar(bar)
         while True:
             try:
                 report = ask(addresses, "/status")
@@ -114,5 +116,5 @@ def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> boo
             if member["movement"] is None and (has_begun or now - idle_since > IDLE_SECONDS_MAX):
                 return False
             if move is not None and node in move["nodes"]:
-                bar.show(move)
+                progress.show(move)
             time.sleep(POLL_SECONDS)

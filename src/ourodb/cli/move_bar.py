@@ -6,33 +6,18 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from rich.console import Console
-
 from ourodb.cli.console import Bar, size
 from ourodb.cli.status import told
 
 
 class MoveBar:
-    """A move's progress bar, drawn while the context is entered."""
+    """Shows a move's progress on a bar."""
 
-    def __init__(self, waiting: str, output: Console | None = None) -> None:
-        """Create the bar.
-
-        Args:
-            waiting: the text shown before the move begins.
-            output: as for ``Bar``.
-        """
-        self._bar = Bar(waiting, output)
+    def __init__(self, bar: Bar) -> None:
+        self._bar = bar
         self._first: tuple[float, int, int] | None = None
         self._led_ranges = 0
         """Ranges with leaders that the leaving nodes held when the bar first saw them."""
-
-    def __enter__(self) -> MoveBar:
-        self._bar.__enter__()
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self._bar.__exit__(*exc)
 
     def show(self, move: Mapping[str, Any]) -> None:
         """Update the bar from a move in the response of ``/moves``."""
@@ -45,10 +30,6 @@ class MoveBar:
         total, done = total + self._led_ranges, done + self._led_ranges - left
         pace = self._pace(total, done, copied) if move["stage"] == "copying" else ""
         self._bar.show(told(move), done, total, pace)
-
-    def end(self, text: str) -> None:
-        """The move is done: the bar is full, and has this sentence."""
-        self._bar.show(text, 1, 1)
 
     def _pace(self, total: int, done: int, copied: int) -> str:
         """Bytes a second, and seconds left, since this bar first saw the move."""

@@ -11,7 +11,7 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from ourodb.cli.admin import AdminError, ask, change
-from ourodb.cli.console import fitted, news, size
+from ourodb.cli.console import Bar, fitted, news, size
 from ourodb.cli.folding import say_result
 from ourodb.cli.move_bar import MoveBar
 
@@ -102,13 +102,14 @@ def rebalance(addresses: Sequence[str], *, wait: bool, as_json: bool) -> int:
 
 def _watch(addresses: Sequence[str]) -> bool:
     """Draw a bar until the rebalancing is over; whether it was done."""
-    with MoveBar("waits for its turn") as bar:
+    with Bar("waits for its turn") as bar:
+        progress = MoveBar(bar)
         while True:
             try:
                 report = ask(addresses, "/moves")
                 move = report["move"]
                 if move is not None and move["kind"] == "rebalance":
-                    bar.show(move)
+                    progress.show(move)
                 elif all(wish["kind"] != "rebalance" for wish in report["wishes"]):
                     ended = ask(addresses, "/operations")["ended"]
                     last = next((one for one in ended if one["kind"] == "rebalance"), None)
