@@ -288,13 +288,18 @@ def ask(
 
 
 def call_all(
-    addresses: Sequence[str], path: str, body: Mapping[str, Any] | None, *, timeout_s: float
+    addresses: Sequence[str],
+    path: str,
+    body: Mapping[str, Any] | None,
+    *,
+    timeout_s: float,
+    who: Credentials | None = None,
 ) -> dict[str, dict[str, Any] | AdminError]:
     """Send a request to several nodes in parallel, and return each one's response or error."""
 
     def call_one(address: str) -> dict[str, Any] | AdminError:
         try:
-            return call(address, path, body, timeout_s=timeout_s)
+            return call(address, path, body, timeout_s=timeout_s, who=who)
         except AdminError as error:
             return error
 

@@ -6,15 +6,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from ourodb.cli.admin import AdminError, call
+from ourodb.cli.admin import call_all
 from ourodb.cli.credentials import Credentials
 from ourodb.cli.local.layout import NodePlan
 
 LOOK_SECONDS_MAX: Final = 2.0
-THREADS_MAX: Final = 16
 
 Reports = Mapping[str, Mapping[str, Any] | None]
 """By the node's name, its answer to /status; None when it doesn't answer."""
@@ -22,15 +20,8 @@ Reports = Mapping[str, Mapping[str, Any] | None]
 
 def look(nodes: Sequence[NodePlan], who: Credentials | None = None) -> Reports:
     """Fetch /status from all nodes in parallel; ``who`` is as for ``call``."""
-
-    def status(node: NodePlan) -> Mapping[str, Any] | None:
-        try:
-            return call(node.admin, "/status", timeout_s=LOOK_SECONDS_MAX, who=who)
-        except AdminError:
-            return None
-
-    with ThreadPoolExecutor(min(len(nodes), THREADS_MAX)) as pool:
-        return dict(zip((node.name for node in nodes), pool.map(status, nodes), strict=True))
+    answers = call_all([node.admin for node in nodes], "/status", None, timeout_s=LOOK_SECONDS_MAX, who=who)
+    return {node.name: one if isinstance(one := answers[node.admin], dict) else None for node in nodes}
 
 
 def disagreement(nodes: Sequence[NodePlan], reports: Reports) -> dict[str, str]:
