@@ -12,19 +12,19 @@ import signal
 import subprocess
 import threading
 from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
 from pathlib import Path
 
-from ourodb.cli.local.process import offspring_command
+from ourodb.cli.local.process import offspring_command, start_detached
 
-_Answer = queue.SimpleQueue[subprocess.Popen[bytes] | Exception]
+_Orders = queue.SimpleQueue[tuple[Sequence[str], Path, Mapping[str, str], Future[subprocess.Popen[bytes]]]]
 
 
 class Nursery:
     """Starts processes."""
 
     def __init__(self) -> None:
-        self._orders: queue.SimpleQueue[tuple[Sequence[str], Path, Mapping[str, str], _Answer]]
-        self._orders = queue.SimpleQueue()
+        self._orders: _Orders = queue.SimpleQueue()
         self._pid = 0
 
     def start(
@@ -40,34 +40,19 @@ class Nursery:
             self._pid = os.getpid()
             self._orders = queue.SimpleQueue()
             threading.Thread(target=self._serve, args=(self._orders,), name="nursery", daemon=True).start()
-        answer: _Answer = queue.SimpleQueue()
-        self._orders.put((arguments, log, environment, answer))
-        started = answer.get()
-        if isinstance(started, Exception):
-            raise started
-        return started
+        started: Future[subprocess.Popen[bytes]] = Future()
+        command = offspring_command(signal.SIGKILL, list(map(str, arguments)))
+        self._orders.put((command, log, environment, started))
+        return started.result()
 
-    def _serve(
-        self, orders: queue.SimpleQueue[tuple[Sequence[str], Path, Mapping[str, str], _Answer]]
-    ) -> None:
+    def _serve(self, orders: _Orders) -> None:
         while True:
-            arguments, log, environment, answer = orders.get()
+            command, log, environment, started = orders.get()
             try:
-                with log.open("ab") as output:
-                    process = subprocess.Popen(
-                        offspring_command(signal.SIGKILL, list(map(str, arguments))),
-                        stdin=subprocess.DEVNULL,
-                        stdout=output,
-                        stderr=subprocess.STDOUT,
-                        env=environment,
-                        # Ctrl-C is for the tests, which then end the nodes.
-                        start_new_session=True,
-                    )
+                started.set_result(start_detached(command, log, environment))
             except Exception as error:
                 # The caller waits for the outcome, and this thread must live on for later callers.
-                answer.put(error)
-            else:
-                answer.put(process)
+                started.set_exception(error)
 
 
 NURSERY = Nursery()

@@ -41,18 +41,24 @@ def started_at(pid: int) -> int | None:
     return None if fields[0] in "ZX" else int(fields[19])
 
 
-def start_detached(command: Sequence[str], log: Path, pid_file: Path) -> subprocess.Popen[bytes]:
-    """Start a process that goes on without us, in a session of its own, and note which it is."""
+def start_detached(
+    command: Sequence[str], log: Path, environment: Mapping[str, str] | None = None
+) -> subprocess.Popen[bytes]:
+    """Start a process in a session of its own, which Ctrl-C doesn't reach; what it prints is added to the log."""
     with log.open("ab") as output:
-        process = subprocess.Popen(
+        return subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
+            env=environment,
             start_new_session=True,
         )
-    pid_file.write_text(f"{process.pid} {started_at(process.pid) or 0}\n")
-    return process
+
+
+def note(pid_file: Path, pid: int) -> None:
+    """Write down which process this is."""
+    pid_file.write_text(f"{pid} {started_at(pid) or 0}\n")
 
 
 def running(pid_file: Path) -> int | None:

@@ -21,6 +21,7 @@ from ourodb.cli.local.process import (
     end,
     last_lines,
     listener,
+    note,
     running,
     start_detached,
     wait_for_end,
@@ -149,7 +150,8 @@ class LocalRing:
         command = [*self.plan.command(self.folder, node), *more]
         try:
             self._log_starts[node.name] = log.stat().st_size if log.exists() else 0
-            self._started[node.name] = start_detached(command, log, self.pid_file(node))
+            process = self._started[node.name] = start_detached(command, log)
+            note(self.pid_file(node), process.pid)
         except OSError as error:
             raise LayoutError(f"{node.name} can't be started: {error.strerror} ({log})") from error
 
