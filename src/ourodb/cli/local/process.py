@@ -11,7 +11,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_address
 from pathlib import Path
@@ -24,7 +23,6 @@ WAS_REMOVED: Final = 3
 PYTHON: Final = (sys.executable, "-P")
 """This interpreter; ``-P``: whatever lies in the working directory is not imported."""
 
-POLL_S: Final = 0.01
 TAIL_BYTES: Final = 8192
 LISTENING: Final = "0A"
 COMMAND_CHARACTERS_MAX: Final = 120
@@ -80,16 +78,6 @@ def end(pid_file: Path, number: int) -> bool:
     except ProcessLookupError:
         return False
     return True
-
-
-def wait_for_end(pid_files: Sequence[Path], timeout_s: float) -> list[Path]:
-    """Wait until these have ended; returns those that haven't."""
-    until = time.monotonic() + timeout_s
-    while left := [path for path in pid_files if running(path) is not None]:
-        if time.monotonic() >= until:
-            return left
-        time.sleep(POLL_S)
-    return []
 
 
 def last_lines(log: Path, count: int = 5, *, start: int = 0) -> list[str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import fcntl
 import signal
 import subprocess
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -24,7 +25,6 @@ from ourodb.cli.local.process import (
     note,
     running,
     start_detached,
-    wait_for_end,
     who_listens,
 )
 from ourodb.cli.local.residents import called
@@ -32,6 +32,7 @@ from ourodb.config import expanded
 from ourodb.net.contact import read_contact
 
 LOCK: Final = ".lock"
+POLL_S: Final = 0.01
 
 
 class LocalRing:
@@ -181,12 +182,14 @@ class LocalRing:
     def stop(self, nodes: Sequence[NodePlan], *, kill: bool, timeout_s: float) -> list[NodePlan]:
         """Stop the nodes' processes, and return the nodes that haven't exited in time."""
         number = signal.SIGKILL if kill else signal.SIGTERM
-        asked = {self.pid_file(node): node for node in nodes if end(self.pid_file(node), number)}
-        left = wait_for_end(list(asked), timeout_s)
-        for path in asked:
-            if path not in left:
-                path.unlink(missing_ok=True)
-        return [asked[path] for path in left]
+        asked = [node for node in nodes if end(self.pid_file(node), number)]
+        until = time.monotonic() + timeout_s
+        while (left := [node for node in asked if self.pid(node)]) and time.monotonic() < until:
+            time.sleep(POLL_S)
+        for node in asked:
+            if node not in left:
+                self.pid_file(node).unlink(missing_ok=True)
+        return left
 
 
 def ring_that_listens(address: str, port: int) -> str | None:
