@@ -32,11 +32,11 @@ from ourodb.cli.credentials import CA, current
 from ourodb.cli.folding import refuse, say, say_json, say_result
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
-from ourodb.cli.local.layout import DEFAULT_FOLDER, LayoutError, NodePlan, RingPlan
+from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.cli.local.numbers import chosen, numbers_of
 from ourodb.cli.local.process import WAS_REMOVED
 from ourodb.cli.local.residents import residents
-from ourodb.cli.local.ring import LocalRing, how_to_start, shown
+from ourodb.cli.local.ring import LocalRing, data_option, how_to_start, shown
 from ourodb.cli.serve import parser
 from ourodb.config import Config, expanded, load
 from ourodb.errors import ConfigurationProblem
@@ -133,7 +133,7 @@ def checked(folder: Path, asked: Asked) -> LocalRing:
     path = expanded(folder)
     ring = LocalRing(folder, planned(path, asked))
     running = [node for node in ring.nodes if ring.pid(node) is not None]
-    stop = f"stop it first: ouro down{_option(folder)}"
+    stop = f"stop it first: ouro down{data_option(folder)}"
     if asked.tls and running and not _has_own_tls(path, layout.load(path)):
         raise LayoutError(f"the ring in {shown(folder)} runs without the TLS of --tls; {stop}")
     if running and not (path / layout.SECRET).exists():
@@ -158,11 +158,6 @@ def _check_ports(ring: LocalRing, absent: Sequence[NodePlan]) -> None:
 
 def _of_cores(folder: Path) -> str:
     return f"ouro serve --cores runs the nodes in {shown(folder)}; Ctrl-C or SIGTERM stops it, and them"
-
-
-def _option(folder: Path) -> str:
-    """Return the ``--data`` option that selects this folder; empty for the default."""
-    return "" if shown(folder) == DEFAULT_FOLDER else f" --data {shown(folder)}"
 
 
 def _own_tls(folder: Path) -> tuple[str, str]:
@@ -438,7 +433,7 @@ def tell(ring: LocalRing, running: Sequence[NodePlan], seconds: float) -> None:
     """Print the running nodes, and the commands to use next."""
     output = console()
     folder = shown(ring.folder)
-    option = _option(ring.folder)
+    option = data_option(ring.folder)
     count = len(ring.nodes)
     nodes = "1 node is" if count == 1 else f"{count} nodes are"
     if len(running) == count:

@@ -10,8 +10,7 @@ from pathlib import Path
 from ourodb.cli.admin import ask
 from ourodb.cli.credentials import ask_password, current, read_password
 from ourodb.cli.folding import refuse, say_result
-from ourodb.cli.local.layout import DEFAULT_FOLDER
-from ourodb.cli.local.ring import shown
+from ourodb.cli.local.ring import data_option
 
 
 def add(addresses: Sequence[str], name: str, password: str | None, *, as_json: bool) -> int:
@@ -26,8 +25,7 @@ def add(addresses: Sequence[str], name: str, password: str | None, *, as_json: b
         return refuse("ouro user add: the password must not be empty")
     answer = ask(addresses, "/user", {"name": name, "password": chosen})
     what = "is a user now" if answer["is_new"] else "has another password now"
-    folder = shown(Path(current.folder)) if current.folder else DEFAULT_FOLDER
-    where = "" if folder == DEFAULT_FOLDER else f" --data {folder}"
+    where = data_option(Path(current.folder)) if current.folder else ""
     text = f"{name} {what}, and may do everything. Others: CREATE ROLE, in"
     say_result(answer, text, f"    ouro --user {shlex.quote(name)} shell{where}", as_json=as_json)
     return 0

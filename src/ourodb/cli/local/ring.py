@@ -210,6 +210,11 @@ def shown(folder: Path) -> str:
     return f"'{text}'" if " " in text else text
 
 
+def data_option(folder: Path) -> str:
+    """Return the ``--data`` option that selects this folder; empty for the default."""
+    return "" if shown(folder) == layout.DEFAULT_FOLDER else f" --data {shown(folder)}"
+
+
 def ring_around(data: Path) -> Path | None:
     """The folder of the ring that a node's data folder belongs to; None: to none."""
     folder = data.absolute().parent
@@ -234,4 +239,4 @@ def how_to_start(folder: Path) -> str:
         addresses = [node.address for node in plan.nodes]
         apart = f" --core-addresses {','.join(addresses)}" if len(set(addresses)) > 1 else ""
         return f"ouro serve --cores {len(plan.nodes)}{apart} --data {shown(folder)} ..."
-    return "ouro up" if shown(folder) == layout.DEFAULT_FOLDER else f"ouro up --data {shown(folder)}"
+    return f"ouro up{data_option(folder)}"
