@@ -99,19 +99,12 @@ class Output(ABC):
         self.has_begun = True
 
     @abstractmethod
-    def end(self) -> None:
-        """Finish the output after the last page."""
-
-    @abstractmethod
     def _lines(self, rows: Sequence[Row]) -> list[str]:
         """The lines of a page."""
 
 
 class JsonLines(Output):
     """Prints each row as one line with a JSON object."""
-
-    def end(self) -> None:
-        """Nothing: what follows the last object is the next statement's."""
 
     def _lines(self, rows: Sequence[Row]) -> list[str]:
         names = [json.dumps(name, ensure_ascii=False) + ": " for name in self._names]
@@ -128,9 +121,6 @@ class JsonLines(Output):
 
 class Csv(Output):
     """Prints the column names, then the rows. A null is an empty field, an empty text is two quotes."""
-
-    def end(self) -> None:
-        """Nothing, as above."""
 
     def _lines(self, rows: Sequence[Row]) -> list[str]:
         lines = [] if self.has_begun else [",".join(map(self._name, self._names))]
@@ -179,6 +169,7 @@ class Table(Output):
         self._expanded = expanded
 
     def end(self) -> None:
+        """Print the number of rows, after the last page."""
         self._file.write(f"\n({self.row_count:,} row{'' if self.row_count == 1 else 's'})\n")
 
     def _lines(self, rows: Sequence[Row]) -> list[str]:

@@ -32,15 +32,10 @@ class ConnectionLost(Exception):
 
 @dataclass
 class Settings:
-    """The settings that apply to every statement.
-
-    Attributes:
-        page_rows: the page size.
-    """
+    """The settings that apply to every statement."""
 
     consistency: Consistency = Consistency.LOCAL_QUORUM
     serial_consistency: Consistency = Consistency.SERIAL
-    page_rows: int = PAGE_ROWS
     is_traced: bool = False
 
 
@@ -99,7 +94,7 @@ class Session:
             settings.consistency,
             False,
             [],
-            page_size=settings.page_rows,
+            page_size=PAGE_ROWS,
             paging_state=paging_state,
             serial_consistency=settings.serial_consistency,
         )

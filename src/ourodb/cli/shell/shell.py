@@ -51,14 +51,13 @@ class Shell:
     """One run of ``ouro shell``.
 
     Attributes:
-        is_interactive: the shell prompts a user for statements, and before each further screen of rows.
         is_schema_new: a statement may have changed the schema's names.
         has_failed: a statement was refused.
     """
 
     def __init__(self, session: Session, asked: Asked, *, is_interactive: bool) -> None:
+        """``is_interactive``: the shell prompts a user for statements, and before each further screen of rows."""
         self.session = session
-        self.is_interactive = is_interactive
         self.is_schema_new = True
         self.has_failed = False
         screen_rows = SCREEN_ROWS if is_interactive else 0
@@ -75,9 +74,9 @@ class Shell:
             f"Connected to {cluster} at {host}:{port}: CQL of Cassandra {version}; ouro {__version__}."
         )
 
-    def run_text(self, text: str, name: str = "") -> None:
-        """Run the statements of a text; ``name`` is its file's name for error messages."""
-        self._run_parts([text], name)
+    def run_text(self, text: str) -> None:
+        """Run the statements of a text."""
+        self._run_parts([text], "")
 
     def run_file(self, path: str) -> None:
         """Run the statements of a file.
@@ -150,7 +149,7 @@ class Shell:
             output = output or self._output(columns)
             if not self._show(output, page.message.rows, page.message.metadata.paging_state is not None):
                 break
-        if output is not None:
+        if isinstance(output, Table):
             output.end()
         sys.stdout.flush()
         if tracing_id is not None:
