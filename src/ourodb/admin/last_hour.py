@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final
 
+from ourodb.admin.metrics import quantile_ms, tallies_of
 from ourodb.node import Node
 from ourodb.observe.metrics import Tally
 from ourodb.ports import MS_NS
@@ -17,7 +18,6 @@ SAMPLE_MS: Final = 2_000
 SAMPLES_PER_POINT: Final = 15
 POINT_MS: Final = SAMPLE_MS * SAMPLES_PER_POINT
 HOUR_MS: Final = 3_600_000
-SLOWEST_PART: Final = 0.01
 
 
 class LastHour:
@@ -71,25 +71,14 @@ class LastHour:
             "ring_requests_per_s": round(requests, 2),
             "ring_mean_ms": round(taken_ms / requests, 3) if requests else None,
             "node_requests_per_s": round(own, 2),
-            "node_p99_ms": _all_but_slowest_ms(counts),
+            "node_p99_ms": round(quantile_ms(counts, 0.99), 3) if own else None,
         }
         self._points.append((now_ms, point))
         self._counted, self._counted_ms, self._samples = counted, now_ms, []
 
     def _count(self) -> Tally:
         """Return the sum of all the node's tallies since its start."""
-        schema, whole = self._node.view.schema, Tally()
-        tallies = self._node.processor.tallies.all(lambda *named: schema.table(*named) is not None)
-        for tally in tallies.values():
+        whole = Tally()
+        for tally in tallies_of(self._node).values():
             whole.take(tally)
         return whole
-
-
-def _all_but_slowest_ms(counts: list[int]) -> float | None:
-    """Return the 99th percentile of a tally's latencies, rounded up to its bucket's bound."""
-    left = sum(counts) * SLOWEST_PART
-    for step in reversed(range(len(counts))):
-        left -= counts[step]
-        if left < 0:
-            return round(float(2 ** (step / 2)) / MS_NS, 3)
-    return None

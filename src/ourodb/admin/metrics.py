@@ -21,7 +21,7 @@ from ourodb.net.clients import ClientServer
 from ourodb.net.peers import PeerTransport
 from ourodb.node import Node
 from ourodb.observe.metrics import ERROR_NAMES, STEPS, VERBS, VERBS_OF_TABLES, Place, Tally
-from ourodb.ports import NodeId
+from ourodb.ports import MS_NS, NodeId
 from ourodb.schema.model import Schema, Table
 from ourodb.storage.rocks import DataFile, RocksStore
 
@@ -75,7 +75,7 @@ def exposition(
     """
     schema = node.view.schema
     collected = [*_singles(node, store, clients, transport, disk), *_labelled(node)]
-    tallies = node.processor.tallies.all(lambda keyspace, table: schema.table(keyspace, table) is not None)
+    tallies = tallies_of(node)
     tables_max = node.config.tables_measured
 
     def text() -> bytes:
@@ -88,6 +88,22 @@ def exposition(
         return generate_latest(_Collected(families)) + requests.encode()
 
     return text
+
+
+def tallies_of(node: Node) -> dict[Place, Tally]:
+    """Return a node's tallies since its start; those of dropped tables are in the shared ones."""
+    schema = node.view.schema
+    return node.processor.tallies.all(lambda keyspace, table: schema.table(keyspace, table) is not None)
+
+
+def quantile_ms(counts: Sequence[int], share: float) -> float:
+    """Return the latency that this share of a tally's requests stayed under, rounded up to a bucket's bound."""
+    left = share * sum(counts)
+    for step, count in enumerate(counts):
+        left -= count
+        if count and left <= 0:
+            return float(2 ** (step / 2) / MS_NS)
+    return 0.0
 
 
 class _Collected:

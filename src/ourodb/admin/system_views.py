@@ -9,10 +9,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from uuid import UUID
 
-from ourodb.admin.metrics import sized_tables
+from ourodb.admin.metrics import quantile_ms, sized_tables, tallies_of
 from ourodb.node import Node
 from ourodb.observe.metrics import CONDITIONAL_WRITE, READ, SCAN, SERIAL_READ, WRITE, Tally
-from ourodb.ports import MS_NS
 from ourodb.schema.index_classes import IndexKind, kind_of
 from ourodb.schema.model import Table
 from ourodb.schema.virtual import Row, row_of
@@ -47,13 +46,9 @@ class Monitoring:
 
     def _latencies(self, *verbs: str) -> Values:
         """Yield, per table, the latency of the requests that this node coordinated."""
-        schema = self._node.view.schema
-        tallies = self._node.processor.tallies.all(
-            lambda keyspace, table: bool(schema.table(keyspace, table))
-        )
         seconds = self._node.ports.clock.monotonic_ns() / 1e9 - self._since_s
         found: dict[tuple[str, str], Tally] = {}
-        for (verb, keyspace, table), tally in tallies.items():
+        for (verb, keyspace, table), tally in tallies_of(self._node).items():
             if verb in verbs and table:
                 found.setdefault((keyspace, table), Tally()).take(tally)
         for (keyspace, table), tally in found.items():
@@ -62,9 +57,9 @@ class Monitoring:
                 "keyspace_name": keyspace,
                 "table_name": table,
                 "count": count,
-                "max_ms": _quantile_ms(tally, 1),
-                "p50th_ms": _quantile_ms(tally, 0.5),
-                "p99th_ms": _quantile_ms(tally, 0.99),
+                "max_ms": quantile_ms(tally.counts, 1),
+                "p50th_ms": quantile_ms(tally.counts, 0.5),
+                "p99th_ms": quantile_ms(tally.counts, 0.99),
                 "per_second": count / seconds if seconds else 0.0,
             }
 
@@ -144,13 +139,3 @@ class Monitoring:
                 "kind": "view build" if build["is_view"] else "secondary index build",
                 "unit": "ranges",
             }
-
-
-def _quantile_ms(tally: Tally, share: float) -> float:
-    """Return the latency that this share of the requests stayed under, rounded up to a bucket's bound."""
-    left = share * sum(tally.counts)
-    for step, count in enumerate(tally.counts):
-        left -= count
-        if count and left <= 0:
-            return float(2 ** (step / 2) / MS_NS)
-    return 0.0
