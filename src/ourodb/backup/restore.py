@@ -157,113 +157,70 @@ class Restoring:
     def bring_keyspace(self, body: bytes, done: OnRestored) -> None:
         """Create a keyspace with its types and tables, or find the existing one.
 
-        ``done`` gets ``created`` (bool), ``incarnations`` by table, ``warnings``, and unless the keyspace was just
-        created, ``exists`` (bool). If tables are matched by name, it also gets the keyspace's ``definition`` here
-        (base64), the ``tables_there`` before, and ``latest_us``, the highest timestamp that a row may have (None: no
-        limit).
+        ``done`` gets ``created`` and ``exists`` (it was there before), ``incarnations`` by table, and ``warnings``. If
+        tables are matched by name, it also gets the keyspace's ``definition`` here (base64), the ``tables_there``
+        before, and ``latest_us``, the highest timestamp that a row may have (None: no limit).
         """
         done = self._awaited(done)
         try:
-            asked = _decode_keyspace(body)
-            restored = keyspace_of(asked.definition)
-            present = self._metadata.view.schema.keyspaces.get(restored.name)
-            has_leaders = restored.has_leaders or (present is not None and present.has_leaders)
-            if has_leaders or (asked.by_names and present is not None):
-                self._bring_by_names(restored, present, asked, done)
-                return
-            keyspace, warnings = self._as_here(restored, asked)
-            self._check_level(keyspace, level_of(asked.consistency))
+            self._bring(_decode_keyspace(body), done)
         except (msgspec.DecodeError, StoreDamaged) as error:
             done(InvalidRequest(f"the keyspace can't be read: {error}"))
-            return
         except OuroError as error:
             done(error)
-            return
-        exists = keyspace.name in self._metadata.view.schema.keyspaces
-        if asked.check_only or exists:
-            done({**_answer(keyspace, created=False, warnings=warnings), "exists": exists})
-            return
 
-        def submitted(outcome: Applied | OuroError) -> None:
-            if isinstance(outcome, OuroError):
-                done(outcome)
-                return
-            created = outcome.view.schema.keyspaces.get(keyspace.name)
-            if created is None:
-                done(InvalidRequest(f"keyspace {keyspace.name} was dropped as soon as it was made"))
-                return
-            done(_answer(created, created=True, warnings=[*warnings, *outcome.warnings]))
-
-        self._metadata.submit(RestoreKeyspace(keyspace.name, definition_of(keyspace)), submitted)
-
-    def _as_here(self, keyspace: Keyspace, asked: BringKeyspace) -> tuple[Keyspace, list[str]]:
-        """Return the keyspace as it is or would be in this cluster, and warnings.
-
-        Raises:
-            RequestError: it can't be restored here.
-        """
-        view = self._metadata.view
-        if is_system_keyspace(keyspace.name):
-            raise InvalidRequest(f"keyspace {keyspace.name} belongs to the system")
-        present = view.schema.keyspaces.get(keyspace.name)
-        if present is None:
-            replication, warnings = resolved_replication(keyspace, asked.replication, view)
-            made = replace(keyspace, replication=replication)
-            self._check_made(made)
-            return made, warnings
-        if not asked.add:
-            raise _already_there(keyspace.name)
-        check_same(present, keyspace)
-        if asked.replication is None:
-            return present, []
-        return present, [f"keyspace {keyspace.name} exists; its replication stays as it is"]
-
-    def _bring_by_names(
-        self, restored: Keyspace, present: Keyspace | None, asked: BringKeyspace, done: OnRestored
-    ) -> None:
-        """Create the missing parts of a keyspace with ordinary CQL statements.
+    def _bring(self, asked: BringKeyspace, done: OnRestored) -> None:
+        """Make the keyspace as it was, in one change; or by names, its missing parts with ordinary CQL statements.
 
         Raises:
             RequestError: that is impossible, or the existing tables don't fit the rows; nothing was created.
         """
-        view, name = self._metadata.view, restored.name
-        if is_system_keyspace(name):
-            raise InvalidRequest(f"keyspace {name} belongs to the system")
-        warnings: list[str] = []
-        if present is None:
-            replication, warnings = resolved_replication(restored, asked.replication, view)
-            restored = replace(restored, replication=replication)
-        elif not (asked.add or asked.by_names):
-            raise _already_there(name)
-        elif asked.replication is not None:
-            warnings = [f"keyspace {name} exists; its replication stays as it is"]
-        after, changes = self._changes(view, missing_from(present, restored))
-        made = after.schema.keyspaces[name]
-        check_fits(made, restored)
-        if made.has_leaders:
-            self._check_leaders(after, made, level_of(asked.consistency))
+        view = self._metadata.view
+        restored, warnings = _as_here(keyspace_of(asked.definition), asked, view)
+        name = restored.name
+        present = view.schema.keyspaces.get(name)
+        by_names = restored.has_leaders or (present is not None and (present.has_leaders or asked.by_names))
+        if by_names:
+            view, changes = self._changes(view, missing_from(present, restored))
+            planned = view.schema.keyspaces[name]
+            check_fits(planned, restored)
+        elif present is None:
+            self._check_made(restored)
+            planned, changes = restored, deque([RestoreKeyspace(name, definition_of(restored))])
         else:
-            self._check_level(made, level_of(asked.consistency))
+            check_same(present, restored)
+            planned, changes = present, deque()
+        if planned.has_leaders:
+            self._check_leaders(view, planned, level_of(asked.consistency))
+        else:
+            self._check_level(planned, level_of(asked.consistency))
 
-        def tell(made: Keyspace, *, created: bool) -> None:
-            definition = base64.b64encode(definition_of(made)).decode()
-            latest_us = self._ports.clock.wall_us() if made.has_leaders else None
-            answer = _answer(made, created=created, warnings=warnings)
-            answer["tables_there"] = [] if present is None else list(present.tables)
-            done({**answer, "exists": present is not None, "definition": definition, "latest_us": latest_us})
+        def tell(made: Keyspace) -> None:
+            answer: dict[str, Any] = {
+                "created": present is None and not asked.check_only,
+                "exists": present is not None,
+                "incarnations": {table.name: table.incarnation for table in made.tables.values()},
+                "warnings": warnings,
+            }
+            if by_names:
+                answer["tables_there"] = [] if present is None else list(present.tables)
+                answer["definition"] = base64.b64encode(definition_of(made)).decode()
+                answer["latest_us"] = self._ports.clock.wall_us() if made.has_leaders else None
+            done(answer)
 
         def submitted(outcome: Applied | OuroError) -> None:
             if isinstance(outcome, OuroError):
                 done(outcome)
             elif changes:
                 self._metadata.submit(changes.popleft(), submitted)
-            elif (now := outcome.view.schema.keyspaces.get(name)) is None:
+            elif (made := outcome.view.schema.keyspaces.get(name)) is None:
                 done(InvalidRequest(f"keyspace {name} was dropped as soon as it was made"))
             else:
-                tell(now, created=present is None)
+                warnings.extend(outcome.warnings)
+                tell(made)
 
         if asked.check_only or not changes:
-            tell(made, created=False)
+            tell(planned)
         else:
             self._metadata.submit(changes.popleft(), submitted)
 
@@ -464,6 +421,29 @@ class _Batch:
             self._done(self._failure if self._failure is not None else {"mutations": self._count})
 
 
+def _as_here(keyspace: Keyspace, asked: BringKeyspace, view: ClusterView) -> tuple[Keyspace, list[str]]:
+    """Return the snapshot's keyspace, if it is new here with the replication that it gets, and warnings.
+
+    Raises:
+        RequestError: it can't be restored here.
+    """
+    name = keyspace.name
+    if is_system_keyspace(name):
+        raise InvalidRequest(f"keyspace {name} belongs to the system")
+    if name not in view.schema.keyspaces:
+        replication, warnings = resolved_replication(keyspace, asked.replication, view)
+        return replace(keyspace, replication=replication), warnings
+    if not (asked.add or asked.by_names):
+        raise AlreadyExists(
+            name,
+            message=f"the cluster has a keyspace {name}; drop it, or restore under another name with --keyspace"
+            f" {name}=NEW, or, if an earlier restore made it, add to it with --merge",
+        )
+    if asked.replication is None:
+        return keyspace, []
+    return keyspace, [f"keyspace {name} exists; its replication stays as it is"]
+
+
 def resolved_replication(
     keyspace: Keyspace, asked: Mapping[str, str] | None, view: ClusterView
 ) -> tuple[Replication, list[str]]:
@@ -500,19 +480,3 @@ def _too_few(keyspace: Keyspace, error: Unavailable, options: str) -> InvalidReq
         f"keyspace {keyspace.name}: {error.message}, {error.alive} of {error.required} replicas are up; start the"
         f" others, or restore with another {options}"
     )
-
-
-def _already_there(name: str) -> AlreadyExists:
-    return AlreadyExists(
-        name,
-        message=f"the cluster has a keyspace {name}; drop it, or restore under another name with --keyspace"
-        f" {name}=NEW, or, if an earlier restore made it, add to it with --merge",
-    )
-
-
-def _answer(keyspace: Keyspace, *, created: bool, warnings: list[str]) -> dict[str, Any]:
-    return {
-        "created": created,
-        "incarnations": {name: table.incarnation for name, table in keyspace.tables.items()},
-        "warnings": warnings,
-    }
