@@ -60,7 +60,6 @@ from ourodb.backup.snapshot import (
 from ourodb.cluster.identity import note_asked
 from ourodb.config import HOST_NAME, Config, expanded
 from ourodb.cql.syntax.parser import parse
-from ourodb.cql.wire.connection import ServerConnection
 from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError, StoreError, YetToHandOver
 from ourodb.machine import memory_limit_bytes
 from ourodb.net.acceptance import Acceptance
@@ -95,7 +94,6 @@ from ourodb.schema.snapshot import encode_schema
 from ourodb.schema.virtual import ClientInfo
 from ourodb.secret import make_secret, new_secret, read_secret, secret_of
 from ourodb.session.access.logins import password_of_nodes
-from ourodb.session.dispatch import ServedSession
 from ourodb.storage.rocks import RocksStore
 from ourodb.trust import Trust
 
@@ -150,7 +148,6 @@ class Daemon:
         self.config = config
         self.loop = loop
         self.ended: asyncio.Future[None] = loop.create_future()
-        self.admin_port = config.admin_port
         self.peer_port = config.peer_port
         self.turned_away = TurnedAway(config.seeds)
         self.passes = Passes(loop)
@@ -158,7 +155,7 @@ class Daemon:
         # Clients are answered after that, so a request is in the audit log before its client gets the response.
         self.passes.add_flusher(self.audit.flush)
         self.scheduler = LoopScheduler(loop)
-        self.clients = ClientServer(loop, self.passes, self._open_session)
+        self.clients = ClientServer(loop, self.passes, lambda *client: self.node.open_session(*client))
         self.tls = self.clients.tls = tls_of(config)
         if config.auth == "password":
             self.clients.authenticator = AUTHENTICATOR
@@ -399,9 +396,6 @@ class Daemon:
         if self._parting is None:
             self._parting = asyncio.ensure_future(part(self.clients))
         return self._parting
-
-    def _open_session(self, connection: ServerConnection, peer: Address, wake: Any) -> ServedSession:
-        return self.node.open_session(connection, peer, wake)
 
     def _keep_secret(self, secret: bytes) -> None:
         """Save the secret that this node generated because it was given none.
@@ -785,14 +779,13 @@ async def _serve(config: Config) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stopped.set)
     daemon = Daemon(config, loop)
+    waiting = asyncio.ensure_future(stopped.wait())
     try:
         starting = asyncio.ensure_future(daemon.start())
-        waiting = asyncio.ensure_future(stopped.wait())
         await asyncio.wait((starting, waiting), return_when=asyncio.FIRST_COMPLETED)
         if not starting.done():
             starting.cancel()
             return 0
-        waiting.cancel()
         starting.result()
         Garbage(daemon.scheduler, lambda: len(daemon.node.slicer) > 0).start()
         sys.stdout.write(
@@ -805,12 +798,11 @@ async def _serve(config: Config) -> int:
             # The node has served no client before. Scripts may take the first line for the ready one.
             log.info(NOT_COMPILED)
         daemon.admin.start()
-        waiting = asyncio.ensure_future(stopped.wait())
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
-        waiting.cancel()
         if daemon.ended.done():
             daemon.ended.result()
     finally:
+        waiting.cancel()
         await daemon.stop()
     return 0
 
