@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from ourodb.cli import admin, leaving, metadata
+from ourodb.cli import admin, leaving, metadata, operations
 from ourodb.cli.application import application
 
 pytestmark = pytest.mark.slow
@@ -90,9 +90,10 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
     for module in (admin, metadata):
         monkeypatch.setattr(module, "call", call)
-    monkeypatch.setattr(leaving, "POLL_SECONDS", 0.01)
+    for module in (admin, leaving):
+        monkeypatch.setattr(module, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(leaving, "IDLE_SECONDS_MAX", 0.2)
-    monkeypatch.setattr(leaving, "SILENCE_SECONDS_MAX", 0.2)
+    monkeypatch.setattr(admin, "SILENCE_SECONDS_MAX", 0.2)
 
 
 def slow(answers: dict[str, dict[str, Any]], path: str) -> Reply:
@@ -203,6 +204,16 @@ def test_who_stays_is_said_to_stay(
     node = make_node(Ring(*movements).say)
     assert leaving.leave([node.address], [3], is_dead=False, wait=True, as_json=False) == 1
     assert "node 3 stays" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("impatient")
+def test_a_rebalance_is_not_watched_for_ever_when_no_node_answers(
+    make_node: Callable[[Say], FakeNode],
+) -> None:
+    node = make_node(partial(slow, {**QUIET, "/rebalance": {"nodes": [2], "ratio": 1.5}}))
+    with pytest.raises(admin.NoAnswerError):
+        operations.rebalance([node.address], wait=True, as_json=True)
+    assert node.seen[-1] == ("/moves", None)
 
 
 @pytest.mark.parametrize("address", ["a..b:7070", "localhost:²", f"{'a' * 70}.example:7070"])

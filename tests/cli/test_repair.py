@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from tests.harness.nodes import free_port
 
-from ourodb.cli import repair
+from ourodb.cli import admin, repair
 from ourodb.cli.admin import NoAnswerError
 
 pytestmark = pytest.mark.slow
 
 
 def test_it_gives_up_when_no_node_answers_any_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(repair, "SILENCE_SECONDS_MAX", 0)
+    monkeypatch.setattr(admin, "SILENCE_SECONDS_MAX", 0)
     with pytest.raises(NoAnswerError):
         repair._watch(
             [f"127.0.0.1:{free_port()}"], {"keyspace": None, "waits": "rows change hands", "nodes": {}}

@@ -14,6 +14,7 @@ import json
 import os
 import re
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -32,6 +33,9 @@ DEFAULT_ADMIN: Final = "127.0.0.1:7070"
 ANSWER_SECONDS_MAX: Final = 10.0
 CHANGE_SECONDS_MAX: Final = 30.0
 """Long enough for a change to reach every node, or for the node to learn where it hasn't."""
+SILENCE_SECONDS_MAX: Final = 60.0
+"""A command stops watching an operation when no node has reported on it for this long."""
+POLL_SECONDS: Final = 0.5
 UNAUTHORIZED: Final = 401
 
 PORT: Final = re.compile(r"[0-9]{1,5}")
@@ -285,6 +289,22 @@ def ask(
         AdminError: as ``call``; if no node responds, the message names the options that choose one.
     """
     return _first(addresses, path, body, timeout_s)[1]
+
+
+def ask_patiently(addresses: Sequence[str], path: str, *, may_end: bool = False) -> dict[str, Any]:
+    """Fetch a report on an operation that goes on while the nodes are busy or away. Raises as ``ask``, after a while.
+
+    Args:
+        may_end: the operation stops the node that is asked, so its silence is raised at once.
+    """
+    until = time.monotonic() + SILENCE_SECONDS_MAX
+    while True:
+        try:
+            return ask(addresses, path)
+        except AdminError as error:
+            if time.monotonic() > until or (may_end and isinstance(error, NoAnswerError)):
+                raise
+        time.sleep(POLL_SECONDS)
 
 
 def call_all(

@@ -8,18 +8,13 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from ourodb.cli.admin import AdminError, NoAnswerError, ask, change
+from ourodb.cli.admin import POLL_SECONDS, AdminError, NoAnswerError, ask_patiently, change
 from ourodb.cli.console import Bar
 from ourodb.cli.folding import nodes_are, say_result
 from ourodb.cli.move_bar import MoveBar
 
-POLL_SECONDS = 0.5
-
 IDLE_SECONDS_MAX = 15.0
 """Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""
-
-SILENCE_SECONDS_MAX = 60.0
-"""The command stops watching when no node has responded for this long."""
 
 
 def leave(
@@ -86,23 +81,17 @@ def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> boo
         AdminError: no node responds for a while, so the outcome is unknown.
     """
     has_begun = False
-    idle_since = answered = time.monotonic()
+    idle_since = time.monotonic()
     with Bar(f"node {node} waits for its turn") as bar:
         progress = MoveBar(bar)
         while True:
             try:
-                report = ask(addresses, "/status")
-            except NoAnswerError as error:
-                if is_asked:
+                report = ask_patiently(addresses, "/status", may_end=is_asked)
+            except AdminError as error:
+                if is_asked and isinstance(error, NoAnswerError):
                     return True
-                if time.monotonic() - answered > SILENCE_SECONDS_MAX:
-                    raise AdminError(f"whether node {node} has left can't be told: {error}") from error
-                time.sleep(POLL_SECONDS)
-                continue
-            except AdminError:
-                time.sleep(POLL_SECONDS)
-                continue
-            now = answered = time.monotonic()
+                raise AdminError(f"whether node {node} has left can't be told: {error}") from error
+            now = time.monotonic()
             member = next((one for one in report["members"] if one["id"] == node), None)
             if member is None:
                 return True

@@ -10,12 +10,10 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import AdminError, ask, change
+from ourodb.cli.admin import POLL_SECONDS, ask_patiently, change
 from ourodb.cli.console import Bar, fitted, news, size
 from ourodb.cli.folding import say_result
 from ourodb.cli.move_bar import MoveBar
-
-POLL_SECONDS = 0.5
 
 COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "how it stands")
 
@@ -101,20 +99,16 @@ def rebalance(addresses: Sequence[str], *, wait: bool, as_json: bool) -> int:
 
 
 def _watch(addresses: Sequence[str]) -> bool:
-    """Draw a bar until the rebalancing is over; whether it was done."""
+    """Draw a bar until the rebalancing is over; whether it was done. Raises as ``ask_patiently``."""
     with Bar("waits for its turn") as bar:
         progress = MoveBar(bar)
         while True:
-            try:
-                report = ask(addresses, "/moves")
-                move = report["move"]
-                if move is not None and move["kind"] == "rebalance":
-                    progress.show(move)
-                elif all(wish["kind"] != "rebalance" for wish in report["wishes"]):
-                    ended = ask(addresses, "/operations")["ended"]
-                    last = next((one for one in ended if one["kind"] == "rebalance"), None)
-                    return last is None or bool(last["is_done"])
-            except AdminError:
-                # It is busy, or away; the move goes on without it.
-                pass
+            report = ask_patiently(addresses, "/moves")
+            move = report["move"]
+            if move is not None and move["kind"] == "rebalance":
+                progress.show(move)
+            elif all(wish["kind"] != "rebalance" for wish in report["wishes"]):
+                ended = ask_patiently(addresses, "/operations")["ended"]
+                last = next((one for one in ended if one["kind"] == "rebalance"), None)
+                return last is None or bool(last["is_done"])
             time.sleep(POLL_SECONDS)

@@ -11,11 +11,9 @@ from typing import Any, Final
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import ask, change
+from ourodb.cli.admin import POLL_SECONDS, ask, change
 from ourodb.cli.console import console, fitted, news, sentence, size
 from ourodb.cli.folding import say_result
-
-LOOK_SECONDS: Final = 0.5
 
 ON_THEIR_WAY: Final = 16
 """Log entries by which a replica of a busy range may lag without being shown as behind."""
@@ -121,7 +119,7 @@ def move(
         with console(sys.stderr).status(f"range {number} is on its way from node {giver} to node {receiver}"):
             one = _range(addresses, number)
             while one is not None and one["moves_to"]:
-                time.sleep(LOOK_SECONDS)
+                time.sleep(POLL_SECONDS)
                 one = _range(addresses, number)
         answer["is_there"] = one is not None and any(copy["node"] == receiver for copy in one["copies"])
     if not waits:

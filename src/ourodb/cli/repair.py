@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 
-from ourodb.cli.admin import AdminError, NoAnswerError, ask, call, first_up
+from ourodb.cli.admin import POLL_SECONDS, AdminError, ask_patiently, call, first_up
 from ourodb.cli.console import Bar
 from ourodb.cli.folding import nodes_are, say_result
-from ourodb.cli.leaving import SILENCE_SECONDS_MAX
-
-POLL_SECONDS: Final = 0.5
 
 
 def repair(
@@ -36,18 +33,10 @@ def _watch(addresses: Sequence[str], report: dict[str, Any]) -> dict[str, Any]:
     Raises:
         AdminError: no node answers any more; or all have been started anew, and know nothing of it.
     """
-    answered = time.monotonic()
     with Bar(f"comparing {_whose(report)}") as bar:
         while not _is_over(report):
             time.sleep(POLL_SECONDS)
-            try:
-                report = ask(addresses, "/repair")
-            except NoAnswerError:
-                if time.monotonic() - answered > SILENCE_SECONDS_MAX:
-                    raise
-                # It is busy, or away; the others go on.
-                continue
-            answered = time.monotonic()
+            report = ask_patiently(addresses, "/repair")
             if report["asked_s"] is None:
                 raise AdminError("the nodes were started anew meanwhile; ask again: ouro repair")
             done, ranges = _count(report, "done"), _count(report, "ranges")
