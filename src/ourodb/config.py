@@ -22,7 +22,10 @@ ENVIRONMENT_PREFIX = "OURO_"
 CORES_VARIABLE = f"{ENVIRONMENT_PREFIX}CORES_COMMAND"
 """Holds the command line of ``ouro serve --cores``, which its processes quote in messages to the operator."""
 OTHERS_VARIABLES = (
-    *(f"{ENVIRONMENT_PREFIX}{name}" for name in ("CONFIG", "USER", "PASSWORD", "BENCH_")),
+    *(
+        f"{ENVIRONMENT_PREFIX}{name}"
+        for name in ("CONFIG", "USER", "PASSWORD", "BENCH_", "SHELL_HISTORY", "COMPILE")
+    ),
     CORES_VARIABLE,
 )
 """Environment variables with our prefix that aren't node options."""

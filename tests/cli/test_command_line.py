@@ -14,6 +14,7 @@ from ourodb import __version__
 from ourodb.cli.application import run
 from ourodb.cli.console import console, plain_table
 from ourodb.cli.serve import parser, serve
+from ourodb.config import Config, load
 
 pytestmark = pytest.mark.slow
 
@@ -80,6 +81,11 @@ def test_a_node_that_is_told_nonsense_says_so_in_one_line(
 def test_force_takes_no_value_and_may_have_one(words: list[str], force: str | None) -> None:
     """``--cores`` gives it to its processes with one."""
     assert parser().parse_args([*words, "--replace", "3"]).force == force
+
+
+@pytest.mark.parametrize("variable", ["OURO_SHELL_HISTORY", "OURO_COMPILE"])
+def test_a_variable_of_the_shell_or_the_build_does_not_stop_a_node(variable: str) -> None:
+    assert load({}, {variable: "1"}) == Config()
 
 
 def test_a_table_in_a_file_is_as_wide_as_it_is() -> None:
