@@ -24,6 +24,13 @@ def test_version(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().out == f"OuroDB {__version__}\n"
 
 
+def test_a_group_without_its_command_shows_only_its_help(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["views"]) == 2
+    out, err = capsys.readouterr()
+    assert "verify" in out
+    assert not err
+
+
 def test_serve_is_among_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--help"]) == 0
     assert "Start a node and run it in the foreground" in capsys.readouterr().out

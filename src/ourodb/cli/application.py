@@ -48,6 +48,9 @@ def _run(arguments: Sequence[str]) -> int:
         first = f" {arguments[0]}" if arguments and not arguments[0].startswith("-") else ""
         name = f"ouro{first}" if error.ctx is None else error.ctx.command_path
         text = " ".join(error.format_message().split()).removesuffix(".")
+        if not text:
+            # A group without its command has printed its help.
+            return 2
         for machinery in ("Value error, ", "Input "):
             text = text.replace(machinery, "")
         return refuse(f"{name}: {text[:1].lower()}{text[1:]}; {name} --help shows what it takes")
