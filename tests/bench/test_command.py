@@ -146,9 +146,12 @@ def test_workloads_on_accounts_change_balances() -> None:
         session = ring.session
         session.execute(f"CREATE KEYSPACE ouro_bench WITH replication = {leaders}")
         for workload in ("transfer", "condition"):
-            code, out, err = bench(workload, *options, "--json", "-")
+            code, out, err = bench(workload, *options, "--replication=3", "--json", "-")
             assert code == 0, err
             assert workload in json.loads(out)["kinds"]
+            assert "have 1 replica; --drop --replication N" in err, (
+                "it isn't that of the keyspace that was there"
+            )
             cents = dict(session.execute("SELECT key, cents FROM ouro_bench.accounts").all())
             if workload == "transfer":
                 assert sum(cents.values()) == 10 * BALANCE != 10 * max(cents.values())

@@ -7,6 +7,7 @@ latency then counts from a request's due time. ``latency_is`` explains this in w
 
 from __future__ import annotations
 
+import json
 from dataclasses import asdict
 from typing import Any, Final
 
@@ -120,6 +121,12 @@ def render(outcome: Outcome) -> RenderableType:
             table,
             Text("Latency " + (FROM_DUE if outcome.options.rate else FROM_FREE) + ".", style="dim"),
         ]
+    factors = json.loads(outcome.server.get("replication") or "{}").values()
+    if replicas := sum(int(factor) for factor in factors if factor.isdecimal()):
+        count = "1 replica" if replicas == 1 else f"{replicas} replicas"
+        lines.append(
+            Text(f"Rows of {outcome.options.keyspace} have {count}; --drop --replication N changes that.")
+        )
     for phase in outcome.phases.values():
         lines += _remarks(phase)
     if outcome.interrupted:

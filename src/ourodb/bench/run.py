@@ -170,7 +170,7 @@ def _with_all_nodes(options: Options) -> Options:
 
 
 def prepare_schema(options: Options) -> dict[str, str]:
-    """Create the keyspace and table, and return the server's description of itself.
+    """Create the keyspace and table, and return the server's description of itself and of the keyspace's replication.
 
     Raises:
         BenchError: the server is unreachable, or refuses the schema.
@@ -183,12 +183,21 @@ def prepare_schema(options: Options) -> dict[str, str]:
         client.query(statements.keyspace)
         client.query(statements.table)
         rows = client.query("SELECT release_version, cluster_name, partitioner FROM system.local")
+        replication = ""
+        # The keyspace may be older than this run. A server that won't tell can be measured all the same.
+        with suppress(RequestError):
+            where = f"keyspace_name = '{options.keyspace.lower()}'"
+            for (cell,) in client.query(
+                f"SELECT toJson(replication) FROM system_schema.keyspaces WHERE {where}"
+            ):
+                replication = (cell or b"").decode()
     except RequestError as error:
         raise BenchError(f"the server refused the schema: {error.message}") from error
     finally:
         client.close()
     names = ("release_version", "cluster_name", "partitioner")
-    return {name: (cell or b"").decode() for row in rows for name, cell in zip(names, row, strict=True)}
+    server = {name: (cell or b"").decode() for row in rows for name, cell in zip(names, row, strict=True)}
+    return {**server, "replication": replication}
 
 
 class Crew:
