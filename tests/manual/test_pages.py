@@ -35,6 +35,7 @@ from ourodb.cli.application import UsageError, application
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.serve import parser
 from ourodb.config import load
+from ourodb.errors import ConfigurationProblem
 from ourodb.sim.__main__ import _parser as parser_of_simulator
 
 pytestmark = pytest.mark.slow
@@ -97,7 +98,7 @@ def parse(command: Any, words: list[str], outer: Any = None) -> None:
     """Read a command line as ``ouro`` does, and run nothing.
 
     Raises:
-        UsageError: it is refused.
+        UsageError, ConfigurationProblem: it is refused.
     """
     context = command.make_context(command.name, list(words), parent=outer)
     if isinstance(command, TyperGroup) and context._protected_args:
@@ -158,8 +159,9 @@ def test_what_stands_in_for_a_command_is_there() -> None:
 def refusal(words: list[str]) -> str:
     try:
         parse(OURO, [word for word in words if word not in ("--help", "--version")] or ["status"])
-    except UsageError as error:
-        return "" if ONLY_NAMED.search(error.format_message()) else str(error.format_message())
+    except (UsageError, ConfigurationProblem) as error:
+        text = error.format_message() if isinstance(error, UsageError) else str(error)
+        return "" if ONLY_NAMED.search(text) else text
     return ""
 
 
