@@ -14,6 +14,7 @@ from ourodb import __version__
 from ourodb.cli.application import run
 from ourodb.cli.console import console, plain_table
 from ourodb.cli.serve import parser, serve
+from ourodb.config import Config, load
 
 pytestmark = pytest.mark.slow
 
@@ -21,6 +22,13 @@ pytestmark = pytest.mark.slow
 def test_version(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--version"]) == 0
     assert capsys.readouterr().out == f"OuroDB {__version__}\n"
+
+
+def test_a_group_without_its_command_shows_only_its_help(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["views"]) == 2
+    out, err = capsys.readouterr()
+    assert "verify" in out
+    assert not err
 
 
 def test_serve_is_among_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
@@ -71,11 +79,7 @@ def test_what_is_wrong_takes_one_line(
 def test_a_node_that_is_told_nonsense_says_so_in_one_line(
     line: str, told: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    try:
-        code: object = serve(line.split())
-    except SystemExit as end:
-        code = end.code
-    assert code == 2
+    assert serve(line.split()) == 2
     (said,) = capsys.readouterr().err.splitlines()
     assert told in said
 
@@ -84,6 +88,11 @@ def test_a_node_that_is_told_nonsense_says_so_in_one_line(
 def test_force_takes_no_value_and_may_have_one(words: list[str], force: str | None) -> None:
     """``--cores`` gives it to its processes with one."""
     assert parser().parse_args([*words, "--replace", "3"]).force == force
+
+
+@pytest.mark.parametrize("variable", ["OURO_SHELL_HISTORY", "OURO_COMPILE"])
+def test_a_variable_of_the_shell_or_the_build_does_not_stop_a_node(variable: str) -> None:
+    assert load({}, {variable: "1"}) == Config()
 
 
 def test_a_table_in_a_file_is_as_wide_as_it_is() -> None:

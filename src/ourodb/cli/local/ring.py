@@ -9,6 +9,7 @@ from __future__ import annotations
 import fcntl
 import signal
 import subprocess
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -21,9 +22,9 @@ from ourodb.cli.local.process import (
     end,
     last_lines,
     listener,
+    note,
     running,
     start_detached,
-    wait_for_end,
     who_listens,
 )
 from ourodb.cli.local.residents import called
@@ -31,6 +32,7 @@ from ourodb.config import expanded
 from ourodb.net.contact import read_contact
 
 LOCK: Final = ".lock"
+POLL_S: Final = 0.01
 
 
 class LocalRing:
@@ -149,7 +151,8 @@ class LocalRing:
         command = [*self.plan.command(self.folder, node), *more]
         try:
             self._log_starts[node.name] = log.stat().st_size if log.exists() else 0
-            self._started[node.name] = start_detached(command, log, self.pid_file(node))
+            process = self._started[node.name] = start_detached(command, log)
+            note(self.pid_file(node), process.pid)
         except OSError as error:
             raise LayoutError(f"{node.name} can't be started: {error.strerror} ({log})") from error
 
@@ -179,12 +182,14 @@ class LocalRing:
     def stop(self, nodes: Sequence[NodePlan], *, kill: bool, timeout_s: float) -> list[NodePlan]:
         """Stop the nodes' processes, and return the nodes that haven't exited in time."""
         number = signal.SIGKILL if kill else signal.SIGTERM
-        asked = {self.pid_file(node): node for node in nodes if end(self.pid_file(node), number)}
-        left = wait_for_end(list(asked), timeout_s)
-        for path in asked:
-            if path not in left:
-                path.unlink(missing_ok=True)
-        return [asked[path] for path in left]
+        asked = [node for node in nodes if end(self.pid_file(node), number)]
+        until = time.monotonic() + timeout_s
+        while (left := [node for node in asked if self.pid(node)]) and time.monotonic() < until:
+            time.sleep(POLL_S)
+        for node in asked:
+            if node not in left:
+                self.pid_file(node).unlink(missing_ok=True)
+        return left
 
 
 def ring_that_listens(address: str, port: int) -> str | None:
@@ -203,6 +208,11 @@ def shown(folder: Path) -> str:
     here = Path.cwd()
     text = str(absolute.relative_to(here)) if absolute.is_relative_to(here) else str(absolute)
     return f"'{text}'" if " " in text else text
+
+
+def data_option(folder: Path) -> str:
+    """Return the ``--data`` option that selects this folder; empty for the default."""
+    return "" if shown(folder) == layout.DEFAULT_FOLDER else f" --data {shown(folder)}"
 
 
 def ring_around(data: Path) -> Path | None:
@@ -229,4 +239,4 @@ def how_to_start(folder: Path) -> str:
         addresses = [node.address for node in plan.nodes]
         apart = f" --core-addresses {','.join(addresses)}" if len(set(addresses)) > 1 else ""
         return f"ouro serve --cores {len(plan.nodes)}{apart} --data {shown(folder)} ..."
-    return "ouro up" if shown(folder) == layout.DEFAULT_FOLDER else f"ouro up --data {shown(folder)}"
+    return f"ouro up{data_option(folder)}"
