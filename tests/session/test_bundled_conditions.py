@@ -37,6 +37,7 @@ STATEMENTS = (
     "DELETE FROM ks.w WHERE k = ? AND c = ? IF v >= ?",
     "UPDATE ks.w SET s = ? WHERE k = ?",
 )
+QUERIES = ("SELECT * FROM ks.t", "SELECT * FROM ks.w", "SELECT * FROM ks.w WHERE v = 1")
 LEVELS = (Consistency.QUORUM, Consistency.ANY, Consistency.TWO, Consistency.SERIAL)
 
 
@@ -73,8 +74,7 @@ def responses_to_random_requests(nodes: int) -> list[tuple[int, int, bytes]]:
             streams.append(pipeline.execute(text, values, level, serial_consistency=serial))
         pipeline.send(draw)
         pipeline.wait()
-        for query in ("SELECT * FROM ks.t", "SELECT * FROM ks.w", "SELECT * FROM ks.w WHERE v = 1"):
-            streams.append(pipeline.query(query, (), Consistency.ALL))
+        streams += [pipeline.query(query, (), Consistency.ALL) for query in QUERIES]
         pipeline.send()
         pipeline.wait()
         responses += [pipeline.responses[stream] for stream in streams]
