@@ -124,6 +124,13 @@ class History:
         return Counter(operation.error for operation in self.operations if operation.error)
 
 
+def may_be_seen(write: Operation | None, read: Operation) -> bool:
+    """Whether a write was made, wasn't refused, and had begun when the read completed."""
+    return (
+        write is not None and write.outcome is not Outcome.REFUSED and write.invoked_ns <= read.completed_ns
+    )
+
+
 def by_key(operations: Iterable[Operation]) -> dict[int, list[Operation]]:
     found: dict[int, list[Operation]] = {}
     for operation in operations:

@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import pairwise
 
-from ourodb.sim.history import Operation, Outcome, by_key
+from ourodb.sim.history import Operation, Outcome, by_key, events_of, may_be_seen
 
 
 def check_lists(history: Iterable[Operation], *, is_total: bool = False) -> list[str]:
@@ -52,26 +52,22 @@ def _check_key(appends: list[Operation], reads: list[Operation]) -> list[str]:
             problems.append(f"an element is there twice: {read}")
         for element in read.result:
             append = by_element.get(element)
-            if append is None or append.outcome is Outcome.REFUSED or append.invoked_ns > read.completed_ns:
+            if not may_be_seen(append, read):
                 problems.append(
                     f"an element is there that wasn't appended: {element}, {append or 'nobody'}, {read}"
                 )
     # Each completed append or read adds to the elements that later reads must contain.
-    known = sorted(
-        [operation for operation in (*appends, *reads) if operation.outcome is Outcome.DONE],
-        key=lambda operation: operation.completed_ns,
-    )
+    known = [operation for operation in (*appends, *reads) if operation.outcome is Outcome.DONE]
     needed: dict[int, Operation] = {}
-    index = 0
-    for read in sorted(reads, key=lambda operation: operation.invoked_ns):
-        while index < len(known) and known[index].completed_ns < read.invoked_ns:
-            operation = known[index]
-            found = (operation.argument,) if operation.kind.endswith("append") else operation.result
-            for element in found:
+    for is_completion, index in events_of(known):
+        operation = known[index]
+        is_append = operation.kind.endswith("append")
+        if is_completion:
+            for element in (operation.argument,) if is_append else operation.result:
                 needed.setdefault(element, operation)
-            index += 1
-        missing = [element for element in needed if element not in set(read.result)]
-        problems += [f"an element is missing: {element} of {needed[element]}, {read}" for element in missing]
+        elif not is_append:
+            missing = [element for element in needed if element not in operation.result]
+            problems += [f"an element is missing: {one} of {needed[one]}, {operation}" for one in missing]
     return problems
 
 

@@ -7,11 +7,10 @@ Overlapping reads may differ in either direction.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from ourodb.sim.history import Operation, Outcome, by_key
+from ourodb.sim.history import Operation, Outcome, by_key, events_of, may_be_seen
 
 STALE_NS_MAX: Final = 5_000_000_000
 """The most that a read at ONE may lag in a keyspace with leaders."""
@@ -57,27 +56,20 @@ def _writes(operations: Iterable[Operation]) -> dict[int, Operation]:
 
 
 def _check_key(operations: list[Operation], writes: Mapping[int, Operation]) -> list[str]:
-    known = sorted(
-        (operation for operation in operations if operation.outcome is Outcome.DONE),
-        key=lambda operation: operation.completed_ns,
-    )
-    completions = [operation.completed_ns for operation in known]
-    newest: list[Operation] = []
-    """For each prefix of ``known``, the operation with the highest version."""
-    for operation in known:
-        newest.append(operation if not newest or _version(operation) > _version(newest[-1]) else newest[-1])
+    known = [operation for operation in operations if operation.outcome is Outcome.DONE]
+    newest: Operation | None = None
+    """The completed operation with the highest version."""
     problems = []
-    for read in known:
-        if read.kind != "read":
-            continue
-        before = bisect_left(completions, read.invoked_ns)
-        if before and read.result < _version(newest[before - 1]):
-            problems.append(f"a read went back in time: {read} after {newest[before - 1]}")
-        write = writes.get(read.result)
-        if read.result and (
-            write is None or write.outcome is Outcome.REFUSED or write.invoked_ns > read.completed_ns
-        ):
-            problems.append(f"a read gave a version that nobody had written: {read}")
+    for is_completion, index in events_of(known):
+        operation = known[index]
+        if is_completion:
+            if newest is None or _version(operation) > _version(newest):
+                newest = operation
+        elif operation.kind == "read":
+            if newest is not None and operation.result < _version(newest):
+                problems.append(f"a read went back in time: {operation} after {newest}")
+            if operation.result and not may_be_seen(writes.get(operation.result), operation):
+                problems.append(f"a read gave a version that nobody had written: {operation}")
     return problems
 
 

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ourodb.sim.checkers.linearizability import TooTangled
-from ourodb.sim.history import NEVER, Operation, Outcome, events_of
+from ourodb.sim.history import NEVER, Operation, Outcome, events_of, may_be_seen
 
 EXISTS: Final = "exists"
 MISSING: Final = "missing"
@@ -344,8 +344,7 @@ def _check_rows(operations: list[Operation], problems: list[str], stale: list[st
 
 def _seen_problem(read: Operation, row: int, columns: tuple[str, ...], write: Operation | None) -> str:
     """Return the problem with a row that a read found, apart from its table's fate; empty if there is none."""
-    is_written = write is not None and write.outcome is not Outcome.REFUSED and not _is_misfit(write)
-    if write is None or not is_written or write.invoked_ns > read.completed_ns:
+    if write is None or _is_misfit(write) or not may_be_seen(write, read):
         return f"row {row} is seen though it wasn't written: {_told(read)}; {write}"
     if columns != (write.argument[1],):
         return f"row {row} has values in {columns} and not in {write.argument[1]}: {_told(read)}; {write}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 
-from ourodb.sim.history import NEVER, Operation, Outcome
+from ourodb.sim.history import Operation, Outcome
 
 
 def check_set(history: Iterable[Operation], found: Mapping[str, AbstractSet[int]]) -> list[str]:
@@ -31,18 +31,14 @@ def check_set(history: Iterable[Operation], found: Mapping[str, AbstractSet[int]
                 problems.append(f"an element that was never inserted is there: {operation}")
             elif insert.invoked_ns > operation.completed_ns:
                 problems.append(f"an element is there before it was inserted: {operation}")
-        elif _is_acknowledged(insert) and insert.completed_ns < operation.invoked_ns:  # type: ignore[union-attr]
+        elif insert and insert.outcome is Outcome.DONE and insert.completed_ns < operation.invoked_ns:
             problems.append(f"an acknowledged element isn't found: {insert}, {operation}")
     for name, elements in found.items():
         for element, insert in inserts.items():
-            if _is_acknowledged(insert) and element not in elements:
+            if insert.outcome is Outcome.DONE and element not in elements:
                 problems.append(f"an acknowledged element is missing from the final read at {name}: {insert}")
         for element in sorted(elements):
             insert = inserts.get(element)
             if insert is None or insert.outcome is Outcome.REFUSED:
                 problems.append(f"the final read at {name} has an element that was never inserted: {element}")
     return problems
-
-
-def _is_acknowledged(insert: Operation | None) -> bool:
-    return insert is not None and insert.outcome is Outcome.DONE and insert.completed_ns < NEVER
