@@ -13,7 +13,7 @@ Source: Wing & Gong 1993, "Testing and verifying concurrent objects"; Lowe 2017,
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from ourodb.sim.history import Operation, Outcome, by_key, events_of
@@ -69,14 +69,12 @@ def first_unexplained(operations: Iterable[Operation]) -> tuple[Operation, list[
     """
     relevant = _relevant(operations)
     pending: dict[int, Operation] = {}
-    configurations: dict[tuple[Value, int], None] = {(None, 0): None}
+    configurations: set[tuple[Value, int]] = {(None, 0)}
     for is_completion, number in events_of(relevant):
         if not is_completion:
             pending[number] = relevant[number]
             continue
-        possible: dict[tuple[Value, int], None] = {}
-        for configuration in configurations:
-            _explain(configuration, number, pending, possible)
+        possible = {after for one in configurations for after in _explained(one, number, pending)}
         if not possible:
             return relevant[number], sorted({held for held, _ in configurations}, key=str)
         if len(possible) > CONFIGURATIONS_MAX:
@@ -86,37 +84,25 @@ def first_unexplained(operations: Iterable[Operation]) -> tuple[Operation, list[
     return None
 
 
-def _explain(
-    configuration: tuple[Value, int],
-    number: int,
-    pending: dict[int, Operation],
-    possible: dict[tuple[Value, int], None],
-) -> None:
-    """Add to ``possible`` each configuration that can follow once operation ``number`` has taken effect."""
+def _explained(
+    configuration: tuple[Value, int], number: int, pending: dict[int, Operation]
+) -> Iterator[tuple[Value, int]]:
+    """Yield each configuration that can follow once operation ``number`` has taken effect, with its bit cleared."""
     bit = 1 << number
     start = _looked(configuration, pending)
-    if start[1] & bit:
-        possible[start[0], start[1] ^ bit] = None
-        return
     seen = {start}
     stack = [start]
     while stack:
         held, effective = stack.pop()
+        if effective & bit:
+            yield held, effective ^ bit
+            continue
         for other, operation in pending.items():
-            other_bit = 1 << other
-            if effective & other_bit:
-                continue
-            after = _step(held, operation)
-            if after is _ILLEGAL:
-                continue
-            reached = _looked((after, effective | other_bit), pending)
-            if reached in seen:
-                continue
-            seen.add(reached)
-            if reached[1] & bit:
-                possible[reached[0], reached[1] ^ bit] = None
-            else:
-                stack.append(reached)
+            if not effective >> other & 1 and (after := _step(held, operation)) is not _ILLEGAL:
+                reached = _looked((after, effective | 1 << other), pending)
+                if reached not in seen:
+                    seen.add(reached)
+                    stack.append(reached)
         if len(seen) > CONFIGURATIONS_MAX:
             raise TooTangled(f"{len(seen)} explanations of key {pending[number].key}")
 
