@@ -25,9 +25,8 @@ Source: Ongaro & Ousterhout 2014, figure 3.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import Any, Final
+from typing import Final
 
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.evolution import apply
@@ -113,7 +112,6 @@ class RaftWatch:
         self._name = name
         self._consensus: Consensus = metadata._consensus
         self._view: ClusterView | None = None
-        self._expected: ClusterView | None = None
         self._kept = 0
         self._is_waiting = False
         self._has_synced = False
@@ -286,13 +284,9 @@ class RaftWatch:
                 raise self._broken(f"applies {entry}, where another has applied {known}")
             if entry.index not in group.views and entry.index - 1 in group.views:
                 group.reference(apply(group.views[entry.index - 1], entry)[0])
-        expected = group.reference(view)
-        pair = None if before is None or self._expected is None else (before, self._expected)
-        if view is not expected:
-            unlike = differences(view, expected, pair)
-            if unlike:
-                raise self._broken(f"its view at epoch {view.epoch} isn't the others': {'; '.join(unlike)}")
-        self._expected = expected
+        unlike = differences(view, group.reference(view))
+        if unlike:
+            raise self._broken(f"its view at epoch {view.epoch} isn't the others': {'; '.join(unlike)}")
 
     def _check_snapshot(self, group: Group, snapshot: Snapshot | None) -> None:
         self._snapshot = snapshot
@@ -306,7 +300,7 @@ class RaftWatch:
             unlike.append(f"voters {snapshot.voters}, not {view.voters}")
         expected = group.views.get(snapshot.index)
         if expected is not None:
-            unlike += differences(view, expected, None)
+            unlike += differences(view, expected)
         if unlike:
             raise self._broken(f"its snapshot of entry {snapshot.index} is wrong: {'; '.join(unlike)}")
         group.snapshots[snapshot.index] = snapshot.data
@@ -317,54 +311,24 @@ def _state(raft: Raft) -> tuple[object, ...]:
     return raft.term, raft._vote, raft.commit, raft.role, log.last_index, log.last_term
 
 
-def differences(
-    view: ClusterView, expected: ClusterView, before: tuple[ClusterView, ClusterView] | None
-) -> list[str]:
-    """Describe the differences between two views.
-
-    Args:
-        before: the two equal views that these derive from. Parts still shared with them aren't compared again.
-    """
-    found = [
-        f"{name} is {getattr(view, name)}, not {getattr(expected, name)}"
-        for name in _names(ClusterView)
-        if name != "schema" and getattr(view, name) != getattr(expected, name)
-    ]
-    older = None if before is None else (before[0].schema, before[1].schema)
-    return found + _schema_differences(view.schema, expected.schema, older)
-
-
-def _schema_differences(schema: Schema, expected: Schema, before: tuple[Schema, Schema] | None) -> list[str]:
-    if schema is expected or (before is not None and schema is before[0] and expected is before[1]):
-        return []
-    found = [
-        f"the schema's {name} is {getattr(schema, name)}, not {getattr(expected, name)}"
-        for name in _names(Schema)
-        if name != "keyspaces" and getattr(schema, name) != getattr(expected, name)
-    ]
-    keyspaces = None if before is None else (before[0].keyspaces, before[1].keyspaces)
-    return found + [
-        f"keyspace {name} is {schema.keyspaces.get(name)}, not {expected.keyspaces.get(name)}"
-        for name in _unlike(schema.keyspaces, expected.keyspaces, keyspaces)
+def differences(view: ClusterView, expected: ClusterView) -> list[str]:
+    """Describe the differences between two views."""
+    found, wanted = _parts(view), _parts(expected)
+    return [
+        f"{name} is {found.get(name)}, not {wanted.get(name)}"
+        for name in found | wanted
+        if found.get(name) is not wanted.get(name) and found.get(name) != wanted.get(name)
     ]
 
 
-def _unlike(
-    parts: Mapping[str, Any],
-    expected: Mapping[str, Any],
-    before: tuple[Mapping[str, Any], Mapping[str, Any]] | None,
-) -> list[str]:
-    """Return the names whose values differ."""
-    unlike = [] if parts.keys() == expected.keys() else sorted(parts.keys() ^ expected.keys())
-    for name, part in parts.items():
-        other = expected.get(name)
-        if part is other or (
-            before is not None and part is before[0].get(name) and other is before[1].get(name)
-        ):
-            continue
-        if part != other:
-            unlike.append(name)
-    return unlike
+def _parts(view: ClusterView) -> dict[str, object]:
+    """Return a view's fields, those of its schema, and its keyspaces, by their names in a message."""
+    schema = view.schema
+    return {
+        **{name: getattr(view, name) for name in _names(ClusterView) if name != "schema"},
+        **{f"the schema's {name}": getattr(schema, name) for name in _names(Schema) if name != "keyspaces"},
+        **{f"keyspace {name}": keyspace for name, keyspace in schema.keyspaces.items()},
+    }
 
 
 def _names(kind: type) -> list[str]:
