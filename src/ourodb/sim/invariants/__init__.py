@@ -39,16 +39,12 @@ class Invariants:
         self._converge = converge
         self.books = Books()
         self.has_seen_refusals = False
-        self._rafts: dict[int, RaftWatch] = {}
-        self._rings: dict[int, RingWatch] = {}
-        self._conditions: dict[int, Conditions] = {}
+        self._watched: dict[int, tuple[RaftWatch, RingWatch, Conditions]] = {}
 
     def begin(self, machine: Machine, node: Node) -> None:
         """Start watching a machine's new process, before its node starts."""
-        index, name = machine.index, machine.name
-        self._rafts[index] = RaftWatch(self.books, name, node.metadata)
-        self._rings[index] = RingWatch(name)
-        self._conditions[index] = machine.disk.conditions
+        raft = RaftWatch(self.books, machine.name, node.metadata)
+        self._watched[machine.index] = raft, RingWatch(machine.name), machine.disk.conditions
 
     def on_healed(self) -> Script[list[str]]:
         """Return the problems found after healing and the quiet period."""
@@ -56,9 +52,9 @@ class Invariants:
 
     def after_step(self, index: int) -> None:
         """Check all invariants on one machine. Raises ``InvariantBroken`` if one is violated."""
-        conditions = self._conditions[index]
+        raft, ring, conditions = self._watched[index]
         if conditions.is_full or conditions.refuses_settle_one_in:
             self.has_seen_refusals = True
-        view = self._rafts[index].look()
+        view = raft.look()
         if view is not None:
-            self._rings[index].look(view)
+            ring.look(view)

@@ -25,6 +25,7 @@ Source: Ongaro & Ousterhout 2014, figure 3.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import dataclass, field, fields
 from typing import Final
 
@@ -90,18 +91,12 @@ class Books:
 
     Attributes:
         promises: by node.
+        groups: the records of the log, by the number of recoveries.
     """
 
     def __init__(self) -> None:
-        self.promises: dict[NodeId, Promise] = {}
-        self._groups: dict[int, Group] = {}
-
-    def group(self, recoveries: int) -> Group:
-        """Return the records of the log after this many recoveries."""
-        found = self._groups.get(recoveries)
-        if found is None:
-            found = self._groups[recoveries] = Group()
-        return found
+        self.promises: dict[NodeId, Promise] = defaultdict(Promise)
+        self.groups: dict[int, Group] = defaultdict(Group)
 
 
 class RaftWatch:
@@ -138,11 +133,8 @@ class RaftWatch:
             and (raft is None or _state(raft) == self._state)
         ) or not consensus.me:
             return None
-        return self._look_closely(consensus, raft, view)
-
-    def _look_closely(self, consensus: Consensus, raft: Raft | None, view: ClusterView) -> ClusterView | None:
-        group = self._books.group(view.recoveries)
-        promise = self._books.promises.setdefault(consensus.me, Promise())
+        group = self._books.groups[view.recoveries]
+        promise = self._books.promises[consensus.me]
         self._check_entries(group, raft, view)
         if raft is not None:
             self._check_machine(group, raft)
