@@ -238,14 +238,11 @@ class TableWorkload:
         for shape in self.shapes:
             names = tuple(column.name for column in shape.columns)
             start = f"SELECT {', '.join(names)} FROM {shape.name}"
-            cql = Cql()
-            cql.add(start)
             select = Select(shape.name, names, text=f"{start} at {Consistency(level).name}")
-            yield from self._insist(shape, kind, select, cql, level, 50)
+            yield from self._insist(shape, kind, select, Cql(start), level, 50)
             for key in self._written(shape):
-                cql = Cql()
-                cql.add(start, " WHERE ")
-                cql.equal(shape.partition, key)
+                cql = Cql(start)
+                cql.equal(shape.partition, key, " WHERE ")
                 text = f"{cql.text()} at {Consistency(level).name}"
                 select = Select(shape.name, names, keys=(key,), text=text)
                 yield from self._insist(shape, kind, select, cql, level, 0)

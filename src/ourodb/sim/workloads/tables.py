@@ -59,43 +59,39 @@ def swept(shape: Shape) -> bool:
     return shape.gc_grace_seconds < DEFAULT_GRACE_S
 
 
+Part = str | tuple[Value, str]
+"""Text, or a value with its type."""
+
+
 class Cql:
     """A statement builder: text, and values that become literals or bound values."""
 
-    def __init__(self) -> None:
-        self._parts: list[str | tuple[Value, str]] = []
+    def __init__(self, *parts: Part) -> None:
+        self.parts = list(parts)
 
-    def add(self, *texts: str) -> None:
-        self._parts += texts
-
-    def extend(self, other: Cql) -> None:
-        self._parts += other._parts
-
-    def value(self, value: Value, type: str) -> None:
-        self._parts.append((value, type))
+    def add(self, *parts: Part) -> None:
+        self.parts += parts
 
     def values(self, typed: Iterable[tuple[Value, str]]) -> None:
         """Append ``(1, 2)``."""
         self.add("(")
-        for index, (value, type) in enumerate(typed):
-            self.add(", " if index else "")
-            self.value(value, type)
+        for index, value in enumerate(typed):
+            self.add(", " if index else "", value)
         self.add(")")
 
-    def equal(self, columns: Sequence[Column], values: Sequence[Value]) -> None:
-        """Append ``a = 1 AND b = 2``."""
-        for index, (column, value) in enumerate(zip(columns, values, strict=True)):
-            self.add(" AND " if index else "", f"{column.name} = ")
-            self.value(value, column.type)
+    def equal(self, columns: Sequence[Column], values: Sequence[Value], before: str = " AND ") -> None:
+        """Append `` AND a = 1 AND b = 2`` for the first columns, one for each value. ``before`` is the first AND."""
+        for index, value in enumerate(values):
+            self.add(" AND " if index else before, f"{columns[index].name} = ", (value, columns[index].type))
 
     def text(self) -> str:
         """Return the statement with literals."""
-        return "".join(part if isinstance(part, str) else literal(*part) for part in self._parts)
+        return "".join(part if isinstance(part, str) else literal(*part) for part in self.parts)
 
     def bound(self) -> tuple[str, list[bytes | None]]:
         """Return the statement with bind markers, and their values."""
-        text = "".join(part if isinstance(part, str) else "?" for part in self._parts)
-        return text, [encoded(*part) for part in self._parts if not isinstance(part, str)]
+        text = "".join(part if isinstance(part, str) else "?" for part in self.parts)
+        return text, [encoded(*part) for part in self.parts if not isinstance(part, str)]
 
 
 def literal(value: Value, type: str) -> str:
@@ -201,16 +197,13 @@ def draw_slice(random: Random, shape: Shape, *, may_list: bool) -> Slice:
 
 def add_slice(cql: Cql, shape: Shape, rows: Slice) -> None:
     """Append `` AND c0 = 1 AND c1 > 2``."""
-    for column, value in zip(shape.clustering, rows.prefix, strict=False):
-        cql.add(f" AND {column.name} = ")
-        cql.value(value, column.type)
+    cql.equal(shape.clustering, rows.prefix)
     if len(rows.prefix) == len(shape.clustering):
         return
     column = shape.clustering[len(rows.prefix)]
     for bound, sign in ((rows.low, ">"), (rows.high, "<")):
         if bound is not None:
-            cql.add(f" AND {column.name} {sign}{'=' * bound[1]} ")
-            cql.value(bound[0], column.type)
+            cql.add(f" AND {column.name} {sign}{'=' * bound[1]} ", (bound[0], column.type))
     if rows.among is not None:
         cql.add(f" AND {column.name} IN ")
         cql.values((value, column.type) for value in rows.among)
@@ -274,11 +267,9 @@ class Scribe:
         return self.random.below(16) == 0
 
     def _using(self, cql: Cql, timestamp: int, expires: bool) -> None:
-        cql.add(" USING TIMESTAMP ")
-        cql.value(timestamp, "bigint")
+        cql.add(" USING TIMESTAMP ", (timestamp, "bigint"))
         if expires or self.random.below(16) == 0:
-            cql.add(" AND TTL ")
-            cql.value(1 + self.random.below(SHORT_TTL_S_MAX) if expires else LONG_TTL_S, "int")
+            cql.add(" AND TTL ", (1 + self.random.below(SHORT_TTL_S_MAX) if expires else LONG_TTL_S, "int"))
 
     def _insert(self, cql: Cql, timestamp: int) -> list[Change]:
         shape, random = self.shape, self.random
@@ -313,7 +304,6 @@ class Scribe:
         for index, column in enumerate(columns):
             cql.add(", " if index else "")
             changes += self._assign(cql, None if column in shape.statics else row, column, expires)
-        cql.add(" WHERE ")
         self._where(cql, row)
         return changes
 
@@ -322,22 +312,16 @@ class Scribe:
         drawn = random.below(3) if column.is_collection else 0
         value = draw_value(random, column.type)
         if drawn == 0:
-            cql.add(f"{name} = ")
-            cql.value(value, column.type)
+            cql.add(f"{name} = ", (value, column.type))
             return overwritten(row, column, value, expires)
         if drawn == 1:
-            cql.add(f"{name} = {name} + ")
-            cql.value(value or (), column.type)
+            cql.add(f"{name} = {name} + ", (value or (), column.type))
             return elements(row, column, value or (), expires)
         if column.type.startswith("map"):
             key, element = choice(random, TEXTS), draw_value(random, "int")
-            cql.add(f"{name}[")
-            cql.value(key, "text")
-            cql.add("] = ")
-            cql.value(element, "int")
+            cql.add(f"{name}[", (key, "text"), "] = ", (element, "int"))
             return [Put(row, name, key, element, expires)]
-        cql.add(f"{name} = {name} - ")
-        cql.value(value or (), column.type)
+        cql.add(f"{name} = {name} - ", (value or (), column.type))
         return [Put(row, name, element, None) for element in value or ()]
 
     def _delete(self, cql: Cql, timestamp: int) -> list[Change]:
@@ -363,9 +347,7 @@ class Scribe:
         else:
             row = None
             changes.append(Delete(None))
-        cql.add(f"FROM {shape.name} USING TIMESTAMP ")
-        cql.value(timestamp, "bigint")
-        cql.add(" WHERE ")
+        cql.add(f"FROM {shape.name} USING TIMESTAMP ", (timestamp, "bigint"))
         self._where(cql, row)
         if rows is not None:
             add_slice(cql, shape, rows)
@@ -378,16 +360,12 @@ class Scribe:
             return Clear(row, column.name)
         is_map = column.type.startswith("map")
         element = choice(self.random, TEXTS) if is_map else self.random.below(VALUES)
-        cql.add("[")
-        cql.value(element, "text" if is_map else "int")
-        cql.add("]")
+        cql.add("[", (element, "text" if is_map else "int"), "]")
         return Put(row, column.name, element, None)
 
     def _where(self, cql: Cql, row: Key | None) -> None:
-        cql.equal(self.shape.partition, self.key)
-        if row:
-            cql.add(" AND ")
-            cql.equal(self.shape.clustering, row)
+        cql.equal(self.shape.partition, self.key, " WHERE ")
+        cql.equal(self.shape.clustering, row or ())
 
 
 def overwritten(row: Key | None, column: Column, value: Value, expires: bool) -> list[Change]:
@@ -416,9 +394,8 @@ def draw_select(random: Random, shape: Shape, keys: Sequence[Key]) -> tuple[Sele
     # An IN list returns its partitions in the order of their keys.
     chosen = sorted(keys)
     cql = Cql()
-    cql.add(" WHERE ")
     if len(chosen) == 1:
-        cql.equal(shape.partition, chosen[0])
+        cql.equal(shape.partition, chosen[0], " WHERE ")
     else:
         chosen = _add_lists(cql, shape, chosen)
     rows: Slice | None = None
@@ -455,8 +432,7 @@ def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Se
     for is_low in (True, False):
         if random.below(3) == 0:
             bound, is_in = shape.token(near()), random.below(2) == 1
-            cql.add(before, f"token({names}) {'>' if is_low else '<'}{'=' * is_in} ")
-            cql.value(bound, "bigint")
+            cql.add(before, f"token({names}) {'>' if is_low else '<'}{'=' * is_in} ", (bound, "bigint"))
             before = " AND "
             if is_low:
                 low = bound + (not is_in)
@@ -466,20 +442,17 @@ def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Se
     equals: tuple[str, Value] | None = None
     if not distinct and random.below(6) == 0:
         equals = ("w", choice(random, TEXTS))
-        cql.add(before, "w = ")
-        cql.value(equals[1], "text")
+        cql.add(before, "w = ", (equals[1], "text"))
     select = Select(shape.name, (), distinct=distinct, tokens=(low, high), equals=equals)
     return _finished(random, shape, select, cql)
 
 
 def _add_lists(cql: Cql, shape: Shape, keys: Sequence[Key]) -> list[Key]:
-    """Append ``p IN (1, 2) AND q = 3``. Return the keys that it selects, which differ only in the first column."""
+    """Append `` WHERE p IN (1, 2) AND q = 3``. Return the keys that it selects, which differ only in ``p``."""
     alike = [key for key in keys if key[1:] == keys[0][1:]]
-    cql.add(f"{shape.partition[0].name} IN ")
+    cql.add(f" WHERE {shape.partition[0].name} IN ")
     cql.values((key[0], shape.partition[0].type) for key in alike)
-    for column, value in zip(shape.partition[1:], keys[0][1:], strict=True):
-        cql.add(f" AND {column.name} = ")
-        cql.value(value, column.type)
+    cql.equal(shape.partition[1:], keys[0][1:])
     return alike
 
 
@@ -497,19 +470,15 @@ def _finished(random: Random, shape: Shape, select: Select, where: Cql) -> tuple
         columns += [
             f"writetime({column.name})" for column in cells if not column.is_collection and random.below(2)
         ]
-    cql = Cql()
     shown = "count(*)" if counts else ", ".join(columns)
-    cql.add(f"SELECT {'DISTINCT ' * distinct}{shown} FROM {shape.name}")
-    cql.extend(where)
+    cql = Cql(f"SELECT {'DISTINCT ' * distinct}{shown} FROM {shape.name}", *where.parts)
     per_partition = limit = None
     if not distinct and not counts and random.below(4) == 0:
         per_partition = 1 + random.below(3)
-        cql.add(" PER PARTITION LIMIT ")
-        cql.value(per_partition, "int")
+        cql.add(" PER PARTITION LIMIT ", (per_partition, "int"))
     if not counts and random.below(4) == 0:
         limit = 1 + random.below(8)
-        cql.add(" LIMIT ")
-        cql.value(limit, "int")
+        cql.add(" LIMIT ", (limit, "int"))
     if select.equals is not None:
         cql.add(" ALLOW FILTERING")
     select = replace(select, columns=("count",) if counts else tuple(columns), counts=counts)
