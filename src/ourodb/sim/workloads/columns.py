@@ -58,7 +58,7 @@ class ColumnsWorkload:
                 yield from self._write(number)
             elif self._written:
                 recent = self._written[-1 - random.below(min(12, len(self._written)))]
-                row = recent if random.below(3) else self._written[random.below(len(self._written))]
+                row = recent if random.below(3) else random.choice(self._written)
                 if drawn < 11:
                     yield from self._read(number, row)
                 else:
@@ -103,7 +103,7 @@ class ColumnsWorkload:
         kinds = ["insert", "insert", "insert if"]
         if self._stage.consistency == GLOBAL:
             kinds.append("transaction")
-        kind = kinds[self._stage.random.below(len(kinds))]
+        kind = self._stage.random.choice(kinds)
         statement = {
             "insert": INSERT,
             "insert if": f"{INSERT} IF NOT EXISTS",

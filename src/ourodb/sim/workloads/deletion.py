@@ -70,7 +70,7 @@ class DeletionWorkload:
                     self._deleted.append(element)
             else:
                 recent = self._deleted[-REMEMBERED:]
-                element = recent[stage.random.below(len(recent))] if recent else inserted[0]
+                element = stage.random.choice(recent) if recent else inserted[0]
                 operation = history.invoke(number, "look for", element)
                 yield from perform(stage, operation, LOOK_UP, (bigint(element),), is_found, consistency=level)
             yield stage.sleep(stage.random.below(20) / 1000)

@@ -117,7 +117,7 @@ class IndexedWorkload:
         elif not items.all:
             return
         elif drawn < 8:
-            item = list(items.all)[random.below(len(items.all))]
+            item = random.choice(list(items.all))
             _, _, old_colour, old_weight = items.all[item]
             if random.below(2):
                 after = {item: (items.owner, item, colour, old_weight)}
@@ -128,7 +128,7 @@ class IndexedWorkload:
                 text = f"UPDATE {TABLE}{{using}} SET weight = ? WHERE owner = ? AND item = ?"
                 values = (weight, items.owner, item)
         elif drawn == 8:
-            item = list(items.all)[random.below(len(items.all))]
+            item = random.choice(list(items.all))
             after = {item: None}
             text = f"DELETE FROM {TABLE}{{using}} WHERE owner = ? AND item = ?"
             values = (items.owner, item)
@@ -162,9 +162,7 @@ class IndexedWorkload:
         """Query rows by a value, and check the result."""
         stage, random = self._stage, self._stage.random
         value = random.below(VALUES)
-        statement, column = ((BY_COLOUR, 2), (OWN_BY_COLOUR, 2), (BY_WEIGHT, 3), (IN_VIEW, 3))[
-            random.below(4)
-        ]
+        statement, column = random.choice(((BY_COLOUR, 2), (OWN_BY_COLOUR, 2), (BY_WEIGHT, 3), (IN_VIEW, 3)))
         asked = (value, items.owner) if statement is OWN_BY_COLOUR else (value,)
         page_rows = random.below(3) * 4
         number = self._connection(items)

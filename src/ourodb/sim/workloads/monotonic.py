@@ -57,8 +57,7 @@ class MonotonicWorkload:
                     mine += 1
                     self._versions[mine] = 0
             else:
-                keys = sorted(self._versions)
-                key = keys[stage.random.below(len(keys))]
+                key = stage.random.choice(sorted(self._versions))
                 operation = history.invoke(number, "read", key)
                 yield from perform(stage, operation, READ, (bigint(key),), version_of, consistency=level)
             yield stage.sleep(stage.random.below(20) / 1000)

@@ -69,7 +69,7 @@ class NamesakesWorkload:
         stage = self._stage
         replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {stage.replication_factor}}}"
         while True:
-            kind = KINDS[stage.random.below(len(KINDS))]
+            kind = stage.random.choice(KINDS)
             self._generation += 1
             for statement in (
                 f"DROP KEYSPACE IF EXISTS {NAME}",

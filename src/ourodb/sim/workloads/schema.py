@@ -92,7 +92,7 @@ class SchemaWorkload:
             if drawn < 2:
                 yield from self._change(number, "create", table)
             elif drawn == 2:
-                yield from self._change(number, ("drop", "truncate")[random.below(2)], table)
+                yield from self._change(number, random.choice(("drop", "truncate")), table)
             elif drawn == 3:
                 yield from self._change(number, "alter", table)
             elif drawn < 12:
@@ -103,7 +103,7 @@ class SchemaWorkload:
                 generation = self._keyspace_changes // (KEYSPACES * CHANGES_PER_NAME)
                 keyspace = generation * KEYSPACES + random.below(KEYSPACES)
                 alter = ALTERS[keyspace % 2]
-                kind = ("create", "create", alter, alter, "drop")[random.below(5)]
+                kind = random.choice(("create", "create", alter, alter, "drop"))
                 yield from self._change_keyspace(number, kind, keyspace)
             yield stage.sleep(random.below(30) / 1000)
 
@@ -187,9 +187,7 @@ class SchemaWorkload:
         if not rows:
             return
         random = self._stage.random
-        row = (
-            rows[-1 - random.below(min(10, len(rows)))] if random.below(2) else rows[random.below(len(rows))]
-        )
+        row = rows[-1 - random.below(min(10, len(rows)))] if random.below(2) else random.choice(rows)
         operation = self._stage.history.invoke(number, "read", table, row)
         statement = f"SELECT * FROM {_named(table)} WHERE id = ?"
         reply: Reply = yield self._stage.client(number).execute(statement, (bigint(row),))

@@ -45,7 +45,7 @@ class SetWorkload:
         pause_ms = 20 if looks_up else 200
         while not stage.is_over:
             if looks_up and self._acknowledged and stage.random.below(4) == 0:
-                element = self._acknowledged[stage.random.below(len(self._acknowledged))]
+                element = stage.random.choice(self._acknowledged)
                 operation = history.invoke(number, "look up", element)
                 yield from perform(stage, operation, LOOK_UP, (bigint(element),), is_found, consistency=level)
             else:

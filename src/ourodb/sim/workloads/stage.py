@@ -26,8 +26,8 @@ from ourodb.errors import (
     WriteTimeout,
 )
 from ourodb.errors import InvalidRequest as _Invalid
-from ourodb.ports import Random
 from ourodb.schema.model import EVENTUAL
+from ourodb.sim.chance import Chance
 from ourodb.sim.history import History, Operation, Outcome
 
 T = TypeVar("T")
@@ -169,15 +169,13 @@ class Stage(Protocol):
         is_over: time is up, and the clients' scripts must end.
     """
 
+    random: Chance
     history: History
     replication_factor: int
     data_centers: Mapping[str, int]
     consistency: str
     level: Consistency
     is_over: bool
-
-    @property
-    def random(self) -> Random: ...
 
     def client(self, number: int) -> Client:
         """Return the client with this number. It may share its connection with others."""

@@ -24,7 +24,6 @@ from ourodb.sim.workloads.tables import (
     KEYS_PER_CLIENT,
     Cql,
     Scribe,
-    choice,
     draw_scan,
     draw_select,
     draw_shape,
@@ -75,7 +74,7 @@ class TableWorkload:
                 key = key_of(shape, number, index)
                 self._scribes[shape.name, key] = Scribe(shape, key, random)
         while not stage.is_over:
-            shape = choice(random, self.shapes)
+            shape = random.choice(self.shapes)
             drawn = random.below(20)
             if drawn < 10:
                 key = key_of(shape, number, random.below(KEYS_PER_CLIENT))
@@ -158,7 +157,7 @@ class TableWorkload:
         random = self._stage.random
         drawn = random.below(8)
         if drawn == 0:
-            return [choice(random, self._written(shape))]
+            return [random.choice(self._written(shape))]
         count = 2 + random.below(2) if drawn == 1 else 1
         return [
             key_of(shape, number, index) for index in {random.below(KEYS_PER_CLIENT) for _ in range(count)}
@@ -182,7 +181,7 @@ class TableWorkload:
         yield stage.sleep(POLL_S)
         if not self._writing and not stage.is_over:
             keys = self._written(shape)
-            select, cql = draw_scan(stage.random, shape, lambda: choice(stage.random, keys))
+            select, cql = draw_scan(stage.random, shape, lambda: stage.random.choice(keys))
             yield from self._read(number, shape, "scan", select, cql, Consistency.QUORUM)
         self._scanning -= 1
 

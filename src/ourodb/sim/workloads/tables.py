@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
-from ourodb.ports import Random
+from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.rows import (
     MARKER,
     Change,
@@ -112,11 +112,7 @@ def encoded(value: Value, type: str) -> bytes | None:
     return type_of(type).encode(dict(value) if type.startswith("map") else value)
 
 
-def choice(random: Random, items: Sequence[T]) -> T:
-    return items[random.below(len(items))]
-
-
-def some(random: Random, items: Sequence[T]) -> list[T]:
+def some(random: Chance, items: Sequence[T]) -> list[T]:
     """Return a random subset of the items, in their order."""
     return [item for item in items if random.below(2)]
 
@@ -124,13 +120,13 @@ def some(random: Random, items: Sequence[T]) -> list[T]:
 # --- Tables ----------------------------------------------------------------------------------------------------
 
 
-def draw_shape(random: Random, name: str) -> Shape:
+def draw_shape(random: Chance, name: str) -> Shape:
     """Draw a random table."""
-    partition = [Column("p", choice(random, ["int", "text"]))]
+    partition = [Column("p", random.choice(["int", "text"]))]
     if random.below(3) == 0:
         partition.append(Column("q", "int"))
     clustering = [
-        Column(f"c{number}", choice(random, ["int", "int", "text"])) for number in range(random.below(3))
+        Column(f"c{number}", random.choice(["int", "int", "text"])) for number in range(random.below(3))
     ]
     statics = [Column("s", "int")] if clustering and random.below(3) else []
     if statics and random.below(2):
@@ -155,12 +151,12 @@ def key_of(shape: Shape, client: int, number: int) -> Key:
     return tuple(values + [number % 2] * (len(shape.partition) - 1))
 
 
-def draw_value(random: Random, type: str) -> Value:
+def draw_value(random: Chance, type: str) -> Value:
     """A value, or None one time in six."""
     if random.below(6) == 0:
         return None
     if type == "text":
-        return choice(random, TEXTS)
+        return random.choice(TEXTS)
     if type.startswith("set"):
         return tuple(some(random, range(VALUES)))
     if type.startswith("map"):
@@ -168,16 +164,16 @@ def draw_value(random: Random, type: str) -> Value:
     return random.below(100) - 50 if type == "int" else random.below(1 << 40) - (1 << 39)
 
 
-def draw_part(random: Random, column: Column) -> Value:
+def draw_part(random: Chance, column: Column) -> Value:
     """A value of a clustering column."""
-    return choice(random, TEXTS) if column.type == "text" else random.below(VALUES) - 1
+    return random.choice(TEXTS) if column.type == "text" else random.below(VALUES) - 1
 
 
-def draw_row(random: Random, shape: Shape) -> Key:
+def draw_row(random: Chance, shape: Shape) -> Key:
     return tuple(draw_part(random, column) for column in shape.clustering)
 
 
-def draw_slice(random: Random, shape: Shape, *, may_list: bool) -> Slice:
+def draw_slice(random: Chance, shape: Shape, *, may_list: bool) -> Slice:
     """Draw a slice of a table with clustering columns: never all rows, and never one row by its full key."""
     prefix: Key = ()
     if len(shape.clustering) > 1 and random.below(2):
@@ -218,7 +214,7 @@ class Scribe:
 
     shape: Shape
     key: Key
-    random: Random
+    random: Chance
     _newest: int = TIMESTAMP_STEP
     _used: set[int] = field(default_factory=set)
 
@@ -293,7 +289,7 @@ class Scribe:
         shape, random = self.shape, self.random
         expires = self._expires()
         columns = some(random, [*(() if expires else shape.statics), *shape.regulars]) or [
-            choice(random, shape.regulars)
+            random.choice(shape.regulars)
         ]
         is_static = all(column in shape.statics for column in columns)
         row = None if is_static else draw_row(random, shape)
@@ -318,7 +314,7 @@ class Scribe:
             cql.add(f"{name} = {name} + ", (value or (), column.type))
             return elements(row, column, value or (), expires)
         if column.type.startswith("map"):
-            key, element = choice(random, TEXTS), draw_value(random, "int")
+            key, element = random.choice(TEXTS), draw_value(random, "int")
             cql.add(f"{name}[", (key, "text"), "] = ", (element, "int"))
             return [Put(row, name, key, element, expires)]
         cql.add(f"{name} = {name} - ", (value or (), column.type))
@@ -332,7 +328,7 @@ class Scribe:
         rows: Slice | None = None
         cql.add("DELETE ")
         if drawn < 4:
-            columns = some(random, shape.regulars) or [choice(random, shape.regulars)]
+            columns = some(random, shape.regulars) or [random.choice(shape.regulars)]
             if shape.statics and random.below(4) == 0:
                 columns, row = list(shape.statics), None
             for index, column in enumerate(columns):
@@ -359,7 +355,7 @@ class Scribe:
         if self.random.below(2):
             return Clear(row, column.name)
         is_map = column.type.startswith("map")
-        element = choice(self.random, TEXTS) if is_map else self.random.below(VALUES)
+        element = self.random.choice(TEXTS) if is_map else self.random.below(VALUES)
         cql.add("[", (element, "text" if is_map else "int"), "]")
         return Put(row, column.name, element, None)
 
@@ -385,7 +381,7 @@ def elements(row: Key | None, column: Column, value: Value, expires: bool) -> li
 # --- SELECTs ---------------------------------------------------------------------------------------------------
 
 
-def draw_select(random: Random, shape: Shape, keys: Sequence[Key]) -> tuple[Select, Cql]:
+def draw_select(random: Chance, shape: Shape, keys: Sequence[Key]) -> tuple[Select, Cql]:
     """Draw a SELECT of some partitions.
 
     Args:
@@ -419,7 +415,7 @@ def draw_select(random: Random, shape: Shape, keys: Sequence[Key]) -> tuple[Sele
     return _finished(random, shape, select, cql)
 
 
-def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Select, Cql]:
+def draw_scan(random: Chance, shape: Shape, near: Callable[[], Key]) -> tuple[Select, Cql]:
     """Draw a SELECT of all partitions, or of a token range.
 
     Args:
@@ -441,7 +437,7 @@ def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Se
     distinct = random.below(6) == 0
     equals: tuple[str, Value] | None = None
     if not distinct and random.below(6) == 0:
-        equals = ("w", choice(random, TEXTS))
+        equals = ("w", random.choice(TEXTS))
         cql.add(before, "w = ", (equals[1], "text"))
     select = Select(shape.name, (), distinct=distinct, tokens=(low, high), equals=equals)
     return _finished(random, shape, select, cql)
@@ -456,7 +452,7 @@ def _add_lists(cql: Cql, shape: Shape, keys: Sequence[Key]) -> list[Key]:
     return alike
 
 
-def _finished(random: Random, shape: Shape, select: Select, where: Cql) -> tuple[Select, Cql]:
+def _finished(random: Chance, shape: Shape, select: Select, where: Cql) -> tuple[Select, Cql]:
     """Complete a SELECT by drawing its columns and limits."""
     distinct = select.distinct
     counts = not distinct and not select.sorts and random.below(12) == 0

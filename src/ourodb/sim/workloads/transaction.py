@@ -144,7 +144,7 @@ class TransactionWorkload:
         yield from perform(stage, operation, TRANSFER, [*map(bigint, values)])
 
     def _look_at_all(self, number: int) -> Script[None]:
-        statement = (ALL, PLAIN, PLAIN, BEFORE)[self._stage.random.below(4)]
+        statement = self._stage.random.choice((ALL, PLAIN, PLAIN, BEFORE))
         kind = "earlier total" if statement is BEFORE else "total"
         operation = self._stage.history.invoke(number, kind, 0)
         yield from perform(self._stage, operation, statement, (), _total)
