@@ -63,7 +63,7 @@ class BatchWorkload:
         for _ in range(REPLAY_SECONDS_MAX):
             # A scan isn't atomic: it may overlap the replay of a batch.
             for side, level, name in final_reads(self._stage):
-                _, rows = yield from read_all(self._stage, READ_ALL, consistency=level, number=side.number)
+                _, rows = yield from read_all(self._stage, READ_ALL, consistency=level, number=side)
                 self.found[name] = Counter(map(_batch_of, rows))
             if not self.problems():
                 break

@@ -15,7 +15,7 @@ after every node that still has its disk has come back and delivered its writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, TypeVar
 
 from ourodb.cql.wire.codes import Consistency
@@ -35,49 +35,22 @@ TO_SINGLE: Final = ("set",)
 """Workloads that can write at those levels."""
 
 
-@dataclass(frozen=True, slots=True)
-class Side:
-    """A group of clients that see each other's writes.
-
-    Attributes:
-        number: the number of its first client.
-        name: its data centre; empty if there is only one side.
-        level: its consistency level or, if it writes at a weaker one, the level of its final reads.
-    """
-
-    number: int
-    name: str
-    level: Consistency
-
-    def final_read(self, level: Consistency) -> str:
-        """Return the name of this side's final read at ``level``."""
-        return f"{level.name} in {self.name}" if self.name else level.name
-
-
-def sides_of(stage: Stage) -> list[Side]:
-    """Return all sides. Client n belongs to side n modulo their number."""
-    names = list(stage.data_centers)
-    if not names:
-        return [Side(0, "", Consistency.QUORUM)]
-    return [Side(number, name, Consistency.LOCAL_QUORUM) for number, name in enumerate(names)]
-
-
-def final_reads(stage: Stage) -> Iterator[tuple[Side, Consistency, str]]:
-    """Yield (side, level, name) of each final read, in order.
+def final_reads(stage: Stage) -> Iterator[tuple[int, Consistency, str]]:
+    """Yield (side, level, name) of each final read, in order. A side has the number of its first client.
 
     All sides read at their own level first, because a read at ALL repairs every replica.
     """
-    sides = sides_of(stage)
-    for level in (sides[0].level, Consistency.ALL):
-        for side in sides:
-            yield side, level, side.final_read(level)
+    own_level = Consistency.LOCAL_QUORUM if stage.data_centers else Consistency.QUORUM
+    for level in (own_level, Consistency.ALL):
+        for side, data_center in enumerate(_sides(stage)):
+            yield side, level, f"{level.name} in {data_center}" if data_center else level.name
 
 
 def final_elements(stage: Stage, statement: str) -> Script[dict[str, set[int]]]:
     """Make the final reads of a table's ids, and return what each found, by its name."""
     found = {}
     for side, level, name in final_reads(stage):
-        _, rows = yield from read_all(stage, statement, consistency=level, number=side.number)
+        _, rows = yield from read_all(stage, statement, consistency=level, number=side)
         found[name] = {element for row in rows if (element := from_bigint(row[0])) is not None}
     return found
 
@@ -85,7 +58,7 @@ def final_elements(stage: Stage, statement: str) -> Script[dict[str, set[int]]]:
 def final_value(stage: Stage, statement: str, key: int, value: Callable[[Reply], int]) -> Script[int]:
     """Make the final reads of one key. Return the last one's value: at ALL, it includes the writes of every side."""
     for side, level, _ in final_reads(stage):
-        read = stage.history.invoke(side.number, "read", key)
+        read = stage.history.invoke(side, "read", key)
         reply = yield from perform(
             stage, read, statement, (bigint(key),), value, insists=True, consistency=level
         )
@@ -104,15 +77,19 @@ def judged(
         found: the results of the final reads, by name.
     """
     problems = []
-    sides = sides_of(stage)
-    for side in sides:
-        seen = [
-            _seen(operation, operation.process % len(sides) == side.number) for operation in stage.history
-        ]
-        names = [side.final_read(level) for level in (side.level, Consistency.ALL)]
-        told = check(seen, {name: found[name] for name in names if name in found})
-        problems += [f"in {side.name}: {problem}" if side.name else problem for problem in told]
+    sides = _sides(stage)
+    for side, data_center in enumerate(sides):
+        seen = [_seen(operation, operation.process % len(sides) == side) for operation in stage.history]
+        own = {
+            name: found[name] for reader, _, name in final_reads(stage) if reader == side and name in found
+        }
+        problems += [f"in {data_center}: {told}" if data_center else told for told in check(seen, own)]
     return problems
+
+
+def _sides(stage: Stage) -> list[str]:
+    """Return each side's data centre; "" if there is only one side. Client n belongs to side n modulo their number."""
+    return list(stage.data_centers) or [""]
 
 
 def _seen(operation: Operation, is_own: bool) -> Operation:
