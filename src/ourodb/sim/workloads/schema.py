@@ -16,18 +16,12 @@ import re
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import (
-    AlreadyExists,
-    InvalidRequest,
-    IsBootstrapping,
-    Unavailable,
-)
+from ourodb.errors import AlreadyExists, InvalidRequest
 from ourodb.sim.checkers.schema import EXISTS, MISSING, NO_COLUMN, OF_KEYSPACES, check_schema
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.stage import (
     KEYSPACE,
     SPARE,
-    NotSent,
     Reply,
     Script,
     Stage,
@@ -55,7 +49,6 @@ ALTERS: Final = ("alter", "fill")
 LOOKERS: Final = 3
 
 _FACTOR: Final = re.compile(r"'replication_factor': '(\d+)'")
-_NOT_DONE = (NotSent, Unavailable, IsBootstrapping)
 
 
 class SchemaWorkload:
@@ -249,12 +242,8 @@ class SchemaWorkload:
         """Record the reply. A statement that doesn't fit the schema counts as DONE, and its result says why."""
         error = reply.error
         operation.epochs = reply.epochs
-        outcome = Outcome.UNKNOWN
-        if error is None:
-            outcome = Outcome.DONE
-        elif isinstance(error, _NOT_DONE):
-            outcome, result = Outcome.REFUSED, None
-        elif isinstance(error, AlreadyExists) and operation.kind in ("create", "create keyspace"):
+        outcome = reply.outcome
+        if isinstance(error, AlreadyExists) and operation.kind in ("create", "create keyspace"):
             outcome, result = Outcome.DONE, EXISTS
         elif isinstance(error, InvalidRequest) and "exist" in str(error):
             outcome, result = Outcome.DONE, MISSING

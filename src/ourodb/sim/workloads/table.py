@@ -15,11 +15,20 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.sim.checkers.rows import Key, Shape, Write
+from ourodb.sim.checkers.rows import Key, Shape
 from ourodb.sim.checkers.selects import ResultRow, Select
 from ourodb.sim.checkers.tables import Judgement, check_tables
 from ourodb.sim.history import Operation, Outcome
-from ourodb.sim.workloads.stage import TRIES_MAX, NeverDone, Reply, Script, Stage, from_bigint, set_up_tables
+from ourodb.sim.workloads.stage import (
+    TRIES_MAX,
+    NeverDone,
+    Reply,
+    Script,
+    Stage,
+    from_bigint,
+    insist,
+    set_up_tables,
+)
 from ourodb.sim.workloads.tables import (
     KEYS_PER_CLIENT,
     Cql,
@@ -60,9 +69,8 @@ class TableWorkload:
         self._writes = 0
         self._writing = 0
         self._scanning = 0
-        self._pending: list[tuple[Operation, Write, Cql]] = []
+        self._pending: list[tuple[Operation, Cql]] = []
         self._refused: list[str] = []
-        self._judgement: Judgement | None = None
 
     def set_up(self) -> Script[None]:
         yield from set_up_tables(self._stage, [shape.create() for shape in self.shapes])
@@ -87,16 +95,8 @@ class TableWorkload:
             yield stage.sleep((1 + random.below(20)) / 1000)
 
     def finish(self) -> Script[None]:
-        pending, self._pending = self._pending, []
-        for operation, write, cql in pending:
-            text, values = cql.bound()
-            for _ in range(TRIES_MAX):
-                reply: Reply = yield self._stage.client(0).execute(text, values)
-                if reply.error is None:
-                    break
-                yield self._stage.sleep(0.5)
-            else:
-                raise NeverDone(f"{write}: {reply.error_name}")
+        for operation, cql in self._pending:
+            yield from insist(self._stage, *cql.bound())
             self._stage.history.complete(operation, Outcome.DONE)
         yield self._stage.sleep(POLL_S)
         yield from self._read_everything("look", Consistency.ONE)
@@ -113,10 +113,7 @@ class TableWorkload:
         return self.judgement().stale
 
     def judgement(self) -> Judgement:
-        if self._judgement is None:
-            shapes = {shape.name: shape for shape in self.shapes}
-            self._judgement = check_tables(self._stage.history, shapes)
-        return self._judgement
+        return check_tables(self._stage.history, {shape.name: shape for shape in self.shapes})
 
     # Writing
 
@@ -145,7 +142,7 @@ class TableWorkload:
                 self._refused.append(f"a write is refused: {write}: {reply.error_name}: {reply.error}")
                 break
             if stage.is_over:
-                self._pending.append((operation, write, cql))
+                self._pending.append((operation, cql))
                 break
             yield stage.sleep((10 + stage.random.below(200)) / 1000)
         self._writing -= 1
