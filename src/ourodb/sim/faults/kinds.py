@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ourodb.sim.faults import disks, leaders, machines, membership, networks, schemas
+from ourodb.sim.faults import disks, machines, membership, networks, operators
 from ourodb.sim.faults.hand import Hand, Script
 
 FAULTS: Final[dict[str, Callable[[Hand], Script]]] = {
@@ -21,8 +21,8 @@ FAULTS: Final[dict[str, Callable[[Hand], Script]]] = {
     "death": membership.death,
     "replace": membership.replace,
     "even": membership.even,
-    "lead": leaders.lead,
-    "alter": schemas.alter,
+    "lead": operators.lead,
+    "alter": operators.alter,
     "pause": machines.pause,
     "partition": networks.partition,
     "one-way": networks.one_way,

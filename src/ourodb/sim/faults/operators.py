@@ -1,0 +1,55 @@
+"""Faults that do what operators do, repeatedly and during other faults. None of it may affect the clients."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Protocol, runtime_checkable
+
+from ourodb.sim.chance import Chance
+from ourodb.sim.faults.hand import Hand, Script
+
+LEADS_MAX: Final = 8
+ALTERS_MAX: Final = 6
+
+
+@runtime_checkable
+class Operated(Protocol):
+    """A program whose tables can be altered, and can lie in ranges with leaders."""
+
+    def lead_elsewhere(self, chance: Chance) -> None:
+        """Start transferring the leadership of a random range, if there is one, to a random replica."""
+        ...
+
+    def split_somewhere(self, chance: Chance) -> None:
+        """Start splitting a random range, if there is one."""
+        ...
+
+    def alter_something(self, chance: Chance) -> None:
+        """Start altering a random table, if there is one."""
+        ...
+
+
+def lead(hand: Hand) -> Script:
+    """Move leaders a few times, and split ranges."""
+    splits = hand.chance.child("splits")
+
+    def move(program: Operated) -> None:
+        program.lead_elsewhere(hand.chance)
+        if splits.one_in(3):
+            program.split_somewhere(splits)
+
+    yield from _repeat(hand, LEADS_MAX, move)
+
+
+def alter(hand: Hand) -> Script:
+    """Add and drop an unused column a few times."""
+    yield from _repeat(hand, ALTERS_MAX, lambda program: program.alter_something(hand.chance))
+
+
+def _repeat(hand: Hand, times_max: int, ask: Callable[[Operated], None]) -> Script:
+    """Ask a random node each time."""
+    for _ in range(hand.chance.between(1, times_max)):
+        programs = [machine.program for machine in hand.world.machines if machine.is_ready]
+        if programs and isinstance(program := hand.chance.choice(programs), Operated):
+            ask(program)
+        yield hand.wait(10, 800)
