@@ -22,7 +22,6 @@ they notice nothing until they time out, or until the rebooted machine resets th
 from __future__ import annotations
 
 from collections.abc import Callable
-from enum import IntEnum
 from typing import Any, Final, Protocol
 
 from ourodb.limits import (
@@ -35,6 +34,7 @@ from ourodb.limits import (
     PEER_QUEUE_BYTES_MAX,
     PEER_UNACKNOWLEDGED_MS_MAX,
 )
+from ourodb.net.peer_links import FRESH_S, STEADY_S, LaneState
 from ourodb.peer.handshake import LANES
 from ourodb.ports import DATA, Address, Scheduler, Timer
 from ourodb.sim.network import Host, Network
@@ -49,11 +49,6 @@ RETRANSMIT_NS: Final = (1 * MS, PEER_UNACKNOWLEDGED_MS_MAX * MS // 2)
 
 Segment = tuple[int, list[bytes], int]
 """(number, messages, bytes)"""
-
-FRESH_NS: Final = 100 * MS
-"""A connection attempt younger than this isn't restarted when the peer turns out to be alive."""
-STEADY_NS: Final = 1 * S
-"""A connection that lasted longer than this is reopened at once. A shorter one counts as a failure."""
 
 
 class Process(Protocol):
@@ -80,14 +75,6 @@ class Process(Protocol):
     def close_incoming(self, address: Address) -> None: ...
 
 
-class LaneState(IntEnum):
-    """The connection state of a lane."""
-
-    IDLE = 0
-    CONNECTING = 1
-    READY = 2
-
-
 class Call:
     """One attempt to connect a lane."""
 
@@ -102,7 +89,7 @@ class Call:
         if target is not None:
             network.loop.after(network.delay_ns(process.index, target.index), self._knock, target)
         process.scheduler.after(PEER_CONNECT_MS_MAX, self._on_no_answer)
-        process.scheduler.after(PEER_HANDSHAKE_MS_MAX, self._on_no_handshake)
+        process.scheduler.after(PEER_HANDSHAKE_MS_MAX, self._fail)
 
     def _knock(self, target: Host) -> None:
         """Handle the connection request at the peer's machine."""
@@ -145,7 +132,7 @@ class Call:
             connection.abandon()
         elif self._lane.process.refusal_of(connection.receiver, self._lane.link.address) is not None:
             connection.abandon()
-            self._fail(refused=False)
+            self._fail()
         elif not self._lane.is_called_by(self):
             # The admission check cancelled this attempt: it was meant for another node.
             connection.abandon()
@@ -153,7 +140,7 @@ class Call:
             self._lane.connected(connection)
         else:
             # It broke as soon as it was there.
-            self._fail(refused=False)
+            self._fail()
 
     def _on_rebuff(self, rebuff: tuple[int, str]) -> None:
         """Handle a peer's rejection of the handshake."""
@@ -163,24 +150,18 @@ class Call:
             process.post(Kind.DISCONNECTED, self._rebuffed, reason)
 
     def _rebuffed(self, reason: str) -> None:
-        self._fail(refused=False)
+        self._fail()
         self._lane.process.program.peer_refused(reason)
 
     def _on_refusal(self, target: Host) -> None:
         if self._network.is_open(target.index, self._lane.process.index):
-            self._lane.process.post(Kind.DISCONNECTED, self._refused, None)
-
-    def _refused(self, _: object) -> None:
-        self._fail(refused=True)
+            self._lane.process.post(Kind.DISCONNECTED, self._fail, True)
 
     def _on_no_answer(self) -> None:
         if not self._is_reached:
-            self._fail(refused=False)
+            self._fail()
 
-    def _on_no_handshake(self) -> None:
-        self._fail(refused=False)
-
-    def _fail(self, *, refused: bool) -> None:
+    def _fail(self, refused: bool = False) -> None:
         if self._lane.is_called_by(self):
             self._lane.failed(refused=refused)
 
@@ -256,7 +237,7 @@ class Lane:
         if self.state is LaneState.IDLE:
             if self.is_wanted:
                 self.connect()
-        elif self.state is LaneState.CONNECTING and self._age_ns() > FRESH_NS:
+        elif self.state is LaneState.CONNECTING and self._age_ns() > FRESH_S * S:
             self.connect()
 
     def is_called_by(self, call: Call) -> bool:
@@ -281,7 +262,7 @@ class Lane:
         """Handle the loss of the connection."""
         if connection is not self.connection:
             return
-        was_steady = self._age_ns() > STEADY_NS
+        was_steady = self._age_ns() > STEADY_S * S
         self._reset()
         if was_steady:
             self.link.lost(self.number)
@@ -352,7 +333,7 @@ class SimLink:
     def connected(self) -> None:
         """Handle a lane that has connected."""
         is_first = sum(lane.state is LaneState.READY for lane in self.lanes) == 1
-        self._recover()
+        self.recover()
         if is_first:
             self._process.program.peer_connected(self.address)
 
@@ -371,10 +352,6 @@ class SimLink:
         delay_ms = min(PEER_BACKOFF_MS_MIN << doublings, PEER_BACKOFF_MS_MAX)
         self._try_again(delay_ms - self._network.chance.below(delay_ms // 2))
 
-    def heard(self) -> None:
-        """Reconnect at once: the peer has just connected to this node, so it is reachable."""
-        self._recover()
-
     def forget(self) -> None:
         """Close the link for good."""
         self.is_forgotten = True
@@ -384,7 +361,8 @@ class SimLink:
         for lane in self.lanes:
             lane.close()
 
-    def _recover(self) -> None:
+    def recover(self) -> None:
+        """End the backoff and connect the wanted lanes: a connection to or from the peer shows that it is reachable."""
         self._failures = 0
         if self._timer is not None:
             self._timer.cancel()
@@ -558,10 +536,10 @@ class Connection:
     def _launch(self, segment: Segment) -> None:
         network = self._network
         source, target = self._source, self._target
-        if network.is_whole or network.is_open(source, target):
+        if network.is_open(source, target):
             delay_ns = network.delay_ns(source, target, segment[2])
             network.loop.after(delay_ns, self._arrive, segment)
-            if network.is_impaired and network.is_path_impaired(source, target):
+            if network.is_path_impaired(source, target):
                 self._late.append(segment)
                 if delay_ns > GIVE_UP_NS[0]:
                     network.loop.after(network.chance.between(*GIVE_UP_NS), self._overdue, segment)
@@ -662,7 +640,7 @@ class Connection:
 
     def _arrive(self, segment: Segment) -> None:
         network = self._network
-        if not network.is_whole and not network.is_open(self._source, self._target):
+        if not network.is_open(self._source, self._target):
             self._stall(segment)
             return
         if self._is_dropped or not self.receiver.is_alive:
@@ -689,11 +667,9 @@ class Connection:
         """Deliver a message. Runs in a pass of the receiver."""
         if self._is_dropped:
             return
-        receiver, transport = self.receiver, self.receiver.transport
-        address = self.lane.process.address
-        receiver.program.receive(transport.links.get(address) or transport.link(address), message)
+        self.receiver.program.receive(self.receiver.transport.link(self.lane.process.address), message)
         network = self._network
-        if network.is_whole or network.is_open(self._target, self._source):
+        if network.is_open(self._target, self._source):
             self.waiting_bytes -= len(message)
         elif self.is_open:
             self._handled_bytes += len(message)

@@ -587,7 +587,7 @@ class Process:
         if older is not None:
             older.fence()
         self._incoming[lane] = connection
-        self.transport.link(lane[0]).heard()
+        self.transport.link(lane[0]).recover()
 
     def close_incoming(self, address: Address) -> None:
         """Close all incoming connections from this peer."""
