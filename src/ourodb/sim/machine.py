@@ -37,7 +37,7 @@ from ourodb.sim.loop import Loop
 from ourodb.sim.network import Network
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import MS, US, Promise, S
-from ourodb.sim.trace import FLUSH_BYTES, Kind, Trace, pack_event
+from ourodb.sim.trace import Kind, Trace
 
 PASS_NS: Final = 20 * US
 """The fixed cost of a pass."""
@@ -46,8 +46,6 @@ ITEM_NS: Final = 15 * US
 
 Item = tuple[int, Callable[[Any], None], Any, bytes]
 """(kind, action, argument, bytes for the trace)"""
-
-_RECEIVE: Final = int(Kind.RECEIVE)
 
 START_AGAIN_NS: Final = 1 * S
 
@@ -322,9 +320,8 @@ class Machine:
         self._happens(Kind.CLOCK, f"has its clock set by {by_us / 1e6:+.3f} s")
 
     def _happens(self, kind: Kind, text: str) -> None:
-        world = self.world
-        world.trace.note(world.loop.now_ns, self.index, kind)
-        world.trace.tell(world.loop.now_ns, self.name, text)
+        self.world.trace.note(self.world.loop.now_ns, self.index, kind)
+        self.world.tell(self.name, text)
 
 
 class SimTimer:
@@ -409,7 +406,7 @@ class Process:
         self._busy_until_ns = world.loop.now_ns
         self._is_armed = False
         self._steps_left: int | None = None
-        self._dies_with_machine = False
+        self._die = machine.kill
         self._incoming: dict[tuple[Address, int], Connection] = {}
         self._clients: dict[Client, None] = {}
         self._unanswered: dict[Client, None] = {}
@@ -452,41 +449,35 @@ class Process:
         """
         if self.is_alive:
             self._inbox.append((kind, action, argument, data))
-            if not self._is_planned:
-                self._plan()
+            self._plan()
 
     def take(self, kind: int, action: Callable[[Any], None], argument: Any, data: bytes = b"") -> None:
         """Like ``post``, for loop events, which never run inside a pass: an idle process starts a pass at once."""
         if self.is_alive:
             self._inbox.append((kind, action, argument, data))
-            if not self._is_planned:
-                if self._loop.now_ns >= self._busy_until_ns:
-                    self._pass(None)
-                else:
-                    self._plan()
+            self._wake()
 
     def take_messages(self, action: Callable[[bytes], None], messages: list[bytes]) -> None:
         """Like ``take``, for a peer's messages that arrived together. They arm the pass."""
         if self.is_alive:
-            inbox = self._inbox
-            for message in messages:
-                inbox.append((_RECEIVE, action, message, message))
+            self._inbox += [(Kind.RECEIVE, action, message, message) for message in messages]
             self._is_armed = True
-            if not self._is_planned:
-                if self._loop.now_ns >= self._busy_until_ns:
-                    self._pass(None)
-                else:
-                    self._plan()
+            self._wake()
 
     def arm(self) -> None:
         """Make this pass end with ``Program.settle``."""
         if not self._is_armed:
             self._is_armed = True
-            if not self._is_planned:
-                self._plan()
+            self._plan()
+
+    def _wake(self) -> None:
+        if not self._is_planned and self._loop.now_ns >= self._busy_until_ns:
+            self._pass(None)
+        else:
+            self._plan()
 
     def _plan(self) -> None:
-        if not self._is_in_pass and not self.is_paused:
+        if not self._is_planned and not self._is_in_pass and not self.is_paused:
             self._is_planned = True
             self._loop.at(max(self._loop.now_ns, self._busy_until_ns), self._pass)
 
@@ -498,65 +489,49 @@ class Process:
         self.world.running = self
         inbox, self._inbox = self._inbox, []
         now_ns = self._loop.now_ns
-        index = self.index
-        machine, buffer = self.machine, self._trace.buffer
         for kind, action, argument, data in inbox:
-            if self._steps_left is not None and not self._may_step():
+            if not self._may_step():
                 return
-            buffer += pack_event(now_ns, index, kind, len(data))
-            if data:
-                buffer += data
+            self._trace.note(now_ns, self.index, kind, data)
             action(argument)
-            if not self.is_alive:
-                return
-            if machine.witness is not None:
-                machine.witness.after_step(index)
+            self._show_witness()
         if self._is_armed or self._unanswered:
             self._is_armed = False
-            if self._steps_left is not None and not self._may_step():
+            if not self._may_step():
                 return
             self.is_settling = True
             self.program.settle()
             self.is_settling = False
-            if not self.is_alive:
-                return
-            if machine.witness is not None:
-                machine.witness.after_step(index)
-        if self.transport.marked or self._unanswered:
-            self._send()
-            if not self.is_alive:
-                return
-        if len(buffer) >= FLUSH_BYTES:
-            self._trace.flush()
+            self._show_witness()
+        self._send()
+        if not self.is_alive:
+            return
         self.world.running = None
         self._is_in_pass = False
         self._busy_until_ns = now_ns + (PASS_NS + ITEM_NS * len(inbox)) * self.slowness
         if self._inbox or self._is_armed or self._unanswered:
             self._plan()
 
+    def _show_witness(self) -> None:
+        if self.is_alive and self.machine.witness is not None:
+            self.machine.witness.after_step(self.index)
+
     def _send(self) -> None:
         """Transmit the output of this pass."""
         for lane in self.transport.take_marked():
-            if self._steps_left is not None and not self._may_step():
-                return
-            lane.flush()
-        if self._unanswered:
-            unanswered, self._unanswered = self._unanswered, {}
-            for client in unanswered:
-                if self._steps_left is not None and not self._may_step():
-                    return
+            if self._may_step():
+                lane.flush()
+        unanswered, self._unanswered = self._unanswered, {}
+        for client in unanswered:
+            if self._may_step():
                 client.flush()
 
     def _may_step(self) -> bool:
         """Count a step towards ``die_after``, and return whether the process is still alive."""
-        if self._steps_left is not None:
+        if self.is_alive and self._steps_left is not None:
             self._steps_left -= 1
             if self._steps_left < 0:
-                self._steps_left = None
-                if self._dies_with_machine:
-                    self.machine.lose_power()
-                else:
-                    self.machine.kill()
+                self._die()
         return self.is_alive
 
     def die_after(self, steps: int, *, with_machine: bool = False) -> None:
@@ -566,7 +541,7 @@ class Process:
             with_machine: the machine loses power; otherwise the process is killed.
         """
         self._steps_left = steps
-        self._dies_with_machine = with_machine
+        self._die = self.machine.lose_power if with_machine else self.machine.kill
 
     # Clients and peers
 
@@ -606,8 +581,7 @@ class Process:
     def answer(self, client: Client) -> None:
         """Schedule a flush of this client's output at the end of the pass."""
         self._unanswered[client] = None
-        if not self._is_planned:
-            self._plan()
+        self._plan()
 
     # Life and death
 
@@ -617,7 +591,7 @@ class Process:
     def resume(self) -> None:
         self.is_paused = False
         self._busy_until_ns = max(self._busy_until_ns, self._loop.now_ns)
-        if not self._is_planned and (self._inbox or self._is_armed or self._unanswered):
+        if self._inbox or self._is_armed or self._unanswered:
             self._plan()
 
     def end(self, *, with_machine: bool) -> None:

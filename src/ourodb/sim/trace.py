@@ -17,8 +17,7 @@ from ourodb.sim.bounds import SIM_STORY_LINES_MAX
 WORLD: Final = -1
 """The machine index of events that belong to no machine."""
 
-FLUSH_BYTES: Final = 1 << 16
-pack_event = struct.Struct("<QiBI").pack
+_pack_event = struct.Struct("<QiBI").pack
 """Packs time, machine, kind, and the length of the data that follows."""
 
 
@@ -56,15 +55,12 @@ class Trace:
     """The running hash, and the story.
 
     Attributes:
-        buffer: events that aren't hashed yet. Hot paths append to it directly, as ``note`` does, and call ``flush``
-            once it holds ``FLUSH_BYTES``.
         lines: the story, or None if it is disabled.
     """
 
-    __slots__ = ("_hash", "buffer", "lines")
+    __slots__ = ("_hash", "lines")
 
     def __init__(self, *, story: bool = False) -> None:
-        self.buffer = bytearray()
         self._hash = hashlib.blake2b(digest_size=8)
         self.lines: deque[str] | None = deque(maxlen=SIM_STORY_LINES_MAX) if story else None
 
@@ -75,23 +71,14 @@ class Trace:
             who: index of the machine, or WORLD.
             data: distinguishes this event from others of its kind.
         """
-        buffer = self.buffer
-        buffer += pack_event(time_ns, who, kind, len(data))
-        buffer += data
-        if len(buffer) >= FLUSH_BYTES:
-            self.flush()
-
-    def flush(self) -> None:
-        self._hash.update(self.buffer)
-        self.buffer.clear()
+        self._hash.update(_pack_event(time_ns, who, kind, len(data)) + data)
 
     def tell(self, time_ns: int, who: str, text: str) -> None:
-        """Add a line to the story. A caller whose text is costly to build checks ``lines`` first."""
+        """Add a line to the story."""
         if self.lines is not None:
             seconds, rest = divmod(time_ns, 1_000_000_000)
             self.lines.append(f"{seconds:>6}.{rest // 1000:06} {who:<8} {text}")
 
     def digest(self) -> str:
         """Return the hash of all events so far."""
-        self.flush()
         return self._hash.hexdigest()
