@@ -27,22 +27,16 @@ class SimClock:
     def __init__(self, loop: Loop, *, drift_ppm: int = 0, offset_us: int = 0, uptime_ns: int = 0) -> None:
         """``offset_us`` is the wall clock's error, ``uptime_ns`` the monotonic clock's first reading."""
         self._loop = loop
-        self._mark_ns = self._read_ns = loop.now_ns
-        self._mark_local_ns = self._local_ns = uptime_ns
+        self._mark_ns = loop.now_ns
+        self._mark_local_ns = uptime_ns
         self._wall_ahead_us = EPOCH_US + offset_us + (loop.now_ns - uptime_ns) // 1000
         self.drift_ppm = drift_ppm
 
     def monotonic_ns(self) -> int:
-        now_ns = self._loop.now_ns
-        if now_ns != self._read_ns:
-            self._read_ns = now_ns
-            elapsed_ns = now_ns - self._mark_ns
-            self._local_ns = self._mark_local_ns + elapsed_ns * (MILLION + self.drift_ppm) // MILLION
-        return self._local_ns
+        elapsed_ns = self._loop.now_ns - self._mark_ns
+        return self._mark_local_ns + elapsed_ns * (MILLION + self.drift_ppm) // MILLION
 
     def wall_us(self) -> int:
-        if self._loop.now_ns == self._read_ns:
-            return self._wall_ahead_us + self._local_ns // 1000
         return self._wall_ahead_us + self.monotonic_ns() // 1000
 
     def real_ns(self, local_ns: int) -> int:
@@ -62,6 +56,6 @@ class SimClock:
     def reboot(self, uptime_ns: int) -> None:
         """Restart the monotonic clock. The wall clock is unaffected."""
         wall_us = self.wall_us()
-        self._mark_ns = self._read_ns = self._loop.now_ns
-        self._mark_local_ns = self._local_ns = uptime_ns
+        self._mark_ns = self._loop.now_ns
+        self._mark_local_ns = uptime_ns
         self._wall_ahead_us += wall_us - self.wall_us()

@@ -122,7 +122,6 @@ class Network:
     Attributes:
         loop, trace, chance: the world's.
         machines: by address.
-        between_data_centers: the latency between machines in different data centres.
         is_whole: no path is cut, and all machines have power.
         is_impaired: some path is impaired.
         impaired: packets that an ``Impairment`` has lost or queued.
@@ -133,15 +132,12 @@ class Network:
         self.trace = trace
         self.chance = chance
         self.machines: dict[Address, Host] = {}
-        self.between_data_centers = WAN
         self.is_whole = True
         self.is_impaired = False
         self.impaired = 0
         self._healed_ns = -1
         """When a path was last healed or mended; -1 if never."""
         self._latencies: dict[Path, Latency] = {}
-        self._quick: dict[Path, tuple[int, int, int]] = {}
-        """For ``delay_ns``: each path's base and jitter in nanoseconds, and its ``spike_one_in``."""
         self._impairments: dict[Path, list[Impairment]] = {}
         self._clogged_until_ns: dict[Path, int] = {}
         self._cuts: dict[Path, int] = {}
@@ -155,11 +151,6 @@ class Network:
     def set_latency(self, source: int, target: int, latency: Latency) -> None:
         """Set the latency of one path, in one direction."""
         self._latencies[source, target] = latency
-        self._quick[source, target] = (
-            latency.base_us * 1000,
-            latency.jitter_us * 1000 + 1,
-            latency.spike_one_in,
-        )
 
     def latency(self, source: int, target: int) -> Latency:
         if (source, target) not in self._latencies:
@@ -169,16 +160,12 @@ class Network:
     def delay_ns(self, source: int, target: int, size: int = 0) -> int:
         """Draw the delay of ``size`` bytes that are sent now."""
         path = (source, target)
-        quick = self._quick.get(path)
-        if quick is None:
-            self.latency(source, target)
-            quick = self._quick[path]
-        base_ns, jitter_ns, spike_one_in = quick
+        latency = self.latency(source, target)
         # One draw for both: its lower half is the jitter, its upper half decides a spike.
         word = self.chance.word()
-        delay_ns = base_ns + ((word & 0xFFFF_FFFF) * jitter_ns >> 32)
-        if spike_one_in and (word >> 32) * spike_one_in < 1 << 32:
-            delay_ns += self._spike_ns(self._latencies[path])
+        delay_ns = latency.base_us * 1000 + ((word & 0xFFFF_FFFF) * (latency.jitter_us * 1000 + 1) >> 32)
+        if latency.spike_one_in and (word >> 32) * latency.spike_one_in < 1 << 32:
+            delay_ns += self._spike_ns(latency)
         if self.is_impaired and path in self._impairments:
             delay_ns += self._impaired_ns(path, size)
         return delay_ns
@@ -203,7 +190,7 @@ class Network:
             return LAN
         one, other = places
         if one[0] != other[0]:
-            return self.between_data_centers
+            return WAN
         return RACK if one == other else LAN
 
     # Impairments
