@@ -28,7 +28,6 @@ from typing import Any, Final, Protocol
 
 from ourodb.errors import OuroError, Overloaded, StoreError, StoreReadOnly
 from ourodb.ports import LATER, FrozenStore, Later, Write, get_each
-from ourodb.sim.bounds import SIM_ABSENT_KEYS_MAX, SIM_WARM_KEYS_MAX
 from ourodb.sim.chance import Chance
 from ourodb.sim.loop import Loop
 from ourodb.sim.trace import Kind, Trace
@@ -41,9 +40,13 @@ Undo = list[Write]
 SyncDone = Callable[[Exception | None], None]
 Fetch = tuple[int, bytes, Callable[[bytes | None | Exception], None]]
 
+SIM_WARM_KEYS_MAX: Final = 1_024
+"""Keys that a simulated store caches. A read of another key may return LATER."""
+SIM_ABSENT_KEYS_MAX: Final = 16_384
+"""Missing keys that a simulated store caches: more than any one request reads at once."""
+
 _RECORD_BYTES = 16
 """Overhead of a log record, beyond its keys and values."""
-
 
 ABSENT_LATER: Final = 8
 """A read of a missing key returns LATER this many times less often."""
@@ -81,6 +84,7 @@ class Disk:
     Attributes:
         conditions: its speed and health.
         content: the data that processes see.
+        settled: how many calls of ``apply`` are settled.
         torn: records torn by power losses so far.
         boots: counts power losses and replacements. I/O that began under an earlier count never completes.
     """
@@ -94,7 +98,7 @@ class Disk:
         self._undo: list[Undo] = []
         self._first = 0
         """Number of the first entry of ``_undo``. All earlier entries are synced."""
-        self._settled = 0
+        self.settled = 0
         self._records: list[tuple[int, int]] = []
         """(end, bytes in the log) of each batch settled since the last sync."""
 
@@ -102,11 +106,6 @@ class Disk:
     def applied(self) -> int:
         """Calls of ``apply`` so far, without those that were undone."""
         return self._first + len(self._undo)
-
-    @property
-    def settled(self) -> int:
-        """How many calls of ``apply`` are settled."""
-        return self._settled
 
     def record(self, undo: Undo) -> None:
         self._undo.append(undo)
@@ -117,9 +116,9 @@ class Disk:
         Args:
             size: bytes of their keys and values.
         """
-        if self._settled < self.applied:
-            self._settled = self.applied
-            self._records.append((self._settled, _RECORD_BYTES + size))
+        if self.settled < self.applied:
+            self.settled = self.applied
+            self._records.append((self.settled, _RECORD_BYTES + size))
 
     def synced(self, settled: int) -> None:
         """Mark the first ``settled`` entries as durable."""
@@ -132,22 +131,21 @@ class Disk:
 
     def lose_unsettled(self) -> None:
         """Undo the unsettled writes, because the process died or the engine refused the batch."""
-        self._take_back_to(self._settled)
+        self._take_back_to(self.settled)
 
     def lose_unsynced(self) -> str:
         """Lose power: keep a random prefix of the unsynced writes, and return a description of it."""
         self.boots += 1
-        settled = self._settled
+        settled = self.settled
         kept, is_torn = self._cut_log()
         told = f"{kept - self._first} of {settled - self._first} unsynced writes kept"
         if is_torn:
             self.torn += 1
             told += ", the record after them torn and dropped"
         self._take_back_to(kept)
-        self._settled = kept
         self._undo.clear()
         self._records.clear()
-        self._first = kept
+        self._first = self.settled = kept
         return told
 
     def _cut_log(self) -> tuple[int, bool]:
@@ -157,9 +155,9 @@ class Disk:
         if drawn == 0:
             return kept, False
         if drawn == 1:
-            return self._settled, False
+            return self.settled, False
         if drawn == 2:
-            return chance.between(kept, self._settled), False
+            return chance.between(kept, self.settled), False
         left = chance.below(sum(size for _, size in self._records) + 1)
         for end, size in self._records:
             if left < size:
@@ -174,7 +172,7 @@ class Disk:
         self.content = MemoryStore()
         self._undo.clear()
         self._records.clear()
-        self._first = self._settled = 0
+        self._first = self.settled = 0
 
     def _take_back_to(self, number: int) -> None:
         while self.applied > number:
@@ -294,17 +292,17 @@ class SimStore:
     def scan(
         self, family: int, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        if self._has_applied:
-            # The scan sees these writes even if the engine refuses them now.
-            with suppress(Overloaded):
-                self._write()
-        return self._disk.content.scan(family, start, end, reverse=reverse)
+        return self._written().scan(family, start, end, reverse=reverse)
 
     def frozen(self) -> FrozenStore:
+        return self._written().frozen()
+
+    def _written(self) -> MemoryStore:
+        """Hand the applied writes to the engine, and return the content. It has them even if the engine refuses now."""
         if self._has_applied:
             with suppress(Overloaded):
                 self._write()
-        return self._disk.content.frozen()
+        return self._disk.content
 
     def _touch(self, family: int, key: bytes, value: bytes | Later | None) -> None:
         known = self._absent if value is None else self._warm

@@ -12,8 +12,7 @@ from collections import deque
 from enum import IntEnum
 from typing import Final
 
-from ourodb.sim.bounds import SIM_STORY_LINES_MAX
-
+SIM_STORY_LINES_MAX: Final = 100_000
 WORLD: Final = -1
 """The machine index of events that belong to no machine."""
 
