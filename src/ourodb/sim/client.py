@@ -12,7 +12,7 @@ It implements ``workloads.stage.Client`` and returns promises.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from ourodb.cql.wire.client import ClientConnection
@@ -31,11 +31,9 @@ from ourodb.errors import RequestError, Unprepared
 from ourodb.sim.chance import Chance
 from ourodb.sim.machine import Machine
 from ourodb.sim.stream import ClientEnd
-from ourodb.sim.tasks import MS, Promise, S, Task
+from ourodb.sim.tasks import MS, Promise, S, Script, Task, kept
 from ourodb.sim.workloads.stage import NoAnswer, NotSent, Reply
 from ourodb.sim.world import World
-
-Script = Generator[Promise[Any], Any, Any]
 
 STREAMS: Final = 1 << 15
 HANDSHAKE_NS: Final = 1 * S
@@ -88,10 +86,9 @@ class Wire:
 
     def ask(self, opcode: int, body: bytes, timeout_ns: int, flags: int = 0) -> Promise[Answer]:
         """Send a request. The promise resolves to its response, ``NoAnswer`` or ``NotSent``."""
-        promise: Promise[Answer] = Promise()
         if not self.is_open:
-            promise.keep(NotSent("the connection is lost"))
-            return promise
+            return kept(NotSent("the connection is lost"))
+        promise: Promise[Answer] = Promise()
         stream = self._free_stream()
         self._waiting[stream] = promise
         self._protocol.send(stream, opcode, body, flags)
@@ -103,10 +100,15 @@ class Wire:
         self._loop.after(timeout_ns, self._on_timeout, (stream, promise))
         return promise
 
-    def close(self) -> None:
+    def close(self, why: str = "hung up") -> None:
         """Close the connection. Outstanding requests get ``NoAnswer``."""
         self._end.close()
-        self._lose("hung up")
+        self.is_open = False
+        waiting, self._waiting = self._waiting, {}
+        for promise in waiting.values():
+            promise.keep(NoAnswer(why))
+        if not self.opened.is_kept:
+            self.opened.keep(False)
 
     @property
     def version(self) -> int:
@@ -159,24 +161,14 @@ class Wire:
             self.is_open = True
             self.opened.keep(True)
         else:
-            self._end.close()
-            self._lose(f"the handshake was answered with {message}")
+            self.close(f"the handshake was answered with {message}")
 
     def _on_late(self, _: object) -> None:
         if not self.opened.is_kept:
-            self._end.close()
-            self._lose("the handshake took too long")
+            self.close("the handshake took too long")
 
     def _on_lost(self) -> None:
-        self._lose("the connection was lost")
-
-    def _lose(self, why: str) -> None:
-        self.is_open = False
-        waiting, self._waiting = self._waiting, {}
-        for promise in waiting.values():
-            promise.keep(NoAnswer(why))
-        if not self.opened.is_kept:
-            self.opened.keep(False)
+        self.close("the connection was lost")
 
     def _on_timeout(self, request: tuple[int, Promise[Answer]]) -> None:
         stream, promise = request
@@ -249,7 +241,7 @@ class CqlClient:
 
     def _execute(
         self, statement: str, parameters: QueryParameters, timeout_ns: int, is_prepared: bool
-    ) -> Generator[Promise[Any], Any, Reply]:
+    ) -> Script[Reply]:
         wire = yield from self._connected()
         self.coordinator, self.consistency = None if wire is None else wire.machine, parameters.consistency
         if wire is None:
@@ -274,7 +266,7 @@ class CqlClient:
 
     def _run(
         self, wire: Wire, statement: str, parameters: QueryParameters, timeout_ns: int, is_prepared: bool
-    ) -> Script:
+    ) -> Script[Any]:
         if not is_prepared:
             body = encode_query(wire.version, statement, parameters)
             return (yield wire.ask(QUERY, body, timeout_ns))
@@ -296,7 +288,7 @@ class CqlClient:
             wire.prepared.pop(statement, None)
         return answer
 
-    def _connected(self) -> Script:
+    def _connected(self) -> Script[Any]:
         """Return an open connection, or None if every node was tried in vain."""
         if self._moves and self.wire is not None and self._chance.one_in(MOVE_ONE_IN):
             self.close()
@@ -334,7 +326,7 @@ class SharedClient(CqlClient):
 
     _connecting: Promise[Wire | None] | None = None
 
-    def _connected(self) -> Script:
+    def _connected(self) -> Script[Any]:
         wire = self.wire
         if wire is None or not wire.is_open or wire.is_idle:
             if self._connecting is None or self._connecting.is_kept:

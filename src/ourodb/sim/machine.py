@@ -23,7 +23,7 @@ lanes of its output (``die_after``). Its timers, callbacks and unsettled writes 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from ourodb import limits
@@ -36,7 +36,7 @@ from ourodb.sim.link import Connection, SimTransport
 from ourodb.sim.loop import Loop
 from ourodb.sim.network import Network
 from ourodb.sim.program import Program
-from ourodb.sim.tasks import MS, US, Promise, S
+from ourodb.sim.tasks import MS, US, S, Script
 from ourodb.sim.trace import Kind, Trace
 
 PASS_NS: Final = 20 * US
@@ -71,7 +71,7 @@ class Witness(Protocol):
         """
         ...
 
-    def on_healed(self) -> Generator[Promise[Any], Any, list[str]]:
+    def on_healed(self) -> Script[list[str]]:
         """Return the problems found after healing and the quiet period, before the final reads."""
         ...
 

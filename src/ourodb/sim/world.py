@@ -5,12 +5,12 @@ Machines stand in data centres and racks, connected by the network. They run not
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable
+from typing import TypeVar
 
 from ourodb.sim.machine import Build, Machine, Site
 from ourodb.sim.network import CLIENTS
-from ourodb.sim.tasks import Promise, S, Task, sleep
+from ourodb.sim.tasks import Promise, S, Script, Task, sleep
 
 T = TypeVar("T")
 
@@ -93,11 +93,11 @@ class World(Site):
         self.loop.run_while(lambda: not condition(), self.loop.now_ns + round(seconds_max * S))
         return condition()
 
-    def spawn(self, script: Generator[Promise[Any], Any, T]) -> Task[T]:
+    def spawn(self, script: Script[T]) -> Task[T]:
         """Start a script."""
         return Task(script)
 
-    def carry_out(self, script: Generator[Promise[Any], Any, T], seconds_max: float) -> T:
+    def carry_out(self, script: Script[T], seconds_max: float) -> T:
         """Run a script to its end.
 
         Raises:
