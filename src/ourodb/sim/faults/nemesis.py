@@ -35,9 +35,6 @@ class Strike:
     at_ns: int
     kind: str
 
-    def __str__(self) -> str:
-        return f"strike {self.number}: {self.kind} at {self.at_ns / 1e9:.3f} s"
-
 
 class Nemesis(Hand):
     """Injects faults into a world until its time is up.

@@ -11,7 +11,7 @@ from __future__ import annotations
 import argparse
 import gc
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -71,28 +71,24 @@ def measure(
     clock = SystemClock()
     began_ns = clock.monotonic_ns()
 
-    def progress(what: str) -> None:
+    def progress(*what: str) -> None:
         seconds = (clock.monotonic_ns() - began_ns) / 1e9
-        sys.stderr.write(f"{seconds:7.1f} s  {what}\n")
+        sys.stderr.write(f"{seconds:7.1f} s  {': '.join(what)}\n")
         sys.stderr.flush()
 
     if only != "gossip":
-        yield from measure_placement(sizes, clock, partial(_tell, progress, "placement"))
+        yield from measure_placement(sizes, clock, partial(progress, "placement"))
     if only != "placement":
         for size in sorted(sizes):
             # Millions of small objects that are in no cycle: looking for cycles among them would take half of the time.
             gc.disable()
             try:
-                measured = measure_gossip(size, seed, partial(_tell, progress, f"gossip of {size} nodes"))
+                measured = measure_gossip(size, seed, partial(progress, f"gossip of {size} nodes"))
             finally:
                 gc.enable()
             yield measured
             gc.collect()
     progress("done")
-
-
-def _tell(progress: Callable[[str], None], of: str, what: str) -> None:
-    progress(f"{of}: {what}")
 
 
 def _sizes(text: str) -> tuple[int, ...]:

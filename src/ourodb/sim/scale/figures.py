@@ -5,6 +5,7 @@ A gossip round lasts one second by default, so rounds are seconds here.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -156,11 +157,8 @@ def save(figures: Figures, folder: Path) -> None:
 def load_or_none(folder: Path | None, seed: int) -> Figures:
     """Return the folder's figures for this seed; empty figures if there are none, or no folder."""
     if folder is not None:
-        try:
+        with suppress(NoFigures):
             earlier = load(folder)
-        except NoFigures:
-            pass
-        else:
             if earlier.seed == seed:
                 return earlier
     return Figures(seed, (), ())

@@ -43,7 +43,7 @@ def load() -> Any:
         raise NoMatplotlib(f"plots need matplotlib; install it with: {INSTALL}") from error
 
 
-def draw(figures: Figures, folder: Path) -> list[Path]:
+def draw(figures: Figures, folder: Path) -> None:
     """Write all charts into the folder.
 
     Raises:
@@ -55,7 +55,6 @@ def draw(figures: Figures, folder: Path) -> list[Path]:
         pictures += [("news", _news), ("bytes", _bytes)]
     if figures.placement:
         pictures += [("balance", _balance), ("moved", _moved), ("computing", _computing)]
-    paths = []
     for name, picture in pictures:
         figure, axes = pyplot.subplots(figsize=(7.2, 4.4), dpi=150, layout="constrained")
         picture(axes, figures)
@@ -63,11 +62,8 @@ def draw(figures: Figures, folder: Path) -> list[Path]:
         axes.set_axisbelow(True)
         axes.spines[["top", "right"]].set_visible(False)
         axes.legend(frameon=False)
-        path = folder / f"{name}.png"
-        figure.savefig(path, metadata={"Software": None})
+        figure.savefig(folder / f"{name}.png", metadata={"Software": None})
         pyplot.close(figure)
-        paths.append(path)
-    return paths
 
 
 def _news(axes: Any, figures: Figures) -> None:

@@ -83,8 +83,8 @@ class GossipRing:
     def __init__(self, nodes: int, seed: int) -> None:
         self.loop = Loop()
         self.loss_ppm = 0
-        self.on_change: Callable[[NodeId, NodeId, bool], None] = _ignore_change
-        self.on_received: Callable[[Seat], None] = _ignore_received
+        self.on_change: Callable[[NodeId, NodeId, bool], None] = lambda observer, node, is_up: None
+        self.on_received: Callable[[Seat], None] = lambda seat: None
         self._chance = Chance.of_seed(seed).child("scale")
         self._network = self._chance.child("network")
         self._encoder = FrameEncoder(URGENT, 0)
@@ -117,7 +117,7 @@ class GossipRing:
     def start_all(self) -> None:
         """Start all nodes within one round."""
         for node in self._members:
-            self.loop.after(self._chance.below(ROUND_NS), self._start, node)
+            self.loop.after(self._chance.below(ROUND_NS), self.start, node)
 
     def kill(self, node: NodeId) -> None:
         """Destroy the node and its machine, so that it never answers again."""
@@ -156,9 +156,6 @@ class GossipRing:
         return sum(seat.bytes_sent for seat in self.seats.values())
 
     # Inside
-
-    def _start(self, node: NodeId) -> None:
-        self.start(node)
 
     def _round(self, seat: Seat) -> None:
         gossip = seat.gossip
@@ -201,11 +198,3 @@ class GossipRing:
         assert seat.gossip is not None
         self._take(seat, seat.gossip.receive(seat.now_ms(), sender, body))
         self.on_received(seat)
-
-
-def _ignore_change(observer: NodeId, node: NodeId, is_up: bool) -> None:
-    pass
-
-
-def _ignore_received(seat: Seat) -> None:
-    pass
