@@ -18,7 +18,6 @@ T = TypeVar("T")
 
 DRAWS_PER_BLOCK: Final = 512
 _unpack = struct.Struct(f"<{DRAWS_PER_BLOCK}Q").unpack
-_WORD: Final = 1 << 64
 
 
 class Chance:
@@ -59,13 +58,9 @@ class Chance:
         if bound <= 0xFFFF_FFFF:
             # Lemire's multiplication; the bias is below one in 2**32.
             return self.word() * bound >> 64
-        number = 0
-        limit = bound << 64
-        span = 1
-        while span < limit:
-            number = number * _WORD + self.word()
-            span *= _WORD
-        return number % bound
+        # One word more than the bound has keeps the bias as small.
+        words = 1 + -(-(bound - 1).bit_length() // 64)
+        return int.from_bytes(self.bytes(8 * words), "big") % bound
 
     def between(self, least: int, most: int) -> int:
         """A whole number in [least, most]."""

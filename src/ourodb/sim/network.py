@@ -1,7 +1,7 @@
 """The simulated network: latency and reachability.
 
 A *path* leads one way from one *place* to another. Places are numbers: machines count from 0, clients from ``CLIENTS``.
-Each transmission draws its own latency, so messages of different pairs and lanes overtake each other. ``connection``
+Each transmission draws its own latency, so messages of different pairs and lanes overtake each other. ``link``
 keeps the order within a connection.
 
 Latency depends on distance, and has a base, a jitter and a long tail. An ``Impairment`` makes a path slow, lossy or

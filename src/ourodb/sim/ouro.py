@@ -68,7 +68,7 @@ SCRUB_GAP_MS: Final = 500
 
 
 class OuroProgram:
-    """Implements ``process.Program`` with a ``Node``.
+    """Implements ``program.Program`` with a ``Node``.
 
     Attributes:
         node: the production node.

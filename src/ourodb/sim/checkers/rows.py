@@ -321,25 +321,18 @@ class RowModel:
         self._collections = frozenset(column.name for column in columns if column.is_collection)
 
     def apply(self, write: Write) -> None:
-        partition = self.partitions.get(write.key)
-        if partition is None:
-            partition = self.partitions[write.key] = Partition()
-        partition.apply(write)
+        self.partitions.setdefault(write.key, Partition()).apply(write)
 
     def static(self, key: Key, dead: AbstractSet[Expiry]) -> dict[str, Version] | None:
         """The static columns that have a value, or None."""
-        partition = self.partitions.get(key)
-        if partition is None:
-            return None
+        partition = self.partitions.get(key, Partition())
         return partition.static.columns(partition.shadow(None), dead, self._collections)
 
     def rows(
         self, key: Key, dead: AbstractSet[Expiry], reverse: bool
     ) -> Iterator[tuple[Key, dict[str, Version]]]:
         """Yield the live rows in order, with the columns that have a value."""
-        partition = self.partitions.get(key)
-        if partition is None:
-            return
+        partition = self.partitions.get(key, Partition())
         for row in self.shape.sorted(partition.rows, reverse):
             columns = partition.rows[row].columns(partition.shadow(row), dead, self._collections)
             if columns is not None:
