@@ -454,7 +454,7 @@ def compile_modification(text: str, schema: Schema) -> ModificationPlan:
 def stored_rows(count: int) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
     """The engine's keys and values for every row of the load, and ``count`` keys as the load draws them."""
     statements = statements_of(LOAD)
-    schema = schema_of(statements.keyspace, statements.table)
+    schema = schema_of(LOAD.create_keyspace, statements.table)
     plan = compile_modification(statements.by_kind[INSERT], schema)
     assert plan.recipe is not None
     workload = Workload(replace(LOAD, reads=1.0), 0)

@@ -11,15 +11,6 @@ from __future__ import annotations
 
 from math import exp, expm1, log, log1p
 from random import Random
-from typing import Protocol
-
-
-class Keys(Protocol):
-    """An endless source of keys."""
-
-    def draw(self, count: int) -> list[int]:
-        """The next ``count`` keys, each in [0, number of keys)."""
-        ...
 
 
 class UniformKeys:
@@ -30,7 +21,7 @@ class UniformKeys:
         self._random = random.random
 
     def draw(self, count: int) -> list[int]:
-        """See ``Keys``."""
+        """The next ``count`` keys, each in [0, number of keys)."""
         random, key_count = self._random, self._key_count
         return [int(random() * key_count) for _ in range(count)]
 
@@ -49,7 +40,7 @@ class ZipfKeys:
         self._sure = 2.0 - self._inverse(self._integral(2.5) - self._density(2.0))
 
     def draw(self, count: int) -> list[int]:
-        """See ``Keys``."""
+        """The next ``count`` keys, each in [0, number of keys)."""
         random, start, span, sure, key_count = (
             self._random, self._start, self._span, self._sure, self._key_count,
         )  # fmt: skip

@@ -109,6 +109,10 @@ class Options:
         return "" if self.compression == "none" else self.compression
 
     @property
+    def create_keyspace(self) -> str:
+        return f"CREATE KEYSPACE IF NOT EXISTS {self.keyspace} WITH replication = {self.replication}"
+
+    @property
     def streams(self) -> int:
         """Requests in flight on each connection. A scan asks for one page after the other."""
         return 1 if self.workload == "scan" else self.in_flight

@@ -176,12 +176,11 @@ def prepare_schema(options: Options) -> dict[str, str]:
         BenchError: the server is unreachable, or refuses the schema.
     """
     client = connect(options, options.hosts[0])
-    statements = statements_of(options)
     try:
         if options.drop:
-            client.query(statements.drop)
-        client.query(statements.keyspace)
-        client.query(statements.table)
+            client.query(f"DROP KEYSPACE IF EXISTS {options.keyspace}")
+        client.query(options.create_keyspace)
+        client.query(statements_of(options).table)
         rows = client.query("SELECT release_version, cluster_name, partitioner FROM system.local")
     except RequestError as error:
         raise BenchError(f"the server refused the schema: {error.message}") from error

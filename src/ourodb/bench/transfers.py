@@ -34,21 +34,19 @@ BEGIN TRANSACTION
 COMMIT TRANSACTION"""
     condition = f"UPDATE {name} SET cents = ? WHERE key = ? IF cents > 0"
     return Statements(
-        f"CREATE KEYSPACE IF NOT EXISTS {options.keyspace} WITH replication = {options.replication}",
         f"CREATE TABLE IF NOT EXISTS {name} (key bigint PRIMARY KEY, cents bigint)",
         {
             INSERT: f"INSERT INTO {name} (key, cents) VALUES (?, ?)",
             READ: f"SELECT cents FROM {name} WHERE key = ?",
             **({TRANSFER: transfer} if options.workload == "transfer" else {CONDITION: condition}),
         },
-        f"DROP KEYSPACE IF EXISTS {options.keyspace}",
     )
 
 
 def counter_statements(options: Options) -> Statements:
     """Return the CQL statements of ``counter``."""
     name = f"{options.keyspace}.counters"
-    return statements_of(options)._replace(
+    return Statements(
         table=f"CREATE TABLE IF NOT EXISTS {name} (key bigint PRIMARY KEY, hits counter)",
         by_kind={
             COUNT: f"UPDATE {name} SET hits = hits + 1 WHERE key = ?",
@@ -62,12 +60,8 @@ class Transfers(Workload):
 
     def draw(self, count: int) -> list[Operation]:
         """The next operations of the measured load; see ``Source``."""
-        reads, chance, accounts, apart = (
-            self._options.reads,
-            self._chance,
-            self._options.keys,
-            self._options.apart,
-        )
+        reads, chance = self._options.reads, self._chance
+        accounts, apart = self._options.keys, self._options.apart
         operations: list[Operation] = []
         for payer in self._keys.draw(count):
             if chance() < reads:

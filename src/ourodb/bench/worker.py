@@ -27,13 +27,11 @@ class Ready(NamedTuple):
     """Reports that the process is connected, or has finished a phase.
 
     Attributes:
-        phase: "" after connecting.
         ended_ns: when its last response arrived, by the generator's clock.
         cpu_s: processor time that the phase took.
         failure: why the phase ended early, or "".
     """
 
-    phase: str
     ended_ns: int
     cpu_s: float
     failure: str
@@ -60,7 +58,7 @@ def work(options: Options, process: int, pipe: Connection) -> None:
 def _serve(options: Options, process: int, pipe: Connection) -> None:
     generator = Generator(options, process, statements_of(options), pipe.send, pipe.fileno())
     workload = generator.workload
-    pipe.send(Ready("", time.monotonic_ns(), 0.0, ""))
+    pipe.send(Ready(time.monotonic_ns(), 0.0, ""))
     while not generator.stopped:
         phase = pipe.recv()
         if phase is None:
@@ -69,5 +67,5 @@ def _serve(options: Options, process: int, pipe: Connection) -> None:
         used = time.process_time()
         generator.run(phase, workload.preload() if phase.name == PRELOAD else workload)
         ended = time.monotonic_ns()
-        pipe.send(Ready(phase.name, ended, time.process_time() - used, generator.failure))
+        pipe.send(Ready(ended, time.process_time() - used, generator.failure))
     generator.close()

@@ -27,7 +27,7 @@ from itertools import islice
 from random import Random
 from typing import Final, NamedTuple, Protocol
 
-from ourodb.bench.keys import Keys, UniformKeys, ZipfKeys
+from ourodb.bench.keys import UniformKeys, ZipfKeys
 from ourodb.bench.options import STAMP_BYTES, Options
 
 INSERT: Final = 0
@@ -94,16 +94,14 @@ class Payloads:
 
 
 class Statements(NamedTuple):
-    """The CQL of the schema and of the prepared statements.
+    """The CQL of the table and of the prepared statements.
 
     Attributes:
         by_kind: the statements to prepare, by kind of operation; only those that the run needs.
     """
 
-    keyspace: str
     table: str
     by_kind: dict[int, str]
-    drop: str
 
 
 def statements_of(options: Options, table: str = "") -> Statements:
@@ -125,10 +123,7 @@ def statements_of(options: Options, table: str = "") -> Statements:
     elif options.reads:
         by_kind[READ] = f"SELECT {values} FROM {name} WHERE {where}"
     return Statements(
-        f"CREATE KEYSPACE IF NOT EXISTS {options.keyspace} WITH replication = {options.replication}",
-        f"CREATE TABLE IF NOT EXISTS {name} ({defined}, PRIMARY KEY ({', '.join(key_columns)}))",
-        by_kind,
-        f"DROP KEYSPACE IF EXISTS {options.keyspace}",
+        f"CREATE TABLE IF NOT EXISTS {name} ({defined}, PRIMARY KEY ({', '.join(key_columns)}))", by_kind
     )
 
 
@@ -143,7 +138,7 @@ class Workload:
         self._process = process
         self._chance = random.random
         self._version = process << _VERSION_SHIFT
-        self._keys: Keys = (
+        self._keys = (
             ZipfKeys(options.keys, options.zipf_exponent, random)
             if options.distribution == "zipf"
             else UniformKeys(options.keys, random)
