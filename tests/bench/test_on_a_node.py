@@ -96,6 +96,19 @@ def test_each_batch_appends_ten_rows(options: Options) -> None:
     assert len(rows(options, "row", "appended")) == 70
 
 
+def test_batches_go_on_after_the_node_has_forgotten_their_statement(options: Options) -> None:
+    keyspace = f"forgotten_{options.protocol}"
+    options = replace(options, workload="batch", keyspace=keyspace, reads=0.0, preload=False, drop=True)
+    prepare_schema(options)
+    sums = Sums()
+    generator = Generator(options, 0, statements_of(options), sums)
+    prepare_schema(options)
+    generator.run(count_of(20), generator.workload)
+    generator.close()
+    assert sums.errors() == {}
+    assert len(rows(options, "row", "appended")) == 200
+
+
 def test_counters_hold_every_addition(options: Options) -> None:
     options = replace(options, workload="counter", keys=10, reads=0.0)
     measured(options, 50)

@@ -125,7 +125,7 @@ class Channel:
         self.fileno = client.socket.fileno()
         self.prepared = statements.by_kind
         self.encoders: list[Encoder] = [
-            (_batch_encoder if kind == BATCH else _encoder)(client.prepare(self.prepared[kind]), options)
+            _encoder(kind, client.prepare(self.prepared[kind]), options)
             if kind in self.prepared
             else partial(_envelope, options.protocol, QUERY, b"")
             for kind in range(len(KIND_NAMES))
@@ -192,8 +192,10 @@ class Channel:
         return not self.unsent
 
 
-def _encoder(prepared: Prepared, options: Options) -> Encoder:
-    """Return the encoder of a statement's EXECUTEs. Without markers, an operation brings all their parameters."""
+def _encoder(kind: int, prepared: Prepared, options: Options) -> Encoder:
+    """Return the encoder of a kind of operation. Without markers, an operation brings all parameters of its EXECUTE."""
+    if kind == BATCH:
+        return _batch_encoder(prepared, options)
     version, ids = options.protocol, (prepared.statement_id, prepared.result_metadata_id)
     if not prepared.markers:
         head = b"".join(map(write_short_bytes, ids if version >= 5 else ids[:1]))
@@ -546,7 +548,7 @@ class Generator:
         kind, _, values = channel.operations[slot]
         if isinstance(message, Prepared):
             channel.kinds[slot] = kind
-            channel.encoders[kind] = _encoder(message, self._options)
+            channel.encoders[kind] = _encoder(kind, message, self._options)
             channel.send(channel.encoders[kind](slot, values))
             return False
         if isinstance(message, Unprepared) and channel.kinds[slot] != _PREPARING:
