@@ -20,6 +20,7 @@ from ourodb.sim.checkers.deletions import check_deletions
 from ourodb.sim.checkers.linearizability import check_registers, first_unexplained
 from ourodb.sim.checkers.lists import check_lists
 from ourodb.sim.checkers.monotonic import check_monotonic
+from ourodb.sim.checkers.serializability import check_transactions
 from ourodb.sim.checkers.sets import check_set
 from ourodb.sim.checkers.settlement import check_settled
 from ourodb.sim.history import NEVER, Operation, Outcome
@@ -451,3 +452,26 @@ def test_columns_that_are_made_again() -> None:
         )
         == 3
     )
+
+
+# --- Transactions ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("start", "seen", "is_right"),
+    [
+        (3, {1: (7,), 2: (8,)}, True),
+        (1, {1: (), 2: ()}, True),
+        (2, {1: (), 2: ()}, True),
+        (3, {1: (), 2: ()}, False),
+        (1, {1: (7,), 2: ()}, False),
+    ],
+)
+def test_a_transaction_is_seen_whole_and_once_it_is_acknowledged(
+    start: int, seen: dict[int, tuple[int, ...]], is_right: bool
+) -> None:
+    write = op("transaction", {1: 7, 2: 8}, 0, 2, {1: (), 2: ()})
+    read = op("transaction", {}, start, 4, seen)
+    last = op("transaction", {}, 5, 6, {1: (7,), 2: (8,)})
+    problems = check_transactions([write, read, last])
+    assert ["before themselves" in problem for problem in problems] == ([] if is_right else [True])
