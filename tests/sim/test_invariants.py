@@ -182,7 +182,7 @@ def test_an_entry_that_reaches_a_follower_as_another(monkeypatch: pytest.MonkeyP
 def test_entries_that_follow_different_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Log matching fails at the entry before: a follower that takes the new ones whatever comes before them."""
     ring = Ring3()
-    group = ring.world.machines[0].witness.books.group(0)  # type: ignore[union-attr]
+    group = ring.world.machines[0].witness.books.groups[0]  # type: ignore[union-attr]
     raft = ring.consensus(ring.follower.index)._raft
     assert raft is not None
     last = raft._log.last_index
