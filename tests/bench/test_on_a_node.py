@@ -12,7 +12,7 @@ import pytest
 from tests.bench.servers import Sums, count_of
 
 from ourodb.bench import partitions
-from ourodb.bench.client import connect
+from ourodb.bench.client import Client, connect
 from ourodb.bench.generator import Generator, Phase, clock
 from ourodb.bench.options import Options
 from ourodb.bench.run import prepare_schema
@@ -96,16 +96,13 @@ def test_each_batch_appends_ten_rows(options: Options) -> None:
     assert len(rows(options, "row", "appended")) == 70
 
 
-def test_batches_go_on_after_the_node_has_forgotten_their_statement(options: Options) -> None:
-    keyspace = f"forgotten_{options.protocol}"
-    options = replace(options, workload="batch", keyspace=keyspace, reads=0.0, preload=False, drop=True)
-    prepare_schema(options)
-    sums = Sums()
-    generator = Generator(options, 0, statements_of(options), sums)
-    prepare_schema(options)
-    generator.run(count_of(20), generator.workload)
-    generator.close()
-    assert sums.errors() == {}
+def test_batches_go_on_if_the_node_does_not_know_their_statement(
+    options: Options, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prepare = Client.prepare
+    monkeypatch.setattr(Client, "prepare", lambda *given: prepare(*given)._replace(statement_id=bytes(16)))
+    options = replace(options, workload="batch", keyspace=f"unknown_{options.protocol}")
+    measured(replace(options, reads=0.0, preload=False), 20)
     assert len(rows(options, "row", "appended")) == 200
 
 
