@@ -16,18 +16,12 @@ import re
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import (
-    AlreadyExists,
-    InvalidRequest,
-    IsBootstrapping,
-    Unavailable,
-)
+from ourodb.errors import AlreadyExists, InvalidRequest
 from ourodb.sim.checkers.schema import EXISTS, MISSING, NO_COLUMN, OF_KEYSPACES, check_schema
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.stage import (
     KEYSPACE,
     SPARE,
-    NotSent,
     Reply,
     Script,
     Stage,
@@ -55,7 +49,6 @@ ALTERS: Final = ("alter", "fill")
 LOOKERS: Final = 3
 
 _FACTOR: Final = re.compile(r"'replication_factor': '(\d+)'")
-_NOT_DONE = (NotSent, Unavailable, IsBootstrapping)
 
 
 class SchemaWorkload:
@@ -92,7 +85,7 @@ class SchemaWorkload:
             if drawn < 2:
                 yield from self._change(number, "create", table)
             elif drawn == 2:
-                yield from self._change(number, ("drop", "truncate")[random.below(2)], table)
+                yield from self._change(number, random.choice(("drop", "truncate")), table)
             elif drawn == 3:
                 yield from self._change(number, "alter", table)
             elif drawn < 12:
@@ -103,7 +96,7 @@ class SchemaWorkload:
                 generation = self._keyspace_changes // (KEYSPACES * CHANGES_PER_NAME)
                 keyspace = generation * KEYSPACES + random.below(KEYSPACES)
                 alter = ALTERS[keyspace % 2]
-                kind = ("create", "create", alter, alter, "drop")[random.below(5)]
+                kind = random.choice(("create", "create", alter, alter, "drop"))
                 yield from self._change_keyspace(number, kind, keyspace)
             yield stage.sleep(random.below(30) / 1000)
 
@@ -187,9 +180,7 @@ class SchemaWorkload:
         if not rows:
             return
         random = self._stage.random
-        row = (
-            rows[-1 - random.below(min(10, len(rows)))] if random.below(2) else rows[random.below(len(rows))]
-        )
+        row = rows[-1 - random.below(min(10, len(rows)))] if random.below(2) else random.choice(rows)
         operation = self._stage.history.invoke(number, "read", table, row)
         statement = f"SELECT * FROM {_named(table)} WHERE id = ?"
         reply: Reply = yield self._stage.client(number).execute(statement, (bigint(row),))
@@ -251,12 +242,8 @@ class SchemaWorkload:
         """Record the reply. A statement that doesn't fit the schema counts as DONE, and its result says why."""
         error = reply.error
         operation.epochs = reply.epochs
-        outcome = Outcome.UNKNOWN
-        if error is None:
-            outcome = Outcome.DONE
-        elif isinstance(error, _NOT_DONE):
-            outcome, result = Outcome.REFUSED, None
-        elif isinstance(error, AlreadyExists) and operation.kind in ("create", "create keyspace"):
+        outcome = reply.outcome
+        if isinstance(error, AlreadyExists) and operation.kind in ("create", "create keyspace"):
             outcome, result = Outcome.DONE, EXISTS
         elif isinstance(error, InvalidRequest) and "exist" in str(error):
             outcome, result = Outcome.DONE, MISSING
