@@ -12,7 +12,7 @@ import pytest
 from tests.bench.servers import Sums, count_of
 
 from ourodb.bench import partitions
-from ourodb.bench.client import connect
+from ourodb.bench.client import Client, connect
 from ourodb.bench.generator import Generator, Phase, clock
 from ourodb.bench.options import Options
 from ourodb.bench.run import prepare_schema
@@ -94,6 +94,16 @@ def test_each_batch_appends_ten_rows(options: Options) -> None:
     options = replace(options, workload="batch", keyspace=f"batch_{options.protocol}", columns=2)
     measured(replace(options, reads=0.0, preload=False), 7)
     assert len(rows(options, "row", "appended")) == 70
+
+
+def test_batches_go_on_if_the_node_does_not_know_their_statement(
+    options: Options, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prepare = Client.prepare
+    monkeypatch.setattr(Client, "prepare", lambda *given: prepare(*given)._replace(statement_id=bytes(16)))
+    options = replace(options, workload="batch", keyspace=f"unknown_{options.protocol}")
+    measured(replace(options, reads=0.0, preload=False), 20)
+    assert len(rows(options, "row", "appended")) == 200
 
 
 def test_counters_hold_every_addition(options: Options) -> None:

@@ -15,16 +15,24 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.sim.checkers.rows import Key, Shape, Write
+from ourodb.sim.checkers.rows import Key, Shape
 from ourodb.sim.checkers.selects import ResultRow, Select
 from ourodb.sim.checkers.tables import Judgement, check_tables
 from ourodb.sim.history import Operation, Outcome
-from ourodb.sim.workloads.stage import TRIES_MAX, NeverDone, Reply, Script, Stage, from_bigint, set_up_tables
+from ourodb.sim.workloads.stage import (
+    TRIES_MAX,
+    NeverDone,
+    Reply,
+    Script,
+    Stage,
+    from_bigint,
+    insist,
+    set_up_tables,
+)
 from ourodb.sim.workloads.tables import (
     KEYS_PER_CLIENT,
     Cql,
     Scribe,
-    choice,
     draw_scan,
     draw_select,
     draw_shape,
@@ -61,9 +69,8 @@ class TableWorkload:
         self._writes = 0
         self._writing = 0
         self._scanning = 0
-        self._pending: list[tuple[Operation, Write, Cql]] = []
+        self._pending: list[tuple[Operation, Cql]] = []
         self._refused: list[str] = []
-        self._judgement: Judgement | None = None
 
     def set_up(self) -> Script[None]:
         yield from set_up_tables(self._stage, [shape.create() for shape in self.shapes])
@@ -75,7 +82,7 @@ class TableWorkload:
                 key = key_of(shape, number, index)
                 self._scribes[shape.name, key] = Scribe(shape, key, random)
         while not stage.is_over:
-            shape = choice(random, self.shapes)
+            shape = random.choice(self.shapes)
             drawn = random.below(20)
             if drawn < 10:
                 key = key_of(shape, number, random.below(KEYS_PER_CLIENT))
@@ -88,16 +95,8 @@ class TableWorkload:
             yield stage.sleep((1 + random.below(20)) / 1000)
 
     def finish(self) -> Script[None]:
-        pending, self._pending = self._pending, []
-        for operation, write, cql in pending:
-            text, values = cql.bound()
-            for _ in range(TRIES_MAX):
-                reply: Reply = yield self._stage.client(0).execute(text, values)
-                if reply.error is None:
-                    break
-                yield self._stage.sleep(0.5)
-            else:
-                raise NeverDone(f"{write}: {reply.error_name}")
+        for operation, cql in self._pending:
+            yield from insist(self._stage, *cql.bound())
             self._stage.history.complete(operation, Outcome.DONE)
         yield self._stage.sleep(POLL_S)
         yield from self._read_everything("look", Consistency.ONE)
@@ -114,10 +113,7 @@ class TableWorkload:
         return self.judgement().stale
 
     def judgement(self) -> Judgement:
-        if self._judgement is None:
-            shapes = {shape.name: shape for shape in self.shapes}
-            self._judgement = check_tables(self._stage.history, shapes)
-        return self._judgement
+        return check_tables(self._stage.history, {shape.name: shape for shape in self.shapes})
 
     # Writing
 
@@ -146,7 +142,7 @@ class TableWorkload:
                 self._refused.append(f"a write is refused: {write}: {reply.error_name}: {reply.error}")
                 break
             if stage.is_over:
-                self._pending.append((operation, write, cql))
+                self._pending.append((operation, cql))
                 break
             yield stage.sleep((10 + stage.random.below(200)) / 1000)
         self._writing -= 1
@@ -158,7 +154,7 @@ class TableWorkload:
         random = self._stage.random
         drawn = random.below(8)
         if drawn == 0:
-            return [choice(random, self._written(shape))]
+            return [random.choice(self._written(shape))]
         count = 2 + random.below(2) if drawn == 1 else 1
         return [
             key_of(shape, number, index) for index in {random.below(KEYS_PER_CLIENT) for _ in range(count)}
@@ -182,7 +178,7 @@ class TableWorkload:
         yield stage.sleep(POLL_S)
         if not self._writing and not stage.is_over:
             keys = self._written(shape)
-            select, cql = draw_scan(stage.random, shape, lambda: choice(stage.random, keys))
+            select, cql = draw_scan(stage.random, shape, lambda: stage.random.choice(keys))
             yield from self._read(number, shape, "scan", select, cql, Consistency.QUORUM)
         self._scanning -= 1
 
@@ -238,14 +234,11 @@ class TableWorkload:
         for shape in self.shapes:
             names = tuple(column.name for column in shape.columns)
             start = f"SELECT {', '.join(names)} FROM {shape.name}"
-            cql = Cql()
-            cql.add(start)
             select = Select(shape.name, names, text=f"{start} at {Consistency(level).name}")
-            yield from self._insist(shape, kind, select, cql, level, 50)
+            yield from self._insist(shape, kind, select, Cql(start), level, 50)
             for key in self._written(shape):
-                cql = Cql()
-                cql.add(start, " WHERE ")
-                cql.equal(shape.partition, key)
+                cql = Cql(start)
+                cql.equal(shape.partition, key, " WHERE ")
                 text = f"{cql.text()} at {Consistency(level).name}"
                 select = Select(shape.name, names, keys=(key,), text=text)
                 yield from self._insist(shape, kind, select, cql, level, 0)
