@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 from tests.cql.plan.selecting import Bench, int_bytes
+from tests.harness.virtual_ring import Ring
 from tests.storage.tables import PLAIN, WIDE, table
 
 from ourodb import limits
@@ -247,3 +248,15 @@ def test_markers_have_the_names_that_clients_rely_on(
     plan = Bench(PLAIN).plan(text)
     assert [spec.name for spec in plan.variables] == names
     assert plan.partition_key_indexes == key
+
+
+def test_like_finds_a_number_whose_bytes_are_no_text() -> None:
+    ring = Ring(1)
+    ring.set_up(
+        "CREATE TABLE ks.t (k int PRIMARY KEY, v int)",
+        "CREATE CUSTOM INDEX ON ks.t (v) USING 'org.apache.cassandra.index.sasi.SASIIndex'",
+        "INSERT INTO ks.t (k, v) VALUES (1, 200)",
+        "INSERT INTO ks.t (k, v) VALUES (2, 201)",
+        factor=1,
+    )
+    assert ring.done(0, "SELECT k FROM ks.t WHERE v LIKE 200").rows == [[int_bytes(1)]]

@@ -38,6 +38,9 @@ _TESTS: Final[dict[LikeKind, Callable[[str, str], bool]]] = {
     LikeKind.CONTAINS: str.__contains__,
 }
 
+ANY_BYTES: Final = "surrogateescape"
+"""How values become texts and back: SASI also indexes numbers and blobs, whose bytes needn't be UTF-8."""
+
 
 def supports_like(index: Index, kind: LikeKind) -> bool:
     """Whether an index answers this kind."""
@@ -60,7 +63,7 @@ def like_of(restriction: Restriction, values: Sequence[Value], environment: Envi
     if value is None or isinstance(value, UnsetType):
         what = "null" if value is None else "unset"
         raise InvalidRequest(f"Unsupported {what} value for column {column.name}")
-    text = value.decode()
+    text = value.decode(errors=ANY_BYTES)
     begins, ends = text.endswith("%"), text.startswith("%")
     text = text[ends : len(text) - begins]
     if not text:
@@ -90,7 +93,7 @@ def like_test(
         return lambda value: False
 
     def is_like(value: bytes) -> bool:
-        found = words(value.decode())
+        found = words(value.decode(errors=ANY_BYTES))
         return all(any(test(word, each) for word in found) for each in wanted)
 
     return is_like
