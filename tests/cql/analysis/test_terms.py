@@ -209,3 +209,8 @@ def test_now_and_uuid_come_from_the_ports() -> None:
 
 def test_a_whole_number_beyond_all_floats_is_cast_to_infinity() -> None:
     assert packer(native.FLOAT)(-(10**400)) == native.FLOAT.encode(float("-inf"))
+
+
+@pytest.mark.parametrize(("text", "expected"), [("-0.0", "0.0"), ("NaN", "NaN"), ("-1.5", "1.5")])
+def test_an_absolute_value_has_no_sign(text: str, expected: str) -> None:
+    assert value_of(f"abs((double) {text})", native.DOUBLE) == native.DOUBLE.parse(expected)

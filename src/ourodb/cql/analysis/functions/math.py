@@ -18,9 +18,7 @@ _DECIMAL32 = Context(prec=32)
 
 
 def _abs(number: Number) -> Number:
-    if isinstance(number, Decimal):
-        return number.copy_abs()
-    return number if number >= 0 else -number
+    return number.copy_abs() if isinstance(number, Decimal) else abs(number)
 
 
 def _exp(number: Number) -> Number:
