@@ -56,8 +56,6 @@ STRATEGIES: Final = {
 }
 """Class, without its package, to the options of its own."""
 
-TIME_WINDOW: Final = PACKAGE + "TimeWindowCompactionStrategy"
-
 
 def build_compaction(entries: dict[str, str]) -> dict[str, str]:
     """The option as ``system_schema.tables`` shows it.

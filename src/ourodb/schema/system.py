@@ -18,8 +18,9 @@ from types import MappingProxyType
 from typing import Final
 from uuid import UUID
 
+from ourodb.cql.syntax import ast
+from ourodb.cql.syntax.parser import parse
 from ourodb.cql.types import parse_type
-from ourodb.schema.compaction import TIME_WINDOW, build_compaction
 from ourodb.schema.keyspaces import LOCAL, SIMPLE
 from ourodb.schema.model import (
     Column,
@@ -31,6 +32,8 @@ from ourodb.schema.model import (
     TableOptions,
     frozen_map,
 )
+from ourodb.schema.names import VIRTUAL_KEYSPACES
+from ourodb.schema.options import altered_options
 from ourodb.schema.system_tables import (
     SYSTEM,
     SYSTEM_AUTH,
@@ -39,7 +42,6 @@ from ourodb.schema.system_tables import (
     SYSTEM_TRACES,
     SYSTEM_VIEWS,
     SYSTEM_VIRTUAL_SCHEMA,
-    Definition,
 )
 
 HOUR_MS: Final = 3_600_000
@@ -52,7 +54,7 @@ _FIRST_UNSTORED: Final = 64
 
 _LOCAL_OPTIONS: Final = TableOptions(gc_grace_seconds=0, memtable_flush_period_in_ms=HOUR_MS)
 
-_KEYSPACES: Final[tuple[tuple[str, tuple[Definition, ...], Replication, TableOptions], ...]] = (
+_KEYSPACES: Final[tuple[tuple[str, str, Replication, TableOptions], ...]] = (
     ("system", SYSTEM, Replication(LOCAL), _LOCAL_OPTIONS),
     (
         "system_schema",
@@ -82,42 +84,23 @@ _KEYSPACES: Final[tuple[tuple[str, tuple[Definition, ...], Replication, TableOpt
     ("system_views", SYSTEM_VIEWS, Replication(LOCAL), TableOptions()),
 )
 
-_COMPACTION: Final = {
-    ("system", "batches"): {"class": "SizeTieredCompactionStrategy", "min_threshold": "2"},
-    ("system", "paxos"): {"class": "LeveledCompactionStrategy"},
-    ("system_distributed", "parent_repair_history"): {
-        "class": TIME_WINDOW,
-        "compaction_window_size": "1",
-        "compaction_window_unit": "DAYS",
-    },
-    ("system_distributed", "repair_history"): {
-        "class": TIME_WINDOW,
-        "compaction_window_size": "1",
-        "compaction_window_unit": "DAYS",
-    },
-}
-
-_TIME_TO_LIVE: Final = {
-    ("system", "compaction_history"): 7 * DAY_SECONDS,
-    ("system_distributed", "parent_repair_history"): 30 * DAY_SECONDS,
-    ("system_distributed", "repair_history"): 30 * DAY_SECONDS,
-}
-
 
 @cache
 def initial_schema() -> Schema:
     """The schema of a new cluster, epoch 0: the system keyspaces and nothing else. Always the same object."""
     keyspaces = {}
     unstored = _FIRST_UNSTORED
-    for name, definitions, replication, options in _KEYSPACES:
+    for name, script, replication, options in _KEYSPACES:
         tables = {}
-        for definition in definitions:
-            incarnation = _STORED.get((name, definition.name))
+        for text in script.rstrip(";\n").split(";"):
+            statement = parse(text)
+            assert isinstance(statement, ast.CreateTable)
+            incarnation = _STORED.get((name, statement.table.name))
             if incarnation is None:
                 incarnation = unstored
                 unstored += 1
-            tables[definition.name] = _table(name, definition, options, incarnation)
-        virtual = name in ("system_views", "system_virtual_schema")
+            tables[statement.table.name] = _table(name, statement, options, incarnation)
+        virtual = name in VIRTUAL_KEYSPACES
         keyspaces[name] = Keyspace(name, replication, tables=frozen_map(tables), virtual=virtual)
     return Schema(keyspaces=frozen_map(keyspaces))
 
@@ -127,36 +110,26 @@ def system_table_id(keyspace: str, table: str) -> UUID:
     return UUID(bytes=hashlib.md5(f"{keyspace}{table}".encode()).digest(), version=3)
 
 
-def _table(keyspace: str, definition: Definition, options: TableOptions, incarnation: int) -> Table:
-    key = definition.key
-    partition_key, clustering = key[1:].split(")") if key.startswith("(") else [*key.split(",", 1), ""][:2]
-    names = [name.strip() for name in partition_key.split(",")]
-    clustering_names = [name.strip() for name in clustering.split(",") if name.strip()]
+def _table(keyspace: str, statement: ast.CreateTable, options: TableOptions, incarnation: int) -> Table:
+    [key] = statement.primary_keys
     columns = {}
     next_id = 1
-    for part in definition.columns.split(";"):
-        name, _, type_text = part.strip().partition(" ")
-        if name in names:
-            column = Column(name, parse_type(type_text), ColumnKind.PARTITION_KEY, names.index(name))
-        elif name in clustering_names:
-            position = clustering_names.index(name)
-            column = Column(name, parse_type(type_text), ColumnKind.CLUSTERING, position)
+    for written in statement.columns:
+        name, part = written.name, parse_type(str(written.type))
+        if name in key.partition_key:
+            columns[name] = Column(name, part, ColumnKind.PARTITION_KEY, key.partition_key.index(name))
+        elif name in key.clustering:
+            columns[name] = Column(name, part, ColumnKind.CLUSTERING, key.clustering.index(name))
         else:
-            column = Column(name, parse_type(type_text), ColumnKind.REGULAR, id=next_id)
+            columns[name] = Column(name, part, ColumnKind.REGULAR, id=next_id)
             next_id += 1
-        columns[name] = column
-    where = (keyspace, definition.name)
-    if where in _COMPACTION:
-        options = replace(options, compaction=frozen_map(build_compaction(_COMPACTION[where])))
     return Table(
         keyspace=keyspace,
-        name=definition.name,
-        id=system_table_id(keyspace, definition.name),
+        name=statement.table.name,
+        id=system_table_id(keyspace, statement.table.name),
         incarnation=incarnation,
         columns=frozen_map(columns),
-        options=replace(
-            options, comment=definition.comment, default_time_to_live=_TIME_TO_LIVE.get(where, 0)
-        ),
+        options=altered_options(statement.properties, options),
         next_column_id=next_id,
-        virtual=where not in _STORED,
+        virtual=(keyspace, statement.table.name) not in _STORED,
     )
