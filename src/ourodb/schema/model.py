@@ -7,6 +7,8 @@ Two numbers tie a table to its rows. ``Table.incarnation`` begins each of its st
 a new one, and whatever is addressed to the old one dies with it. ``Column.id`` names a cell inside a stored row: it is
 never reused within a table, so DROP followed by ADD of the same name can't revive old cells. Only a column that was
 dropped USING TIMESTAMP gets its id back, and ``Table.dead_up_to`` says which of its cells stay dead.
+
+``schema.snapshot`` stores the classes of msgspec here as they are, so the order of their fields never changes.
 """
 
 from __future__ import annotations
@@ -19,6 +21,8 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import Final, TypeVar
 from uuid import UUID
+
+import msgspec
 
 from ourodb.cql.types import CqlType, UserType
 
@@ -283,8 +287,7 @@ Signature = tuple[str, tuple[str, ...]]
 """Identifies a function: its name, and its argument types as in ``system_schema``."""
 
 
-@dataclass(frozen=True, slots=True)
-class UserFunction:
+class UserFunction(msgspec.Struct, array_like=True, frozen=True):
     """A function that a user has written. Types are texts, as in ``system_schema``."""
 
     name: str
@@ -300,8 +303,7 @@ class UserFunction:
         return self.name, self.argument_types
 
 
-@dataclass(frozen=True, slots=True)
-class UserAggregate:
+class UserAggregate(msgspec.Struct, array_like=True, frozen=True):
     """An aggregate that is made of functions of users.
 
     Attributes:
@@ -349,8 +351,7 @@ class Replication:
     options: Mapping[str, str] = field(default_factory=lambda: EMPTY)
 
 
-@dataclass(frozen=True, slots=True)
-class Sharding:
+class Sharding(msgspec.Struct, array_like=True, frozen=True):
     """How a keyspace with leaders is cut into ranges.
 
     Attributes:

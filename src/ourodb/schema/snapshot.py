@@ -10,13 +10,12 @@ anything else is a new version.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import astuple, fields, replace
+from dataclasses import fields, replace
 from types import MappingProxyType
 from typing import Any, Final
 from uuid import UUID
 
 import msgspec
-from msgspec import structs
 
 from ourodb.cql.types import CqlType, UserType
 from ourodb.errors import InvalidRequest, StoreDamaged
@@ -48,13 +47,12 @@ VERSION_WITH_LEADERS: Final = 2
 """
 
 _MAPS: Final = ("caching", "compaction", "compression", "extensions", "tombstone_gc")
-_KIND_OF: Final = {int(kind): kind for kind in ColumnKind}
 
 
 class _Column(msgspec.Struct, array_like=True, frozen=True):
     name: str
     type: str
-    kind: int
+    kind: ColumnKind
     position: int
     id: int
     descending: bool
@@ -63,7 +61,7 @@ class _Column(msgspec.Struct, array_like=True, frozen=True):
 class _Dropped(msgspec.Struct, array_like=True, frozen=True):
     name: str
     type: str
-    kind: int
+    kind: ColumnKind
     dropped_at: int
     id: int = 0
 
@@ -111,31 +109,6 @@ class _Table(msgspec.Struct, frozen=True, omit_defaults=True):
     truncated_at_us: int = 0
 
 
-class _Sharding(msgspec.Struct, array_like=True, frozen=True):
-    by: str
-    key: str
-    at: tuple[str, ...]
-
-
-class _Function(msgspec.Struct, array_like=True, frozen=True):
-    name: str
-    argument_names: tuple[str, ...]
-    argument_types: tuple[str, ...]
-    return_type: str
-    called_on_null: bool
-    language: str
-    body: str
-
-
-class _Aggregate(msgspec.Struct, array_like=True, frozen=True):
-    name: str
-    argument_types: tuple[str, ...]
-    state_function: str
-    state_type: str
-    final_function: str
-    initial: str | None
-
-
 class _Keyspace(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     strategy: str
@@ -144,10 +117,10 @@ class _Keyspace(msgspec.Struct, frozen=True, omit_defaults=True):
     types: list[_Type]
     tables: list[_Table]
     consistency: str = EVENTUAL
-    sharding: _Sharding | None = None
+    sharding: Sharding | None = None
     history_seconds: int = HISTORY_SECONDS
-    functions: list[_Function] = []
-    aggregates: list[_Aggregate] = []
+    functions: list[UserFunction] = []
+    aggregates: list[UserAggregate] = []
     redefined_at: int = 0
     takes_wishes: bool = False
 
@@ -209,14 +182,7 @@ def decode_schema(encoded: bytes) -> Schema:
                 keyspaces[changed.name] = _with_changes(keyspaces[changed.name], changed)
         for written in read.keyspaces:
             keyspaces[written.name] = _built(written)
-    except (
-        msgspec.DecodeError,
-        msgspec.ValidationError,
-        InvalidRequest,
-        ValueError,
-        KeyError,
-        TypeError,
-    ) as error:
+    except (msgspec.DecodeError, InvalidRequest, ValueError, KeyError, TypeError) as error:
         raise StoreDamaged(f"The schema on disk can't be read: {error}. Restore a snapshot.") from error
     return Schema(read.epoch, read.next_incarnation, frozen_map(keyspaces))
 
@@ -267,7 +233,6 @@ def _keyspace(keyspace: Keyspace) -> _Keyspace:
         )
         for user_type in keyspace.types.values()
     ]
-    sharding = keyspace.sharding
     return _Keyspace(
         keyspace.name,
         keyspace.replication.strategy,
@@ -276,10 +241,10 @@ def _keyspace(keyspace: Keyspace) -> _Keyspace:
         types,
         [_table(table) for table in keyspace.tables.values()],
         keyspace.consistency,
-        None if sharding is None else _Sharding(sharding.by, sharding.key, sharding.at),
+        keyspace.sharding,
         keyspace.history_seconds,
-        [_Function(*astuple(function)) for function in keyspace.functions.values()],
-        [_Aggregate(*astuple(aggregate)) for aggregate in keyspace.aggregates.values()],
+        list(keyspace.functions.values()),
+        list(keyspace.aggregates.values()),
         keyspace.redefined_at,
         keyspace.takes_wishes,
     )
@@ -345,7 +310,7 @@ def _built(written: _Keyspace) -> Keyspace:
             column.name: DroppedColumn(
                 column.name,
                 parse(column.type),
-                _KIND_OF[column.kind],
+                column.kind,
                 column.dropped_at,
                 column.id,
                 column.name in table.keep_later,
@@ -371,10 +336,7 @@ def _built(written: _Keyspace) -> Keyspace:
             ),
             truncated_at_us=table.truncated_at_us,
         )
-    functions = [UserFunction(*structs.astuple(function)) for function in written.functions]
-    aggregates = [UserAggregate(*structs.astuple(aggregate)) for aggregate in written.aggregates]
     replication = Replication(written.strategy, frozen_map(written.replication))
-    sharding = written.sharding
     return Keyspace(
         written.name,
         replication,
@@ -382,29 +344,20 @@ def _built(written: _Keyspace) -> Keyspace:
         frozen_map(tables),
         types,
         consistency=written.consistency,
-        sharding=None if sharding is None else Sharding(sharding.by, sharding.key, sharding.at),
+        sharding=written.sharding,
         history_seconds=written.history_seconds,
-        functions=MappingProxyType({function.signature: function for function in functions}),
-        aggregates=MappingProxyType({aggregate.signature: aggregate for aggregate in aggregates}),
+        functions=MappingProxyType({function.signature: function for function in written.functions}),
+        aggregates=MappingProxyType({aggregate.signature: aggregate for aggregate in written.aggregates}),
         redefined_at=written.redefined_at,
         takes_wishes=written.takes_wishes,
     )
 
 
 def _built_columns(written: Iterable[_Column], parse: Callable[[str], CqlType]) -> Mapping[str, Column]:
-    return frozen_map(
-        {
-            column.name: Column(
-                column.name,
-                parse(column.type),
-                _KIND_OF[column.kind],
-                column.position,
-                column.id,
-                column.descending,
-            )
-            for column in written
-        }
+    columns = (
+        Column(one.name, parse(one.type), one.kind, one.position, one.id, one.descending) for one in written
     )
+    return frozen_map({column.name: column for column in columns})
 
 
 def _built_view(written: _View, keyspace: str, base: str, parse: Callable[[str], CqlType]) -> View:

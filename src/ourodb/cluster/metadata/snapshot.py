@@ -20,7 +20,7 @@ from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.view import ClusterView, by_id
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, Stage, Wish, ring_after
-from ourodb.cluster.topology.placement import NOBODY, Ring
+from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import StoreDamaged
 from ourodb.ports import NodeId
@@ -28,20 +28,6 @@ from ourodb.schema.model import Replication
 from ourodb.schema.snapshot import decode_schema, encode_schema
 
 VERSION: Final = 1
-
-
-class _Replication(msgspec.Struct, frozen=True):
-    strategy: str
-    options: dict[str, str]
-
-
-class _Wish(msgspec.Struct, frozen=True):
-    node: NodeId
-    kind: str
-    token_count: int = 0
-    replaces: NodeId = NOBODY
-    keyspace: str = ""
-    replication: _Replication | None = None
 
 
 class _Move(msgspec.Struct, frozen=True):
@@ -52,7 +38,7 @@ class _Move(msgspec.Struct, frozen=True):
     since: int
     copied: tuple[NodeId, ...]
     keyspace: str = ""
-    replication: _Replication | None = None
+    replication: Replication | None = None
     skipped: tuple[NodeId, ...] = ()
 
 
@@ -88,7 +74,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     recent: list[tuple[bytes, bytes]]
     recoveries: int
     move: _Move | None = None
-    wishes: list[_Wish] = []
+    wishes: tuple[Wish, ...] = ()
     moved: int = 0
     suspects: list[tuple[NodeId, tuple[NodeId, ...]]] = []
     is_healing_paused: bool = False
@@ -97,11 +83,12 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     next_range: int = 1
     knows: int = 0
     access: _Access | None = None
-    put_off: list[_Wish] = []
+    put_off: tuple[Wish, ...] = ()
 
 
 _fields_of_range = attrgetter(*_Range.__struct_fields__)
-_encoder = msgspec.msgpack.Encoder(order="deterministic")
+# The hook is for the options of a replication, which are a read-only mapping.
+_encoder = msgspec.msgpack.Encoder(enc_hook=dict, order="deterministic")
 _decoder = msgspec.msgpack.Decoder(_View)
 
 
@@ -119,7 +106,7 @@ def encode_view(view: ClusterView) -> bytes:
         list(view.recent.items()),
         view.recoveries,
         None if view.move is None else _written_move(view.move),
-        list(map(_written_wish, view.wishes)),
+        view.wishes,
         view.moved,
         suspects=sorted(view.suspects.items()),
         is_healing_paused=view.is_healing_paused,
@@ -128,19 +115,9 @@ def encode_view(view: ClusterView) -> bytes:
         next_range=view.next_range,
         knows=view.feature_level,
         access=_written_access(view.access) if view.access else None,
-        put_off=list(map(_written_wish, view.put_off)),
+        put_off=view.put_off,
     )
     return bytes([VERSION]) + zlib.compress(_encoder.encode(written), 1)
-
-
-def _written_wish(wish: Wish) -> _Wish:
-    replication = _written_replication(wish.replication)
-    return _Wish(wish.node, wish.kind, wish.token_count, wish.replaces, wish.keyspace, replication)
-
-
-def _read_wish(wish: _Wish) -> Wish:
-    replication = _read_replication(wish.replication)
-    return Wish(wish.node, wish.kind, wish.token_count, wish.replaces, wish.keyspace, replication)
 
 
 def _written_access(access: Access) -> _Access:
@@ -165,19 +142,9 @@ def _written_move(move: Move) -> _Move:
         move.since,
         move.copied,
         move.keyspace,
-        _written_replication(move.replication),
+        move.replication,
         move.skipped,
     )
-
-
-def _written_replication(replication: Replication | None) -> _Replication | None:
-    return None if replication is None else _Replication(replication.strategy, dict(replication.options))
-
-
-def _read_replication(replication: _Replication | None) -> Replication | None:
-    if replication is None:
-        return None
-    return Replication(replication.strategy, MappingProxyType(replication.options))
 
 
 def _read_move(move: _Move) -> Move:
@@ -189,7 +156,7 @@ def _read_move(move: _Move) -> Move:
         move.since,
         move.copied,
         move.keyspace,
-        _read_replication(move.replication),
+        move.replication,
         move.skipped,
     )
 
@@ -231,7 +198,7 @@ def decode_view(encoded: bytes) -> ClusterView:
         recoveries=read.recoveries,
         ring=Ring(tuple(members.values())),
         move=move,
-        wishes=tuple(map(_read_wish, read.wishes)),
+        wishes=read.wishes,
         moved=read.moved,
         next_ring=None if move is None else ring_after(members, move),
         suspects=MappingProxyType(dict(read.suspects)),
@@ -241,5 +208,5 @@ def decode_view(encoded: bytes) -> ClusterView:
         next_range=read.next_range,
         feature_level=read.knows,
         access=_read_access(read.access),
-        put_off=tuple(map(_read_wish, read.put_off)),
+        put_off=read.put_off,
     )

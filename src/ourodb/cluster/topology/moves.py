@@ -59,6 +59,8 @@ class Stage(IntEnum):
 class Wish:
     """A queued topology change: a node joins or leaves, or a keyspace gets another replication.
 
+    Snapshots of the metadata store it and its ``Replication`` as they are: names and order of the fields never change.
+
     Attributes:
         node: NOBODY for ALTER and REBALANCE.
         kind: JOIN, LEAVE, REMOVE, REPLACE, HEAL, REBALANCE or ALTER.
