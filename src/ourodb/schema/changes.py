@@ -14,11 +14,12 @@ change.
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 from uuid import UUID
 
 import msgspec
 
+from ourodb.cql.wire.responses import SchemaChange
 from ourodb.errors import StoreDamaged
 from ourodb.schema.model import HISTORY_SECONDS, Schema, Table
 
@@ -26,21 +27,8 @@ Properties: TypeAlias = dict[str, str | dict[str, str]]
 """The properties after WITH, as in ``cql.syntax.ast``."""
 
 
-class SchemaChangeEvent(NamedTuple):
-    """The notification that clients get about a change.
-
-    Attributes:
-        change: CREATED, UPDATED or DROPPED.
-        target: KEYSPACE, TABLE, TYPE, FUNCTION or AGGREGATE.
-        name: of the table, type, function or aggregate; empty for a keyspace.
-        argument_types: of a function or an aggregate.
-    """
-
-    change: str
-    target: str
-    keyspace: str
-    name: str = ""
-    argument_types: tuple[str, ...] = ()
+SchemaChangeEvent: TypeAlias = SchemaChange
+"""The notification that clients get about a change."""
 
 
 def table_event(change: str, table: Table) -> SchemaChangeEvent:

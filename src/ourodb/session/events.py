@@ -6,7 +6,6 @@ from ipaddress import ip_address
 
 from ourodb.cluster.topology.model import Member
 from ourodb.cql.wire.responses import (
-    SchemaChange,
     encode_schema_change_event,
     encode_status_change_event,
     encode_topology_change_event,
@@ -58,7 +57,7 @@ class Listeners:
 
     def tell_schema(self, event: SchemaChangeEvent) -> None:
         """Send a SCHEMA_CHANGE event."""
-        self._tell("SCHEMA_CHANGE", encode_schema_change_event(SchemaChange(*event)))
+        self._tell("SCHEMA_CHANGE", encode_schema_change_event(event))
 
     def _tell(self, event: str, body: bytes) -> None:
         for session in self._sessions:

@@ -38,7 +38,7 @@ from ourodb.cql.wire.requests import (
     decode_query,
     decoding_batch,
 )
-from ourodb.cql.wire.responses import SchemaChange, encode_schema_change, encode_set_keyspace
+from ourodb.cql.wire.responses import encode_schema_change, encode_set_keyspace
 from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError
 from ourodb.observe.metrics import Tallies
 from ourodb.ports import MICROS, Ports
@@ -542,7 +542,7 @@ class QueryProcessor:
                 if not outcome.events:
                     answer(None)
                 else:
-                    answer.result(encode_schema_change(SchemaChange(*outcome.events[-1])))
+                    answer.result(encode_schema_change(outcome.events[-1]))
 
             self._spreading.follow(change, before, tell)
 
