@@ -838,7 +838,7 @@ class Node:
             if (member.tokens and member.native[1]) or node == self.peers.me:
                 said = None if self.gossip is None else self.gossip.state_of(node)
                 since, built = (self.generation, 0) if said is None else (said.generation, said.views_built)
-                infos[node] = node_info(view, member, generation=since, listen=member.peer, views_built=built)
+                infos[node] = node_info(view, member, generation=since, views_built=built)
         return infos.pop(self.peers.me), list(infos.values())
 
     def _look_after_store(self) -> None:

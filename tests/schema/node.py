@@ -14,6 +14,5 @@ NODE = NodeInfo(
     tokens=("-4611686018427387904", "0", "4611686018427387904"),
     native_address="127.0.0.2",
     broadcast_address="127.0.0.3",
-    listen_address="127.0.0.4",
     generation=1_700_000_000,
 )

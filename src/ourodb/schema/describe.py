@@ -19,7 +19,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.schema import cql_text
 from ourodb.schema.model import Index, Keyspace, Schema, Table, View
 from ourodb.schema.names import is_system_keyspace
-from ourodb.schema.node_info import NodeInfo
+from ourodb.schema.node_info import PARTITIONER, NodeInfo
 from ourodb.schema.types import in_dependency_order
 
 _LIST_COLUMNS: Final[tuple[tuple[str, CqlType], ...]] = (
@@ -219,7 +219,7 @@ def _listing(type: str, schema: Schema, in_use: str | None) -> Iterable[_Element
 
 
 def _cluster(in_use: str | None, node: NodeInfo) -> Description:
-    partitioner = node.partitioner.rpartition(".")[2]
+    partitioner = PARTITIONER.rpartition(".")[2]
     row = [node.cluster_name.encode(), partitioner.encode(), SNITCH.encode()]
     columns = _CLUSTER_COLUMNS
     if in_use is not None and not is_system_keyspace(in_use):

@@ -17,10 +17,11 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final
 
 from ourodb.cql.types import BLOB, COUNTER, INET, TEXT, CqlType
+from ourodb.cql.wire.codes import CQL_VERSION, VERSION_MAX
 from ourodb.schema.cql_text import map_text
 from ourodb.schema.indexes import target_of
 from ourodb.schema.model import EMPTY, Column, ColumnKind, Keyspace, Schema, Table
-from ourodb.schema.node_info import NodeInfo
+from ourodb.schema.node_info import PARTITIONER, RELEASE_VERSION, NodeInfo
 
 Row = dict[str, bytes | None]
 """Column name to wire bytes; a column that isn't there is null."""
@@ -106,16 +107,16 @@ def _local(schema: Schema, state: NodeState) -> Iterator[Values]:
         "broadcast_address": node.broadcast_address,
         "broadcast_port": node.broadcast_port,
         "cluster_name": node.cluster_name,
-        "cql_version": node.cql_version,
+        "cql_version": CQL_VERSION,
         "data_center": node.data_center,
         "gossip_generation": node.generation,
         "host_id": node.host_id,
-        "listen_address": node.listen_address,
-        "listen_port": node.listen_port,
-        "native_protocol_version": node.native_protocol_version,
-        "partitioner": node.partitioner,
+        "listen_address": node.broadcast_address,
+        "listen_port": node.broadcast_port,
+        "native_protocol_version": str(VERSION_MAX),
+        "partitioner": PARTITIONER,
         "rack": node.rack,
-        "release_version": node.release_version,
+        "release_version": RELEASE_VERSION,
         "rpc_address": node.native_address,
         "rpc_port": node.native_port,
         "schema_version": schema.version,
@@ -135,7 +136,7 @@ def _peers_v2(schema: Schema, state: NodeState) -> Iterator[Values]:
             "preferred_ip": peer.broadcast_address,
             "preferred_port": peer.broadcast_port,
             "rack": peer.rack,
-            "release_version": peer.release_version,
+            "release_version": RELEASE_VERSION,
             "schema_version": schema.version,
             "tokens": sorted(peer.tokens),
         }
@@ -149,7 +150,7 @@ def _peers(schema: Schema, state: NodeState) -> Iterator[Values]:
             "host_id": peer.host_id,
             "preferred_ip": peer.broadcast_address,
             "rack": peer.rack,
-            "release_version": peer.release_version,
+            "release_version": RELEASE_VERSION,
             "rpc_address": peer.native_address,
             "schema_version": schema.version,
             "tokens": sorted(peer.tokens),

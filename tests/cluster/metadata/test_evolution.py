@@ -645,13 +645,13 @@ def test_commands_in_a_few_words() -> None:
 def test_what_clients_see_of_a_member() -> None:
     view = ring_of(2)
     member = view.members[NodeId(2)]
-    info = node_info(view, member, generation=7, listen=("0.0.0.0", 7001))
+    info = node_info(view, member, generation=7)
     assert info.cluster_name == "ring"
     assert (info.host_id, info.data_center, info.rack) == (member.host_id, "dc1", "r1")
     assert info.tokens == tuple(str(token) for token in member.tokens)
     assert (info.native_address, info.native_port) == ("10.0.0.2", 9042)
     assert (info.broadcast_address, info.broadcast_port) == ("10.0.0.2", 7000)
-    assert (info.listen_address, info.listen_port, info.generation) == ("0.0.0.0", 7001, 7)
+    assert info.generation == 7
 
 
 def commands() -> st.SearchStrategy[Command]:

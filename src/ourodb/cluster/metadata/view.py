@@ -165,14 +165,11 @@ def blank_view() -> ClusterView:
     )
 
 
-def node_info(
-    view: ClusterView, member: Member, *, generation: int, listen: tuple[str, int], views_built: int = 0
-) -> NodeInfo:
+def node_info(view: ClusterView, member: Member, *, generation: int, views_built: int = 0) -> NodeInfo:
     """What ``system.local`` and ``system.peers`` show of a member.
 
     Args:
         generation: its start in seconds since 1970, from gossip.
-        listen: the address that it is bound to; for other nodes, their peer address.
     """
     return NodeInfo(
         cluster_name=view.cluster_name,
@@ -184,8 +181,6 @@ def node_info(
         native_port=member.native[1],
         broadcast_address=member.peer[0],
         broadcast_port=member.peer[1],
-        listen_address=listen[0],
-        listen_port=listen[1],
         generation=generation,
         views_built=views_built,
     )
