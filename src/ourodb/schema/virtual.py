@@ -101,60 +101,52 @@ def _encoded(part: CqlType, value: Any) -> bytes:
 
 def _local(schema: Schema, state: NodeState) -> Iterator[Values]:
     node = state.node
-    yield {
+    yield _node(schema, node) | {
         "key": "local",
         "bootstrapped": "COMPLETED",
         "broadcast_address": node.broadcast_address,
         "broadcast_port": node.broadcast_port,
         "cluster_name": node.cluster_name,
         "cql_version": CQL_VERSION,
-        "data_center": node.data_center,
         "gossip_generation": node.generation,
-        "host_id": node.host_id,
         "listen_address": node.broadcast_address,
         "listen_port": node.broadcast_port,
         "native_protocol_version": str(VERSION_MAX),
         "partitioner": PARTITIONER,
-        "rack": node.rack,
-        "release_version": RELEASE_VERSION,
         "rpc_address": node.native_address,
         "rpc_port": node.native_port,
-        "schema_version": schema.version,
-        "tokens": sorted(node.tokens),
     }
 
 
 def _peers_v2(schema: Schema, state: NodeState) -> Iterator[Values]:
     for peer in state.peers:
-        yield {
-            "peer": peer.broadcast_address,
+        yield _peer(schema, peer) | {
             "peer_port": peer.broadcast_port,
-            "data_center": peer.data_center,
-            "host_id": peer.host_id,
             "native_address": peer.native_address,
             "native_port": peer.native_port,
-            "preferred_ip": peer.broadcast_address,
             "preferred_port": peer.broadcast_port,
-            "rack": peer.rack,
-            "release_version": RELEASE_VERSION,
-            "schema_version": schema.version,
-            "tokens": sorted(peer.tokens),
         }
 
 
 def _peers(schema: Schema, state: NodeState) -> Iterator[Values]:
     for peer in state.peers:
-        yield {
-            "peer": peer.broadcast_address,
-            "data_center": peer.data_center,
-            "host_id": peer.host_id,
-            "preferred_ip": peer.broadcast_address,
-            "rack": peer.rack,
-            "release_version": RELEASE_VERSION,
-            "rpc_address": peer.native_address,
-            "schema_version": schema.version,
-            "tokens": sorted(peer.tokens),
-        }
+        yield _peer(schema, peer) | {"rpc_address": peer.native_address}
+
+
+def _peer(schema: Schema, peer: NodeInfo) -> dict[str, Any]:
+    return _node(schema, peer) | {"peer": peer.broadcast_address, "preferred_ip": peer.broadcast_address}
+
+
+def _node(schema: Schema, node: NodeInfo) -> dict[str, Any]:
+    """What the rows of this node and of its peers have in common."""
+    return {
+        "data_center": node.data_center,
+        "host_id": node.host_id,
+        "rack": node.rack,
+        "release_version": RELEASE_VERSION,
+        "schema_version": schema.version,
+        "tokens": sorted(node.tokens),
+    }
 
 
 # --- system_schema and system_virtual_schema -----------------------------------------------------------------------
@@ -222,32 +214,20 @@ def _view_builds(schema: Schema, state: NodeState) -> Iterator[Values]:
 def _options(table: Table) -> dict[str, Any]:
     """What tables and views have in common."""
     options = table.options
+    values = {option.name: getattr(options, option.name) for option in fields(options)}
     extensions = dict(options.extensions)
-    if options.tombstone_gc:
+    if values.pop("tombstone_gc"):
         extensions["tombstone_gc"] = map_text(options.tombstone_gc)
-    return {
+    return values | {
         "keyspace_name": table.keyspace,
-        "additional_write_policy": options.additional_write_policy,
         "allow_auto_snapshot": None if options.allow_auto_snapshot else False,
-        "bloom_filter_fp_chance": options.bloom_filter_fp_chance,
-        "caching": options.caching,
-        "comment": options.comment,
-        "compaction": options.compaction,
-        "compression": options.compression,
-        "crc_check_chance": options.crc_check_chance,
+        "cdc": None,
         "dclocal_read_repair_chance": 0.0,
-        "default_time_to_live": options.default_time_to_live,
         "extensions": {name: text.encode() for name, text in extensions.items()},
-        "gc_grace_seconds": options.gc_grace_seconds,
         "id": table.id,
         "incremental_backups": None if options.incremental_backups else False,
-        "max_index_interval": options.max_index_interval,
         "memtable": None if options.memtable == "default" else options.memtable,
-        "memtable_flush_period_in_ms": options.memtable_flush_period_in_ms,
-        "min_index_interval": options.min_index_interval,
-        "read_repair": options.read_repair,
         "read_repair_chance": 0.0,
-        "speculative_retry": options.speculative_retry,
     }
 
 
