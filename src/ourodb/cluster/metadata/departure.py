@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import Leave, RemoveMember
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.healing import awaited, lost_with
 from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, lingering, undecided_ranges
-from ourodb.cluster.metadata.submissions import Applied
+from ourodb.cluster.metadata.submissions import Applied, OnApplied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import REMOVE, gone_for_good
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.ports import NodeId
-
-OnApplied = Callable[[Applied | OuroError], None]
 
 
 def departures(

@@ -71,6 +71,8 @@ class Applied:
 
 
 OnApplied = Callable[[Applied | OuroError], None]
+_Check = Callable[[ClusterView], tuple[ClusterView, tuple[SchemaChangeEvent, ...]]]
+"""Tries a command on this node's view, as ``carry_out`` does."""
 
 
 class InDoubt(WriteTimeout):
@@ -138,24 +140,8 @@ class Submissions:
 
     def submit_change(self, change: Change, done: OnApplied, creator: str = "") -> None:
         """See ``Metadata.submit``."""
-        error = self._cannot_begin()
-        if error is not None:
-            done(error)
-            return
-        view = self._consensus.view
-        try:
-            after, events = check_change(view, change)
-        except RequestError as refusal:
-            done(refusal)
-            return
-        self._begin(
-            ChangeSchema(encode_change(change), creator),
-            "Changing the schema",
-            after is view,
-            events,
-            True,
-            done,
-        )
+        command = ChangeSchema(encode_change(change), creator)
+        self._begin(command, "Changing the schema", lambda view: check_change(view, change), True, done)
 
     def submit_command(self, command: Command, done: OnApplied, *, spreads: bool = True) -> None:
         """See ``Metadata.submit_member``.
@@ -163,26 +149,12 @@ class Submissions:
         Args:
             spreads: wait for the other members.
         """
-        error = self._cannot_begin()
-        if error is not None:
-            done(error)
-            return
-        view = self._consensus.view
-        try:
-            after, events = carry_out(view, command)
-        except RequestError as refusal:
-            done(refusal)
-            return
         what = "Changing roles" if isinstance(command, ChangeAccess) else "Changing the ring"
-        self._begin(command, what, after is view, events, spreads, done)
+        self._begin(command, what, lambda view: carry_out(view, command), spreads, done)
 
     def submit_entry(self, command: Command, done: OnApplied) -> None:
         """Commit the command even if it changes nothing; call ``done`` once this node has applied it."""
-        error = self._cannot_begin()
-        if error is not None:
-            done(error)
-        else:
-            self._begin(command, "Committing an entry", False, (), False, done)
+        self._begin(command, "Committing an entry", None, False, done)
 
     def _cannot_begin(self) -> OuroError | None:
         consensus = self._consensus
@@ -203,15 +175,19 @@ class Submissions:
         return self._consensus.voters == (self._consensus.me,)
 
     def _begin(
-        self,
-        command: Command,
-        what: str,
-        is_idle: bool,
-        events: tuple[SchemaChangeEvent, ...],
-        spreads: bool,
-        done: OnApplied,
+        self, command: Command, what: str, check: _Check | None, spreads: bool, done: OnApplied
     ) -> None:
+        error = self._cannot_begin()
+        if error is not None:
+            done(error)
+            return
         view, now_ms = self._consensus.view, self._consensus.now_ms
+        try:
+            after, events = (None, ()) if check is None else check(view)
+        except RequestError as refusal:
+            done(refusal)
+            return
+        is_idle = after is view
         proposal = Proposal(self._random.bytes(PROPOSAL_ID_BYTES), view.epoch, command)
         payload = b"" if is_idle else encode_proposal(proposal)
         if len(payload) > limits.RAFT_ENTRY_BYTES_MAX:
