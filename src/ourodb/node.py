@@ -660,14 +660,13 @@ class Node:
         self.hints.on_lost = self.repairs.missed.note
         self.repairs.members_without = self.features.members_without
         self.repairs.start(is_restored=self.is_restored)
-        self.metadata.follow_moves(
-            lambda node: gossip.state_of(node).epoch,
-            lambda node: self.hints.total if node == me.id else gossip.state_of(node).hints,
-            lambda node: bool(gossip.state_of(node).text(HANDS_OVER)),
-        )
-        self.metadata.follow_versions(lambda level: not self.features.members_without(level))
+        moves = self.metadata.moves
+        moves.applied_epoch = lambda node: gossip.state_of(node).epoch
+        moves.hints_of = lambda node: self.hints.total if node == me.id else gossip.state_of(node).hints
+        moves.hands_over = lambda node: bool(gossip.state_of(node).text(HANDS_OVER))
+        self.metadata.placing.all_know = lambda level: not self.features.members_without(level)
+        self.metadata.admissions.refusal = self._refusal_of
         self.metadata.heal_after(config.heal_after)
-        self.metadata.judge_newcomers(self._refusal_of)
         self.is_member = True
         self._follow_members(view)
         self._follow_moves(view)

@@ -147,7 +147,7 @@ def healing_world(count: int, factor: int = 3) -> tuple[World, list[WorldNode]]:
         world.until(lambda told=outcome: bool(told))
     for node in nodes:
         node.running.heal_after(HEAL_AFTER_S)
-        node.running.follow_moves(lambda _: 1 << 60, lambda _: 0, lambda _: False)
+        node.running.moves.applied_epoch = lambda _: 1 << 60
     return world, nodes
 
 

@@ -190,7 +190,8 @@ class Admissions:
     """The member's side of a join.
 
     Attributes:
-        refusal: see ``Metadata.judge_newcomers``.
+        refusal: given what a newcomer requires of its clients, returns why it can't join; empty if it can. Set by
+            the node.
     """
 
     __slots__ = ("_catch_up", "_consensus", "_peers", "_submissions", "_waiting", "refusal")

@@ -53,7 +53,11 @@ VERBS = frozenset({Verb.RAFT, Verb.PROPOSE, Verb.PULL, Verb.AWAIT_EPOCH, Verb.JO
 
 
 class Metadata:
-    """The interface of the metadata log to the rest of the node."""
+    """The interface of the metadata log to the rest of the node.
+
+    Attributes:
+        moves, placing, admissions: the parts that ask the node about the members; the node sets their callbacks.
+    """
 
     def __init__(
         self,
@@ -78,11 +82,11 @@ class Metadata:
         self._submissions = Submissions(self._consensus, self._peers, self._catch_up, ports.random)
         self._proposals = Proposals(self._consensus, self._peers)
         self._upkeep = VoterUpkeep(self._consensus, self._peers)
-        self._admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up)
+        self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
-        self._moves = MoveUpkeep(self._consensus, self._peers, self._submissions)
-        self._moves.voters_are_at_rest = lambda: self._upkeep.is_at_rest
-        self._placing = Placing(self._consensus, self._peers, self._submissions)
+        self.moves = MoveUpkeep(self._consensus, self._peers, self._submissions)
+        self.moves.voters_are_at_rest = lambda: self._upkeep.is_at_rest
+        self.placing = Placing(self._consensus, self._peers, self._submissions)
         self._healing = Healing(self._consensus, self._peers, self._submissions)
         self._recollection = Amnesia(self._consensus, self._peers, self._submissions, self._catch_up)
         self._joining = Joining(self._consensus, self._peers, ports.transport)
@@ -273,39 +277,6 @@ class Metadata:
         self._submissions.submit_change(change, done, creator)
         self._arm()
 
-    def follow_moves(
-        self,
-        applied_epoch: Callable[[NodeId], int],
-        hints_of: Callable[[NodeId], int],
-        hands_over: Callable[[NodeId], bool],
-    ) -> None:
-        """Set how the leader learns whether a move can go on.
-
-        Args:
-            applied_epoch: the last entry that a member is known to have applied.
-            hints_of: how many hints a member is known to hold.
-            hands_over: whether a member is known to hand over rows that it has lost.
-        """
-        self._moves.applied_epoch = applied_epoch
-        self._moves.hints_of = hints_of
-        self._moves.hands_over = hands_over
-
-    def follow_versions(self, all_know: Callable[[int], bool]) -> None:
-        """Set how the leader learns the members' feature levels, so that it can raise the view's.
-
-        Args:
-            all_know: whether all members are known to have a feature level.
-        """
-        self._placing.all_know = all_know
-
-    def judge_newcomers(self, refusal: Callable[[str], str]) -> None:
-        """Set the check of a joining node's security settings.
-
-        Args:
-            refusal: given what the node requires of its clients, returns why it can't join; empty if it can.
-        """
-        self._admissions.refusal = refusal
-
     def talk(self, gossip: Gossip, me: NodeId, up: Mapping[NodeId, bool]) -> None:
         """Announce by gossip that this node leads; on a non-voter, learn the leader from gossip.
 
@@ -424,7 +395,7 @@ class Metadata:
 
     def _on_join(self, link: Link, request: int, flags: int, body: bytes) -> None:
         if not flags & REPLY:
-            self._admissions.on_join(link, request, body)
+            self.admissions.on_join(link, request, body)
         elif not flags & FAILED:
             self._joining.on_reply(request, body)
 
@@ -446,7 +417,7 @@ class Metadata:
                 self._catch_up.on_seen(sender, kept)
                 self._submissions.on_kept(sender, kept)
                 self._inquiries.on_reply(sender, request, kept)
-                if self._upkeep.on_reply(sender, request):
+                if self._upkeep.newcomers.on_reply(sender, request):
                     self._check_ms = 0
         elif verb is Verb.PROPOSE:
             self._proposals.on_propose(link, request, body)
@@ -481,8 +452,8 @@ class Metadata:
 
     def on_leader(self) -> None:
         self._upkeep.on_leader()
-        self._moves.on_leader()
-        self._placing.on_leader()
+        self.moves.on_leader()
+        self.placing.on_leader()
         self._healing.on_leader()
         self._proposals.on_leader()
         self._submissions.on_leader()
@@ -502,8 +473,8 @@ class Metadata:
         self._inquiries.tick(now_ms)
         self._catch_up.look(now_ms)
         self._joining.tick(now_ms)
-        self._moves.tick(now_ms)
-        self._placing.tick(now_ms)
+        self.moves.tick(now_ms)
+        self.placing.tick(now_ms)
         self._healing.tick(now_ms)
         self._recollection.tick(now_ms)
         if self._upkeep.is_needed and now_ms >= self._check_ms:
@@ -518,7 +489,7 @@ class Metadata:
             due_ms = now_ms + limits.METADATA_TICK_MS
         elif self._recollection.is_needed:
             due_ms = now_ms + limits.METADATA_RETRY_MS
-        elif self._moves.is_needed or self._placing.is_needed:
+        elif self.moves.is_needed or self.placing.is_needed:
             due_ms = now_ms + limits.METADATA_MOVES_MS
         elif self._upkeep.is_needed:
             due_ms = max(self._check_ms, now_ms)

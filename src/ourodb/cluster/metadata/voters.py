@@ -151,12 +151,12 @@ class VoterUpkeep:
         is_at_rest: no change was needed at the last check.
     """
 
-    __slots__ = ("_consensus", "_down_since_ms", "_newcomers", "_peers", "_settled", "is_at_rest")
+    __slots__ = ("_consensus", "_down_since_ms", "_peers", "_settled", "is_at_rest", "newcomers")
 
     def __init__(self, consensus: Consensus, peers: Peers) -> None:
         self._consensus = consensus
         self._peers = peers
-        self._newcomers = Newcomers(consensus, peers)
+        self.newcomers = Newcomers(consensus, peers)
         self._down_since_ms: dict[NodeId, int] = {}
         # The members, voters and losses for which no change was needed.
         self._settled: tuple[object, object, object] = (None, None, None)
@@ -171,11 +171,7 @@ class VoterUpkeep:
     def on_leader(self) -> None:
         """Restart all timeouts: a new leader doesn't know how long members have been down."""
         self._down_since_ms.clear()
-        self._newcomers.forget()
-
-    def on_reply(self, sender: NodeId, request: int) -> bool:
-        """Handle a response to AWAIT_EPOCH; return whether a candidate has just become ready to vote."""
-        return self._newcomers.on_reply(sender, request)
+        self.newcomers.forget()
 
     def tick(self, now_ms: int) -> None:
         """Make the next change of the voters, if one is needed."""
@@ -185,7 +181,7 @@ class VoterUpkeep:
         self._down_since_ms = {node: since.get(node, now_ms) for node in down}
         voters = consensus.voters
         leaving = about_to_leave(consensus.view)
-        silent = self._newcomers.silent(now_ms)
+        silent = self.newcomers.silent(now_ms)
         lost = [
             node
             for node in members
@@ -202,7 +198,7 @@ class VoterUpkeep:
             self._settled = (members, voters, lost)
         elif consensus.me in voters and consensus.me not in after:
             consensus.hand_over()
-        elif all(node in voters or self._newcomers.is_ready(node, now_ms) for node in after):
+        elif all(node in voters or self.newcomers.is_ready(node, now_ms) for node in after):
             consensus.change_voters(after)
 
 
@@ -248,7 +244,7 @@ class Newcomers:
         return False
 
     def on_reply(self, sender: NodeId, request: int) -> bool:
-        """Whether this is the response to the pending request."""
+        """Handle a response to AWAIT_EPOCH; return whether a candidate has just become ready to vote."""
         asked = self._asked
         if asked is None or asked[:2] != (sender, request):
             return False
