@@ -112,7 +112,7 @@ def test_what_does_not_fit_is_refused() -> None:
     with pytest.raises(InvalidRequest, match="LocalStrategy"):
         apply(
             initial_schema(),
-            RestoreKeyspace("app", definition_of(keyspace, replication=Replication(LOCAL))),
+            RestoreKeyspace("app", definition_of(replace(keyspace, replication=Replication(LOCAL)))),
         )
     renamed = keyspace_of(definition_of(keyspace, "copy"))
     tables = {name: keyspace.tables[name] for name in keyspace.tables}

@@ -48,10 +48,8 @@ def test_an_incarnation_lasts_from_one_orderly_stop_to_the_next_start_and_never_
     store = MemoryStore()
     load_identity(store, Draws(), 100)
     second = load_identity(store, Draws(), 200)
-    assert not second.was_clean
     mark_clean_stop(store)
     third = load_identity(store, Draws(), 300)
-    assert third.was_clean
     assert third.counter_incarnation == second.counter_incarnation
     # The clock has gone back.
     assert load_identity(store, Draws(), 50).counter_incarnation > third.counter_incarnation

@@ -30,7 +30,6 @@ class Identity:
 
     Attributes:
         counter_incarnation: of this run of the node.
-        was_clean: the node's last run ended with a clean stop (or this is its first run).
         had_former_peers: nodes of release 1 may have been members when the node last ran.
         asked: the security that it required of its clients (``auth.demands``) when it last served them. Empty: it
             hasn't served any. None: the release that ran last didn't record it.
@@ -39,7 +38,6 @@ class Identity:
 
     host_id: UUID
     counter_incarnation: int
-    was_clean: bool
     had_former_peers: bool
     asked: str | None = None
     stop_note: bytes = b""
@@ -65,7 +63,7 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
         StoreDamaged: it can't be read.
     """
     encoded = _read(store, KEY)
-    was_clean, mark = True, _read(store, CLEAN_KEY)
+    mark = _read(store, CLEAN_KEY)
     if encoded is None:
         host_id = UUID(bytes=random.bytes(16), version=4).bytes
         stored = _Stored(host_id, _tokens(random), 1, random.bytes(32), has_former_peers=False, asked="")
@@ -76,19 +74,12 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
             raise StoreDamaged(
                 f"this node's identity can't be read: {error}; restore the node from a snapshot"
             ) from error
-        was_clean = mark is not None
-        if not was_clean:
+        if mark is None:
             stored.counter_incarnation = _next(stored.counter_incarnation, now_s)
     store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)), (METADATA, CLEAN_KEY, None)))
     store.settle()
-    return Identity(
-        UUID(bytes=stored.host_id),
-        stored.counter_incarnation,
-        was_clean,
-        stored.has_former_peers,
-        stored.asked,
-        (mark or b"")[1:],
-    )
+    host, note = UUID(bytes=stored.host_id), (mark or b"")[1:]
+    return Identity(host, stored.counter_incarnation, stored.has_former_peers, stored.asked, note)
 
 
 def renew_counter_incarnation(store: Store, now_s: int) -> int:

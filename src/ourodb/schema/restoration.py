@@ -24,26 +24,21 @@ from ourodb.errors import AlreadyExists, ConfigurationException, InvalidRequest,
 from ourodb.schema.changes import Outcome, RestoreKeyspace, SchemaChangeEvent
 from ourodb.schema.indexes import with_new_incarnations
 from ourodb.schema.keyspaces import LOCAL, check_room_for_keyspace
-from ourodb.schema.model import Column, Keyspace, Replication, Schema, Table, frozen_map
+from ourodb.schema.model import Column, Keyspace, Schema, Table, frozen_map
 from ourodb.schema.names import check_keyspace_name, is_system_keyspace, qualified
 from ourodb.schema.snapshot import decode_schema, encode_schema
 from ourodb.schema.types import fields_in_keys
 
 
-def definition_of(
-    keyspace: Keyspace, name: str | None = None, replication: Replication | None = None
-) -> bytes:
+def definition_of(keyspace: Keyspace, name: str | None = None) -> bytes:
     """A keyspace as ``RestoreKeyspace`` and ``keyspace_of`` take it.
 
     Args:
         name: another one than it has.
-        replication: another one than it has.
     """
     if name is not None and name != keyspace.name:
         tables = {table.name: _copied(table, name) for table in keyspace.tables.values()}
         keyspace = replace(keyspace, name=name, tables=frozen_map(tables))
-    if replication is not None:
-        keyspace = replace(keyspace, replication=replication)
     return zlib.compress(encode_schema(Schema(keyspaces=frozen_map({keyspace.name: keyspace}))))
 
 

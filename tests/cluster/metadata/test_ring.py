@@ -26,7 +26,7 @@ from ourodb.errors import (
     Unavailable,
 )
 from ourodb.peer.messages import FAILED, REPLY, Verb
-from ourodb.ports import Address, NodeId
+from ourodb.ports import Address
 from ourodb.schema.changes import DropKeyspace, SchemaChangeEvent
 
 
@@ -446,8 +446,6 @@ def test_a_majority_that_is_gone_for_good_is_given_up() -> None:
     nodes[0].crash()
     nodes[1].crash()
     world.run(5_000)
-    with pytest.raises(InvalidRequest, match="aren't members of which this node"):
-        nodes[2].running.recover_majority((NodeId(1),))
     nodes[2].running.recover_majority()
     world.until(lambda: has_leader(nodes))
     outcome = nodes[2].submit(keyspace("after"))

@@ -93,14 +93,11 @@ class Consensus:
         is_forgetful: the store comes from a snapshot, so the node must not vote yet (``amnesia``).
     """
 
-    def __init__(
-        self, ports: Ports, host_id: UUID, peers: Peers, observer: Observer, timing: Timing | None
-    ) -> None:
+    def __init__(self, ports: Ports, host_id: UUID, peers: Peers, observer: Observer) -> None:
         self._ports = ports
         self._host_id = host_id
         self._peers = peers
         self._observer = observer
-        self._timing = timing or Timing()
         self._listeners: list[Listener] = []
         self.log = EntryLog(ports.store)
         ports.store.follow_batches(self.log.batch_ended)
@@ -366,7 +363,7 @@ class Consensus:
         return (self.log.term, self.log.vote) if self.log.term >= term else (term, None)
 
     def _new_machine(self) -> Raft:
-        return Raft(self.me, self.log.stored, self._ports.random, self._timing, self.now_ms)
+        return Raft(self.me, self.log.stored, self._ports.random, Timing(), self.now_ms)
 
     def _write(self, effect: Persist) -> None:
         self.log.write(effect)

@@ -40,7 +40,6 @@ from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.metadata.voters import VoterUpkeep
-from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored, force_voters
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters
 from ourodb.errors import InvalidRequest, OuroError, ProtocolError, StoreDamaged
@@ -66,7 +65,6 @@ class Metadata:
         links: Callable[[NodeId], Link | None],
         is_up: Callable[[NodeId], bool],
         send: SendMessage,
-        timing: Timing | None = None,
     ) -> None:
         """Args:
         host_id: this node's permanent id.
@@ -76,7 +74,7 @@ class Metadata:
         """
         self._ports = ports
         self._peers = Peers(links, is_up, send)
-        self._consensus = Consensus(ports, host_id, self._peers, self, timing)
+        self._consensus = Consensus(ports, host_id, self._peers, self)
         self._catch_up = CatchUp(self._consensus, self._peers)
         self._waiters = Waiters(self._consensus, self._peers)
         self._submissions = Submissions(self._consensus, self._peers, self._catch_up, ports.random)
@@ -227,7 +225,6 @@ class Metadata:
         cluster_name: str,
         done: JoinDone,
         *,
-        cluster_id: UUID | None = None,
         progress: Progress = lambda text: None,
         takes_back: bool = False,
         asks: str = "",
@@ -246,7 +243,7 @@ class Metadata:
             asks, is_forced: see ``Join``.
         """
         assert self.epoch == 0, "this node is in a cluster"
-        join = Join(cluster_name, me, cluster_id, asks, is_forced)
+        join = Join(cluster_name, me, asks=asks, is_forced=is_forced)
         self._joining.join(seeds, join, progress, done, takes_back=takes_back)
         self._arm()
 
@@ -304,8 +301,8 @@ class Metadata:
         self._submissions.submit_command(command, done)
         self._arm()
 
-    def recover_majority(self, voters: Sequence[NodeId] = ()) -> None:
-        """Abandon a majority that is lost for good, and make this node the only voter, or ``voters`` the voters.
+    def recover_majority(self) -> None:
+        """Abandon a majority that is lost for good, and make this node the only voter.
 
         Every entry that this node has counts as committed; entries that only the lost nodes had are lost. The lost
         nodes must never be started with their data while they can't reach the others: they would go on as the old
@@ -329,13 +326,11 @@ class Metadata:
                     f"node {node} has applied entry {self._catch_up.epoch_of(node)}, this one only {view.epoch};"
                     " recover there, so that less is lost"
                 )
-        chosen = tuple(sorted(voters)) or (consensus.me,)
-        if consensus.me not in chosen or any(node not in view.members for node in chosen):
-            raise InvalidRequest(f"{chosen} aren't members of which this node, {consensus.me}, is one")
+        chosen = (consensus.me,)
         log = consensus.log
         for entry in log.between(view.epoch, log.last_index):
             view, _ = apply(view, entry)
-        forced = force_voters(Stored(log.term, log.vote, log.snapshot, log.stored.entries), chosen)
+        forced = force_voters(log.stored, chosen)
         view = replace(
             view, epoch=view.epoch + limits.RECOVERY_EPOCHS, voters=chosen, recoveries=view.recoveries + 1
         )

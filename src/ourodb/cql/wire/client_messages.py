@@ -127,11 +127,11 @@ def encode_execute(
     return ids + encode_parameters(version, parameters)
 
 
-def encode_parameters(version: int, parameters: QueryParameters, with_values: bool = True) -> bytes:
+def encode_parameters(version: int, parameters: QueryParameters) -> bytes:
     """The parameters of QUERY, EXECUTE and BATCH; keyspace and now need v5."""
     flags = 0
     parts: list[bytes] = []
-    if with_values and parameters.values:
+    if parameters.values:
         flags |= QUERY_VALUES
         parts.append(pack_short(len(parameters.values)))
         if parameters.names is None:
