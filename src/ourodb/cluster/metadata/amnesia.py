@@ -25,7 +25,6 @@ from ourodb import limits
 from ourodb.cluster.metadata.catch_up import CatchUp
 from ourodb.cluster.metadata.commands import Suspect
 from ourodb.cluster.metadata.consensus import Consensus
-from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.errors import OuroError
 from ourodb.ports import NodeId
@@ -41,13 +40,10 @@ class Amnesia:
         on_over: called once this node may vote again, with whether the others had a newer log.
     """
 
-    def __init__(
-        self, consensus: Consensus, peers: Peers, submissions: Submissions, catch_up: CatchUp
-    ) -> None:
+    def __init__(self, consensus: Consensus, submissions: Submissions, catch_up: CatchUp) -> None:
         self.is_restored: Callable[[NodeId], bool] = lambda node: False
         self.on_over: Callable[[bool], None] = lambda others_knew: None
         self._consensus = consensus
-        self._peers = peers
         self._submissions = submissions
         self._catch_up = catch_up
         self._is_submitting = False
@@ -83,9 +79,9 @@ class Amnesia:
         others = [voter for voter in consensus.view.voters if voter != consensus.me]
         if consensus.me not in consensus.view.voters or self._catch_up.is_needed:
             return False
-        if not all(self._peers.is_up(voter) and self.is_restored(voter) for voter in others):
+        if not all(consensus.is_live(voter) and self.is_restored(voter) for voter in others):
             return False
-        silent = [node for node in members if node != consensus.me and not self._peers.is_up(node)]
+        silent = [node for node in members if not consensus.is_live(node)]
         return not silent or now_ms - self._since_ms >= limits.VOTER_DOWN_MS
 
     def _decided(self, outcome: Applied | OuroError) -> None:

@@ -148,10 +148,7 @@ class Consensus:
         """By the newest entry of this node's log that names them, committed or not."""
         if self._raft is not None:
             return self._raft.voters
-        for entry in reversed(self.log.between(self.view.epoch, self.log.last_index)):
-            if entry.kind is EntryKind.VOTERS:
-                return decode_voters(entry.payload)
-        return self.view.voters
+        return self._last_voters(self.view.epoch, self.view.voters)
 
     @property
     def term(self) -> int:
@@ -161,6 +158,10 @@ class Consensus:
     def is_idle(self) -> bool:
         """Whether nothing waits for the disk."""
         return self._driver.is_idle
+
+    def is_live(self, node: NodeId) -> bool:
+        """Whether a node is this one, or the failure detector holds it to be alive."""
+        return node == self.me or self._peers.is_up(node)
 
     def hint_leader(self, node: NodeId) -> None:
         """Another node named the leader; use that until Raft knows better."""
@@ -185,7 +186,7 @@ class Consensus:
             return self.view
         view = decode_view(snapshot.data)
         # A sole voter decides by writing: all that is on its disk is committed.
-        alone = self._configured() == (self._id_in(view),)
+        alone = self._last_voters(snapshot.index, snapshot.voters) == (self._id_in(view),)
         last = self.log.last_index if alone else self.log.applied
         for entry in self.log.between(view.epoch, last):
             view, _ = apply(view, entry)
@@ -348,15 +349,12 @@ class Consensus:
         member = view.member_of_host(self._host_id)
         return NodeId(0) if member is None else member.id
 
-    def _configured(self) -> tuple[NodeId, ...]:
-        """Who votes, by what is on disk."""
-        snapshot = self.log.snapshot
-        if snapshot is None:
-            return ()
-        for entry in reversed(self.log.between(snapshot.index, self.log.last_index)):
+    def _last_voters(self, index: int, voters: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+        """Who votes by what is on disk, given the voters as of ``index``."""
+        for entry in reversed(self.log.between(index, self.log.last_index)):
             if entry.kind is EntryKind.VOTERS:
                 return decode_voters(entry.payload)
-        return snapshot.voters
+        return voters
 
     def _term_with(self, term: int) -> tuple[int, NodeId | None]:
         """Term and vote for a log that has an entry of ``term``."""

@@ -35,7 +35,6 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import Command, Heal, Suspect
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.evolution import carry_out
-from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, undecided_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -255,11 +254,10 @@ class Healing:
         heal_after_ms: 0: this node suspects no member. Set by the node.
     """
 
-    def __init__(self, consensus: Consensus, peers: Peers, submissions: Submissions) -> None:
+    def __init__(self, consensus: Consensus, submissions: Submissions) -> None:
         self.heal_after_ms = 0
         self._changed_ms = consensus.now_ms
         self._consensus = consensus
-        self._peers = peers
         self._submissions = submissions
         self._down_since_ms: dict[NodeId, int] = {}
         self._is_submitting = False
@@ -282,9 +280,7 @@ class Healing:
         if not consensus.me:
             return
         self._down_since_ms = {
-            node: since.get(node, now_ms)
-            for node in consensus.view.members
-            if node != consensus.me and not self._peers.is_up(node)
+            node: since.get(node, now_ms) for node in consensus.view.members if not consensus.is_live(node)
         }
         if self._down_since_ms.keys() != since.keys():
             self._changed_ms = now_ms

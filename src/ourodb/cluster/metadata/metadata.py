@@ -82,11 +82,11 @@ class Metadata:
         self._upkeep = VoterUpkeep(self._consensus, self._peers)
         self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
-        self.moves = MoveUpkeep(self._consensus, self._peers, self._submissions)
+        self.moves = MoveUpkeep(self._consensus, self._submissions)
         self.moves.voters_are_at_rest = lambda: self._upkeep.is_at_rest
-        self.placing = Placing(self._consensus, self._peers, self._submissions)
-        self._healing = Healing(self._consensus, self._peers, self._submissions)
-        self._recollection = Amnesia(self._consensus, self._peers, self._submissions, self._catch_up)
+        self.placing = Placing(self._consensus, self._submissions)
+        self._healing = Healing(self._consensus, self._submissions)
+        self._recollection = Amnesia(self._consensus, self._submissions, self._catch_up)
         self._joining = Joining(self._consensus, self._peers, ports.transport)
         self._timer: Timer | None = None
         self._timer_ms = 0

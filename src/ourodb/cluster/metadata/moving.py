@@ -24,7 +24,6 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import AbortMove, AdvanceMove, BeginMove, Command
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.healing import whole_domains
-from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.ranges import can_hand_on, holds_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -58,13 +57,13 @@ class MoveUpkeep:
         voters_are_at_rest: whether no change of the voters is pending; set by ``Metadata``.
     """
 
-    def __init__(self, consensus: Consensus, peers: Peers, submissions: Submissions) -> None:
+    def __init__(self, consensus: Consensus, submissions: Submissions) -> None:
         self.applied_epoch: Callable[[NodeId], int] = lambda node: 0
         self.hints_of: Callable[[NodeId], int] = lambda node: 0
         self.hands_over: Callable[[NodeId], bool] = lambda node: False
         self.voters_are_at_rest: Callable[[], bool] = lambda: True
         self._consensus = consensus
-        self._peers = peers
+        self._is_live = consensus.is_live
         self._submissions = submissions
         self._is_submitting = False
         self._wishes: object = ()
@@ -241,9 +240,6 @@ class MoveUpkeep:
         suspected = [node for node in view.suspects if view.is_taken_for_dead(node) and node not in cut_off]
         given_up = {*gone_for_good(move), *next_to_go, *replaced, *suspected}
         return [node for node in down if node in given_up]
-
-    def _is_live(self, node: NodeId) -> bool:
-        return node == self._consensus.me or self._peers.is_up(node)
 
     def _submit(self, command: Command) -> None:
         self._is_submitting = True

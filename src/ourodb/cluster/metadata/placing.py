@@ -15,7 +15,6 @@ from ourodb import limits
 from ourodb.cluster.gossip.features import NEWEST, RELEASE_2
 from ourodb.cluster.metadata.commands import AllKnow, Command, PlaceRanges
 from ourodb.cluster.metadata.consensus import Consensus
-from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.ranges import going_nodes, wanted_places
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -35,10 +34,10 @@ class Placing:
         all_know: whether all members have a feature level; set by the node.
     """
 
-    def __init__(self, consensus: Consensus, peers: Peers, submissions: Submissions) -> None:
+    def __init__(self, consensus: Consensus, submissions: Submissions) -> None:
         self.all_know: Callable[[int], bool] = lambda level: False
         self._consensus = consensus
-        self._peers = peers
+        self._is_live = consensus.is_live
         self._submissions = submissions
         self._is_submitting = False
         self._key: object = None
@@ -127,9 +126,6 @@ class Placing:
         return not one.incoming and any(
             self._is_live(node) for node in one.nodes if node not in one.target_replicas
         )
-
-    def _is_live(self, node: NodeId) -> bool:
-        return node == self._consensus.me or self._peers.is_up(node)
 
     def _submit(self, command: Command) -> None:
         self._is_submitting = True

@@ -394,7 +394,7 @@ class Submissions:
     def _is_excused(self, node: NodeId) -> bool:
         """Whether a node isn't waited for any more: it went down, or isn't a member now."""
         consensus = self._consensus
-        return node not in consensus.view.members or not (node == consensus.me or self._peers.is_up(node))
+        return node not in consensus.view.members or not consensus.is_live(node)
 
     def _is_hopeless(self, submission: _Submission, now_ms: int) -> bool:
         """Whether it is clear already that there is neither a leader nor a majority."""

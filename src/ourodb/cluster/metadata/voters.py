@@ -151,11 +151,10 @@ class VoterUpkeep:
         is_at_rest: no change was needed at the last check.
     """
 
-    __slots__ = ("_consensus", "_down_since_ms", "_peers", "_settled", "is_at_rest", "newcomers")
+    __slots__ = ("_consensus", "_down_since_ms", "_settled", "is_at_rest", "newcomers")
 
     def __init__(self, consensus: Consensus, peers: Peers) -> None:
         self._consensus = consensus
-        self._peers = peers
         self.newcomers = Newcomers(consensus, peers)
         self._down_since_ms: dict[NodeId, int] = {}
         # The members, voters and losses for which no change was needed.
@@ -176,7 +175,7 @@ class VoterUpkeep:
     def tick(self, now_ms: int) -> None:
         """Make the next change of the voters, if one is needed."""
         consensus, members = self._consensus, self._consensus.view.members
-        down = [node for node in members if node != consensus.me and not self._peers.is_up(node)]
+        down = [node for node in members if not consensus.is_live(node)]
         since = self._down_since_ms
         self._down_since_ms = {node: since.get(node, now_ms) for node in down}
         voters = consensus.voters
