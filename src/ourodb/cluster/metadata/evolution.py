@@ -449,7 +449,7 @@ def _wish_to_go(view: ClusterView, member: Member, kind: str) -> ClusterView:
         raise InvalidRequest(f"node {member.id} is about to be replaced; wait until that is over")
     going = {wish.node for wish in view.wishes if wish.kind != JOIN} | {member.id}
     if view.move is not None:
-        going |= {node for node, tokens in view.move.tokens.items() if not tokens}
+        going.update(view.move.departing)
     remaining = [other for node, other in view.members.items() if other.tokens and node not in going]
     for keyspace in view.schema.keyspaces.values():
         is_fixed = keyspace.has_leaders and not view.ranges_can_move
@@ -552,8 +552,7 @@ def _advance(view: ClusterView, command: AdvanceMove) -> _Step:
         if lacking:
             raise InvalidRequest(f"nodes {lacking} haven't copied what they are to hold")
         return replace(view, move=replace(move, stage=Stage.SWITCHED, since=index)), ()
-    going = [node for node, tokens in move.tokens.items() if not tokens]
-    holding = [node for node in going if holds_ranges(view, node)]
+    holding = [node for node in move.departing if holds_ranges(view, node)]
     if holding and not (view.feature_level >= RELEASE_3 and gone_for_good(move)):
         raise InvalidRequest(f"nodes {holding} still have copies of ranges")
     moved = {
@@ -561,7 +560,7 @@ def _advance(view: ClusterView, command: AdvanceMove) -> _Step:
         for node, member in view.members.items()
     }
     after = replace(_with_members(view, moved), move=None, next_ring=None, moved=index)
-    for node in going:
+    for node in move.departing:
         if node not in holding:
             after = _without_member(after, after.members[node])
     if move.replication is None:
@@ -585,7 +584,7 @@ def _abort(view: ClusterView, command: AbortMove) -> _Step:
     ):
         wish = Wish(NOBODY, ALTER, keyspace=move.keyspace, replication=move.replication)
         return replace(after, put_off=(*view.put_off, wish)), ()
-    replaced = next((node for node, tokens in move.tokens.items() if not tokens), NOBODY)
+    replaced = next(iter(move.departing), NOBODY)
     for node, tokens in move.tokens.items():
         member = after.members.get(node)
         if member is None or member.tokens:

@@ -160,7 +160,7 @@ class MoveUpkeep:
         if dead and view.feature_level >= RELEASE_3:
             live = {node for node in view.members if self._is_live(node)}
             return any(can_hand_on(view, node, live) for node in dead)
-        return any(not tokens and holds_ranges(view, node) for node, tokens in move.tokens.items())
+        return any(holds_ranges(view, node) for node in move.departing)
 
     def _drain_ms(self, move: Move) -> int:
         """How long the cluster has to follow a stage before it ends; longer if a leaving node has hints."""

@@ -234,7 +234,7 @@ def going_nodes(view: ClusterView) -> set[NodeId]:
     """The members that are leaving, being replaced or evicted, or queued for that."""
     going = {wish.replaces or wish.node for wish in view.wishes if wish.kind != JOIN}.union(lingering(view))
     if view.move is not None:
-        going |= {node for node, tokens in view.move.tokens.items() if not tokens}
+        going.update(view.move.departing)
     return going
 
 

@@ -31,10 +31,8 @@ from ourodb import limits
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.messages import AwaitEpoch, encode_body
 from ourodb.cluster.metadata.peers import Peers
-from ourodb.cluster.metadata.ranges import lingering
-from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.metadata.ranges import going_nodes
 from ourodb.cluster.topology.model import Member
-from ourodb.cluster.topology.moves import HEAL, LEAVE, REMOVE, REPLACE
 from ourodb.peer.messages import Verb
 from ourodb.ports import NodeId
 
@@ -179,7 +177,7 @@ class VoterUpkeep:
         since = self._down_since_ms
         self._down_since_ms = {node: since.get(node, now_ms) for node in down}
         voters = consensus.voters
-        leaving = about_to_leave(consensus.view)
+        leaving = going_nodes(consensus.view)
         silent = self.newcomers.silent(now_ms)
         lost = [
             node
@@ -249,12 +247,3 @@ class Newcomers:
             return False
         self._asked, self._ready = None, asked
         return True
-
-
-def about_to_leave(view: ClusterView) -> frozenset[NodeId]:
-    """Members that are leaving, being removed or replaced, or wait for their turn to."""
-    moving = () if view.move is None else (node for node, tokens in view.move.tokens.items() if not tokens)
-    waiting = (
-        wish.replaces or wish.node for wish in view.wishes if wish.kind in (LEAVE, REMOVE, HEAL, REPLACE)
-    )
-    return frozenset((*moving, *waiting, *lingering(view)))

@@ -101,6 +101,11 @@ class Move:
     replication: Replication | None = None
     skipped: tuple[NodeId, ...] = ()
 
+    @property
+    def departing(self) -> tuple[NodeId, ...]:
+        """The members that it leaves without tokens."""
+        return tuple(node for node, tokens in self.tokens.items() if not tokens)
+
     def replication_after(self, keyspace: Keyspace) -> Replication:
         """How a keyspace is replicated when the move is over."""
         return (
@@ -110,9 +115,7 @@ class Move:
 
 def gone_for_good(move: Move) -> tuple[NodeId, ...]:
     """The dead members that a move removes; data that only they had is lost."""
-    if move.kind not in (REMOVE, REPLACE, HEAL):
-        return ()
-    return tuple(node for node, tokens in move.tokens.items() if not tokens)
+    return move.departing if move.kind in (REMOVE, REPLACE, HEAL) else ()
 
 
 def sources_in(
