@@ -167,16 +167,7 @@ def carry_out(view: ClusterView, command: Command) -> tuple[ClusterView, tuple[S
             if not holds_ranges(after, node):
                 after = _without_member(after, after.members[node])
     if after.move is not view.move:
-        operations = followed(
-            after.operations,
-            view.move,
-            after.move,
-            at_ms=getattr(command, "at_ms", 0),
-            reason=command.reason if isinstance(command, AbortMove) else None,
-            rows=command.rows if isinstance(command, NodeCopied) else 0,
-            bytes=command.bytes if isinstance(command, NodeCopied) else 0,
-        )
-        after = replace(after, operations=operations)
+        after = replace(after, operations=followed(after.operations, view.move, after.move, command))
     return after, events
 
 

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ourodb import limits
+from ourodb.cluster.metadata.commands import AbortMove, Command, NodeCopied
 from ourodb.cluster.topology.moves import HEAL, REMOVE, REPLACE, Move, Stage
 from ourodb.ports import NodeId
 
@@ -66,40 +67,28 @@ def handed_over(operations: Operations, node: NodeId) -> Operations:
     )
 
 
-def followed(
-    operations: Operations,
-    before: Move | None,
-    after: Move | None,
-    *,
-    at_ms: int = 0,
-    reason: str | None = None,
-    rows: int = 0,
-    bytes: int = 0,
-) -> Operations:
+def followed(operations: Operations, before: Move | None, after: Move | None, command: Command) -> Operations:
     """The history after a command.
 
     Args:
         before, after: the current move before and after the command.
-        at_ms: the command's time.
-        reason: why the command aborts the move; None: it doesn't.
-        rows, bytes: that the command reports as streamed.
     """
+    at_ms = getattr(command, "at_ms", 0)
     if before is None or after is None or before.id != after.id:
         found = operations
         if before is not None:
-            found = _changed(
-                found, before.id, ended_ms=at_ms, is_over=True, is_done=reason is None, reason=reason or ""
-            )
+            found = _changed(found, before.id, ended_ms=at_ms, is_over=True, is_done=True)
+            if isinstance(command, AbortMove):
+                found = _changed(found, before.id, is_done=False, reason=command.reason)
         if after is not None:
             nodes = tuple(sorted(after.tokens))
             found = (*found, Operation(after.id, after.kind, nodes, at_ms, keyspace=after.keyspace))
         return found[-limits.OPERATIONS_MAX :]
     if before.stage is not after.stage and after.stage is Stage.SWITCHED:
         return _changed(operations, after.id, switched_ms=at_ms)
-    if before.copied != after.copied:
-        last = operations[-1] if operations else None
-        if last is not None and last.move == after.id:
-            return _changed(operations, after.id, rows=last.rows + rows, bytes=last.bytes + bytes)
+    if isinstance(command, NodeCopied) and operations:
+        last = operations[-1]
+        return _changed(operations, after.id, rows=last.rows + command.rows, bytes=last.bytes + command.bytes)
     return operations
 
 
