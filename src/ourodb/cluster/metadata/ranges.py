@@ -22,7 +22,7 @@ from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import JOIN
 from ourodb.cluster.topology.placement import Ring
-from ourodb.cluster.topology.ranges import Range, first_ranges, spread
+from ourodb.cluster.topology.ranges import Range, first_ranges, led_by, spread
 from ourodb.cluster.topology.spreading import plan
 from ourodb.cluster.topology.strategies import parts_of
 from ourodb.errors import InvalidRequest
@@ -85,9 +85,7 @@ def with_leader(view: ClusterView, command: LeadRange) -> ClusterView:
     Raises:
         InvalidRequest: there is no such range, or the node isn't one of its replicas.
     """
-    found = view.ranges.get(command.range)
-    if found is None:
-        raise InvalidRequest(f"there is no range {command.range}; ouro ranges shows them")
+    found = _existing(view, command.range)
     if found.target_replicas:
         raise InvalidRequest(f"range {found.id} is being moved to other nodes; try again when that is over")
     if command.node not in found.nodes:
@@ -100,7 +98,7 @@ def with_leader(view: ClusterView, command: LeadRange) -> ClusterView:
     node = NodeId(command.node)
     if found.nodes[0] == node:
         return view
-    led = replace(found, nodes=(node, *(other for other in found.nodes if other != node)))
+    led = replace(found, nodes=led_by(node, found.nodes))
     return replace(view, ranges=MappingProxyType({**view.ranges, found.id: led}))
 
 
@@ -110,9 +108,7 @@ def move_of_copy(view: ClusterView, number: int, giver: int, receiver: int) -> P
     Raises:
         InvalidRequest: the giver isn't a replica, or the receiver can't become one.
     """
-    found = view.ranges.get(number)
-    if found is None:
-        raise InvalidRequest(f"there is no range {number}; ouro ranges shows them")
+    found = _existing(view, number)
     if not view.ranges_can_move:
         raise InvalidRequest("ranges can't be moved before all nodes run this version of OuroDB")
     if found.target_replicas:
@@ -178,9 +174,7 @@ def with_split(view: ClusterView, command: SplitRange) -> ClusterView:
     Raises:
         InvalidRequest: there is no such range, or it can't be split there, or now.
     """
-    found = view.ranges.get(command.range)
-    if found is None:
-        raise InvalidRequest(f"there is no range {command.range}; ouro ranges shows them")
+    found = _existing(view, command.range)
     if not view.ranges_can_move:
         raise InvalidRequest("ranges can't be split before all nodes run this version of OuroDB")
     if found.target_replicas:
@@ -250,7 +244,7 @@ def evenly_led(view: ClusterView) -> ClusterView:
     ranges = [one for one in view.ranges.values() if not one.target_replicas]
     leaders = spread([one.nodes for one in ranges])
     led = {
-        one.id: replace(one, nodes=(leader, *(node for node in one.nodes if node != leader)))
+        one.id: replace(one, nodes=led_by(leader, one.nodes))
         for one, leader in zip(ranges, leaders, strict=True)
         if leader not in (None, one.nodes[0])
     }
@@ -295,6 +289,12 @@ def refuse_former(view: ClusterView) -> None:
             f"this version of OuroDB is too old for the cluster, which has {used[0]}; start the version that the other"
             " nodes have"
         )
+
+
+def _existing(view: ClusterView, number: int) -> Range:
+    if number not in view.ranges:
+        raise InvalidRequest(f"there is no range {number}; ouro ranges shows them")
+    return view.ranges[number]
 
 
 def _nobody_holds(keyspace: str) -> InvalidRequest:

@@ -95,18 +95,8 @@ class Range:
             epoch: of the split.
         """
         before = replace(self, end=at, since=epoch)
-        nodes = (leader, *(node for node in self.nodes if node != leader))
-        return before, Range(
-            number,
-            self.keyspace,
-            at,
-            self.end,
-            nodes,
-            since=epoch,
-            parent=self.id,
-            born=epoch,
-            forced=self.forced,
-        )
+        after = Range(number, self.keyspace, at, self.end, led_by(leader, self.nodes), forced=self.forced)
+        return before, replace(after, since=epoch, parent=self.id, born=epoch)
 
     def settled(self) -> Range:
         """The range once its target replicas are its replicas."""
@@ -138,7 +128,7 @@ def first_ranges(
     starts = [FIRST_BOUND, *bounds]
     ends = [*bounds, None]
     return tuple(
-        Range(first_id + index, keyspace, starts[index], ends[index], _led_by(leader, copies[index]))
+        Range(first_id + index, keyspace, starts[index], ends[index], led_by(leader, copies[index]))
         for index, leader in enumerate(spread(copies))
     )
 
@@ -202,6 +192,6 @@ def _reachable(
     return takes
 
 
-def _led_by(leader: NodeId | None, nodes: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+def led_by(leader: NodeId | None, nodes: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
     """The nodes with the leader first."""
     return nodes if leader is None else (leader, *(node for node in nodes if node != leader))
