@@ -13,7 +13,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb.errors import StoreDamaged
-from ourodb.ports import Random, Store
+from ourodb.ports import Random, Store, value_of
 from ourodb.storage.families import METADATA
 
 KEY = b"node/identity"
@@ -62,8 +62,8 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
     Raises:
         StoreDamaged: it can't be read.
     """
-    encoded = _read(store, KEY)
-    mark = _read(store, CLEAN_KEY)
+    encoded = value_of(store, METADATA, KEY)
+    mark = value_of(store, METADATA, CLEAN_KEY)
     if encoded is None:
         host_id = UUID(bytes=random.bytes(16), version=4).bytes
         stored = _Stored(host_id, _tokens(random), 1, random.bytes(32), has_former_peers=False, asked="")
@@ -145,7 +145,7 @@ def note_removed(store: Store, removed: Removed) -> None:
 
 def read_removed(store: Store) -> Removed | None:
     """What ``note_removed`` stored; None if it was never called."""
-    encoded = _read(store, REMOVED_KEY)
+    encoded = value_of(store, METADATA, REMOVED_KEY)
     return None if encoded is None else msgspec.msgpack.decode(encoded, type=Removed)
 
 
@@ -156,7 +156,7 @@ def mark_clean_stop(store: Store, note: bytes = b"") -> None:
 
 
 def _present(store: Store) -> _Stored:
-    encoded = _read(store, KEY)
+    encoded = value_of(store, METADATA, KEY)
     assert encoded is not None
     return msgspec.msgpack.decode(encoded, type=_Stored)
 
@@ -164,11 +164,6 @@ def _present(store: Store) -> _Stored:
 def _next(incarnation: int, now_s: int) -> int:
     """An incarnation that this store never had, even if it was restored from a snapshot."""
     return max(incarnation + 1, now_s)
-
-
-def _read(store: Store, key: bytes) -> bytes | None:
-    """The value, by a scan, which never answers LATER."""
-    return next((value for _, value in store.scan(METADATA, key, key + b"\x00")), None)
 
 
 def _tokens(random: Random) -> list[int]:

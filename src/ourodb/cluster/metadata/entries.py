@@ -30,7 +30,7 @@ from ourodb.cluster.raft.effects import Persist
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot
 from ourodb.errors import OuroError, StoreDamaged
-from ourodb.ports import NodeId, Store, Write
+from ourodb.ports import NodeId, Store, Write, value_of
 from ourodb.storage.families import LOG, METADATA
 
 _GROUP: Final = struct.Struct(">I")
@@ -55,6 +55,7 @@ class EntryLog:
 
     Attributes:
         term, vote: of the last ``Persist``.
+        snapshot: None: this store belongs to no cluster.
         applied: entries up to this index are committed for certain.
     """
 
@@ -63,12 +64,12 @@ class EntryLog:
         "_applied_stored",
         "_entries",
         "_prefix",
-        "_snapshot",
         "_snapshot_key",
         "_state_key",
         "_store",
         "applied",
         "group",
+        "snapshot",
         "term",
         "vote",
     )
@@ -83,7 +84,7 @@ class EntryLog:
         self._applied_key = b"raft/applied/" + number
         self.term = 0
         self.vote: NodeId | None = None
-        self._snapshot: Snapshot | None = None
+        self.snapshot: Snapshot | None = None
         self._entries: list[Entry] = []
         self.applied = self._applied_stored = 0
 
@@ -95,11 +96,6 @@ class EntryLog:
             self.applied = self._applied_stored
 
     @property
-    def snapshot(self) -> Snapshot | None:
-        """None: this store belongs to no cluster."""
-        return self._snapshot
-
-    @property
     def last_index(self) -> int:
         """Of the last entry, committed or not."""
         return self._first + len(self._entries) - 1
@@ -107,17 +103,17 @@ class EntryLog:
     @property
     def stored(self) -> Stored:
         """The state that Raft starts from."""
-        return Stored(self.term, self.vote, self._snapshot, tuple(self._entries))
+        return Stored(self.term, self.vote, self.snapshot, tuple(self._entries))
 
     @property
     def _first(self) -> int:
         """Index of the first entry after the snapshot, whether it is there or not."""
-        return self._snapshot.index + 1 if self._snapshot is not None else 1
+        return self.snapshot.index + 1 if self.snapshot is not None else 1
 
     def term_at(self, index: int) -> int | None:
         """Term of the entry at ``index``; None when it isn't known (any more, or yet)."""
-        if self._snapshot is not None and index == self._snapshot.index:
-            return self._snapshot.term
+        if self.snapshot is not None and index == self.snapshot.index:
+            return self.snapshot.term
         if self._first <= index <= self.last_index:
             return self._entries[index - self._first].term
         return None
@@ -137,25 +133,25 @@ class EntryLog:
         found._read_all()
         self.term, self.vote = found.term, found.vote
         self.applied = self._applied_stored = found.applied
-        self._snapshot, self._entries = found._snapshot, found._entries
+        self.snapshot, self._entries = found.snapshot, found._entries
 
     def _read_all(self) -> None:
-        state = self._read(self._state_key)
+        state = value_of(self._store, METADATA, self._state_key)
         if state is not None:
             self.term, vote = _decoded(_state_decoder, state, "The term and vote")
             self.vote = NodeId(vote) if vote else None
-        encoded = self._read(self._snapshot_key)
+        encoded = value_of(self._store, METADATA, self._snapshot_key)
         if encoded is not None:
-            self._snapshot = decode_snapshot(encoded)
-        applied = self._read(self._applied_key)
+            self.snapshot = decode_snapshot(encoded)
+        applied = value_of(self._store, METADATA, self._applied_key)
         if applied is not None and len(applied) == _INDEX.size:
             (self.applied,) = _INDEX.unpack(applied)
-        if self._snapshot is None and (state is not None or applied is not None):
+        if self.snapshot is None and (state is not None or applied is not None):
             raise StoreDamaged(f"The snapshot that the metadata log starts from is missing. {_RESTORE}")
         start, end = self._key(self._first), self._prefix + b"\xff" * 9
         for key, encoded in self._store.scan(LOG, start, end):
             self._entries.append(self._replayed(key, encoded))
-        if self._snapshot is not None and self.last_index < self.applied:
+        if self.snapshot is not None and self.last_index < self.applied:
             raise StoreDamaged(f"Entry {self.last_index + 1} of the metadata log is missing. {_RESTORE}")
         self.applied = max(self.applied, self._first - 1)
 
@@ -165,10 +161,8 @@ class EntryLog:
         Raises:
             StoreError, Overloaded: nothing was written.
         """
-        writes: list[Write] = [
-            (METADATA, self._state_key, bytes([_FORMAT]) + _encode((persist.term, persist.vote or 0)))
-        ]
-        entries, snapshot = self._entries, self._snapshot
+        writes: list[Write] = [(METADATA, self._state_key, _encode_state(persist.term, persist.vote))]
+        entries, snapshot = self._entries, self.snapshot
         if persist.truncate_from is not None and persist.truncate_from <= self.last_index:
             cut = max(persist.truncate_from - self._first, 0)
             writes += [(LOG, self._key(entry.index), None) for entry in entries[cut:]]
@@ -186,7 +180,7 @@ class EntryLog:
         self._store.apply(writes)
         self.term, self.vote = persist.term, persist.vote
         self._entries = [*entries, *persist.entries] if persist.entries else entries
-        self._snapshot = snapshot
+        self.snapshot = snapshot
 
     def replace(self, stored: Stored, others: Sequence[Write] = ()) -> None:
         """Put a whole log in place of this one, as one batch with ``others``; not synced.
@@ -196,15 +190,13 @@ class EntryLog:
         """
         assert stored.snapshot is not None, "a log begins with a snapshot"
         writes: list[Write] = [(LOG, self._key(entry.index), None) for entry in self._entries]
-        writes.append(
-            (METADATA, self._state_key, bytes([_FORMAT]) + _encode((stored.term, stored.vote or 0)))
-        )
+        writes.append((METADATA, self._state_key, _encode_state(stored.term, stored.vote)))
         writes.append((METADATA, self._snapshot_key, encode_snapshot(stored.snapshot)))
         writes.append((METADATA, self._applied_key, _INDEX.pack(stored.snapshot.index)))
         writes += [(LOG, self._key(entry.index), encode_entry(entry)) for entry in stored.entries]
         self._store.apply([*writes, *others])
         self.term, self.vote = stored.term, stored.vote
-        self._snapshot, self._entries = stored.snapshot, list(stored.entries)
+        self.snapshot, self._entries = stored.snapshot, list(stored.entries)
         self.applied = stored.snapshot.index
 
     def mark_applied(self, index: int) -> None:
@@ -232,9 +224,9 @@ class EntryLog:
             raise StoreDamaged(f"Entry {index} of the metadata log is missing. {_RESTORE}")
         return decode_entry(index, encoded)
 
-    def _read(self, key: bytes) -> bytes | None:
-        """The value, by a scan, which never answers LATER."""
-        return next((value for _, value in self._store.scan(METADATA, key, key + b"\x00")), None)
+
+def _encode_state(term: int, vote: NodeId | None) -> bytes:
+    return bytes([_FORMAT]) + _encode((term, vote or 0))
 
 
 def encode_entry(entry: Entry) -> bytes:

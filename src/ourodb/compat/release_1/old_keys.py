@@ -204,7 +204,7 @@ def _is_void(write: KeyedRecord) -> bool:
 
 
 def _is_marked(store: Store) -> bool:
-    return any(True for _ in store.scan(METADATA, KEYS_SPELLED, KEYS_SPELLED + b"\x00"))
+    return value_of(store, METADATA, KEYS_SPELLED) is not None
 
 
 class _Scanned:
