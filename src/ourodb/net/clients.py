@@ -391,29 +391,3 @@ def bind(address: str, port: int, option: str) -> socket.socket:
     except (ValueError, OverflowError) as error:
         raise ConfigurationProblem(f"can't listen on {address}:{port}: {error}") from error
     return taken
-
-
-async def listen(
-    loop: asyncio.AbstractEventLoop,
-    protocol: Callable[[], asyncio.Protocol],
-    address: str,
-    port: int,
-    option: str,
-) -> asyncio.Server:
-    """A listening server.
-
-    Args:
-        option: the command line's name of the port, for the message.
-    Raises:
-        ConfigurationProblem: the address or the port can't be had.
-    """
-    try:
-        return await loop.create_server(protocol, address, port, backlog=limits.BACKLOG, reuse_address=True)
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            reason = f"port {port} on {address} is taken by another process; choose another one with {option}"
-        else:
-            reason = f"can't listen on {address}:{port}: {error.strerror or error}"
-        raise ConfigurationProblem(reason) from error
-    except (socket.gaierror, ValueError, OverflowError) as error:
-        raise ConfigurationProblem(f"can't listen on {address}:{port}: {error}") from error

@@ -19,13 +19,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Any, cast
+from typing import cast
 from uuid import UUID
 
 import structlog
 
 from ourodb import limits
-from ourodb.net.clients import bind, listen
+from ourodb.net.clients import bind
 from ourodb.net.loop import Passes
 from ourodb.net.peer_links import Dialer, PeerLink, watch
 from ourodb.net.tls import Mixed, serve
@@ -173,18 +173,13 @@ class PeerTransport(Dialer):
         Raises:
             ConfigurationProblem: the address or the port can't be had.
         """
-        if self.tls is None:
-            server = await listen(self.loop, lambda: IncomingProtocol(self), address, port, "--peer-port")
-            # A tuple with asyncio's loop, a list with uvloop's.
-            self._server, sockets = server, [*cast(Any, server).sockets]
-        else:
-            sockets = [bind(address, port, "--peer-port")]
-            self._server = await serve(
-                self.loop, lambda: IncomingProtocol(self), sockets[0], self.tls, to_peers=True
-            )
-        for listening in sockets:
-            watch(listening)
-        return int(sockets[0].getsockname()[1])
+        listening = bind(address, port, "--peer-port")
+        watch(listening)
+        port = int(listening.getsockname()[1])
+        self._server = await serve(
+            self.loop, lambda: IncomingProtocol(self), listening, self.tls, to_peers=True
+        )
+        return port
 
     async def stop(self) -> None:
         """Stop listening, send what is queued as far as the kernel takes it, close every connection."""

@@ -330,11 +330,6 @@ class Mixed:
         self._accepting = loop.create_task(self._accept())
         self._greeting: set[asyncio.Task[None]] = set()
 
-    @property
-    def sockets(self) -> tuple[socket.socket, ...]:
-        """See ``asyncio.Server``."""
-        return (self._socket,)
-
     def close(self) -> None:
         """Stop accepting connections."""
         self._accepting.cancel()
