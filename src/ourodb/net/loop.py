@@ -8,6 +8,8 @@ import secrets
 import time
 from collections.abc import Callable
 
+from ourodb.ports import Timer
+
 
 class SystemClock:
     """The machine's clocks."""
@@ -33,18 +35,6 @@ class SystemRandom:
         return secrets.randbelow(bound)
 
 
-class LoopTimer:
-    """A timer of the loop."""
-
-    __slots__ = ("_handle",)
-
-    def __init__(self, handle: asyncio.TimerHandle) -> None:
-        self._handle = handle
-
-    def cancel(self) -> None:
-        self._handle.cancel()
-
-
 class LoopScheduler:
     """``Scheduler`` on an asyncio loop; other threads may call only ``from_thread``."""
 
@@ -56,8 +46,8 @@ class LoopScheduler:
     def soon(self, callback: Callable[[], None]) -> None:
         self._loop.call_soon(callback)
 
-    def after(self, delay_ms: int, callback: Callable[[], None]) -> LoopTimer:
-        return LoopTimer(self._loop.call_later(delay_ms / 1000, callback))
+    def after(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
+        return self._loop.call_later(delay_ms / 1000, callback)
 
     def from_thread(self, callback: Callable[[], None]) -> None:
         """Run the callback on the loop; safe from any thread. Does nothing once the loop is closed."""
