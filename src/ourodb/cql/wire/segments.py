@@ -119,57 +119,36 @@ class SegmentDecoder:
             partial.clear()
         if self.error is not None:
             return []
-        return self._decode_lz4(data) if self._compressed else self._decode_plain(data)
-
-    def _decode_plain(self, data: bytes) -> list[Payload]:
         payloads: list[Payload] = []
+        compressed = self._compressed
+        header_bytes = _HEADER_LZ4_BYTES if compressed else _HEADER_PLAIN_BYTES
         offset = 0
         size = len(data)
-        needed = _HEADER_PLAIN_BYTES
-        while offset + _HEADER_PLAIN_BYTES <= size:
-            low, high = _header_plain(data, offset)
-            crc = _P0[low & 0xFF] ^ _P1[low >> 8 & 0xFF] ^ _P2[low >> 16 & 0xFF]
-            if crc != low >> 24 | high << 8:
-                self.error = _crc_mismatch("header", low >> 24 | high << 8, crc)
-                return payloads
-            length = low & _LENGTH_MASK
-            start = offset + _HEADER_PLAIN_BYTES
-            end = start + length
-            if end + _TRAILER_BYTES > size:
-                needed = end + _TRAILER_BYTES - offset
-                break
-            payload = data[start:end]
-            crc = crc32(payload, CRC32_INITIAL)
-            (expected,) = _crc32_of(data, end)
+        needed = header_bytes
+        while offset + header_bytes <= size:
+            if compressed:
+                (bits,) = _header_lz4(data, offset)
+                expected = bits >> 40
+                crc = (
+                    _Z0[bits & 0xFF]
+                    ^ _Z1[bits >> 8 & 0xFF]
+                    ^ _Z2[bits >> 16 & 0xFF]
+                    ^ _Z3[bits >> 24 & 0xFF]
+                    ^ _Z4[bits >> 32 & 0xFF]
+                )
+                uncompressed = bits >> _LENGTH_BITS & _LENGTH_MASK
+                self_contained = bits & _SELF_CONTAINED_LZ4 != 0
+            else:
+                bits, high = _header_plain(data, offset)
+                expected = bits >> 24 | high << 8
+                crc = _P0[bits & 0xFF] ^ _P1[bits >> 8 & 0xFF] ^ _P2[bits >> 16 & 0xFF]
+                uncompressed = 0
+                self_contained = bits & _SELF_CONTAINED_PLAIN != 0
             if crc != expected:
-                self.error = _crc_mismatch("body", expected, crc)
+                self.error = _crc_mismatch("header", expected, crc)
                 return payloads
-            payloads.append((payload, low & _SELF_CONTAINED_PLAIN != 0))
-            offset = end + _TRAILER_BYTES
-        self._keep(data, offset, needed)
-        return payloads
-
-    def _decode_lz4(self, data: bytes) -> list[Payload]:
-        payloads: list[Payload] = []
-        offset = 0
-        size = len(data)
-        needed = _HEADER_LZ4_BYTES
-        while offset + _HEADER_LZ4_BYTES <= size:
-            (header,) = _header_lz4(data, offset)
-            crc = (
-                _Z0[header & 0xFF]
-                ^ _Z1[header >> 8 & 0xFF]
-                ^ _Z2[header >> 16 & 0xFF]
-                ^ _Z3[header >> 24 & 0xFF]
-                ^ _Z4[header >> 32 & 0xFF]
-            )
-            if crc != header >> 40:
-                self.error = _crc_mismatch("header", header >> 40, crc)
-                return payloads
-            length = header & _LENGTH_MASK
-            uncompressed = header >> _LENGTH_BITS & _LENGTH_MASK
-            start = offset + _HEADER_LZ4_BYTES
-            end = start + length
+            start = offset + header_bytes
+            end = start + (bits & _LENGTH_MASK)
             if end + _TRAILER_BYTES > size:
                 needed = end + _TRAILER_BYTES - offset
                 break
@@ -187,15 +166,12 @@ class SegmentDecoder:
                 if len(payload) != uncompressed:
                     self.error = ProtocolError("The payload of a segment can't be decompressed", fatal=True)
                     return payloads
-            payloads.append((payload, header & _SELF_CONTAINED_LZ4 != 0))
+            payloads.append((payload, self_contained))
             offset = end + _TRAILER_BYTES
-        self._keep(data, offset, needed)
-        return payloads
-
-    def _keep(self, data: bytes, offset: int, needed: int) -> None:
-        if offset < len(data):
+        if offset < size:
             self._partial += data[offset:] if offset else data
             self._needed = needed
+        return payloads
 
 
 def _crc_mismatch(where: str, read: int, computed: int) -> ProtocolError:
