@@ -184,31 +184,29 @@ class Reader:
 
     def string_list(self, strings_max: int) -> list[str]:
         """[string list] of at most ``strings_max``."""
-        count = self.short()
-        if count > strings_max:
-            raise ProtocolError(f"Too many strings in a list: {count}, at most {strings_max} are accepted")
+        count = self._count(strings_max, "strings in a list")
         return [self.string() for _ in range(count)]
 
     def string_map(self, keys_max: int) -> dict[str, str]:
         """[string map] of at most ``keys_max`` entries."""
-        count = self.short()
-        if count > keys_max:
-            raise ProtocolError(f"Too many keys in a map: {count}, at most {keys_max} are accepted")
+        count = self._count(keys_max, "keys in a map")
         return {self.string(): self.string() for _ in range(count)}
 
     def string_multimap(self, keys_max: int) -> dict[str, list[str]]:
         """[string multimap] of at most ``keys_max`` keys, and as many values for each."""
-        count = self.short()
-        if count > keys_max:
-            raise ProtocolError(f"Too many keys in a map: {count}, at most {keys_max} are accepted")
+        count = self._count(keys_max, "keys in a map")
         return {self.string(): self.string_list(keys_max) for _ in range(count)}
 
     def bytes_map(self, keys_max: int) -> dict[str, bytes | None]:
         """[bytes map] of at most ``keys_max`` entries."""
-        count = self.short()
-        if count > keys_max:
-            raise ProtocolError(f"Too many keys in a map: {count}, at most {keys_max} are accepted")
+        count = self._count(keys_max, "keys in a map")
         return {self.string(): self.nullable_bytes() for _ in range(count)}
+
+    def _count(self, count_max: int, what: str) -> int:
+        count = self.short()
+        if count > count_max:
+            raise ProtocolError(f"Too many {what}: {count}, at most {count_max} are accepted")
+        return count
 
 
 def unknown_consistency(code: int) -> ProtocolError:
