@@ -85,6 +85,21 @@ class Node:
     def messages(self) -> list[bytes]:
         return [message for _, message in self.received]
 
+    @property
+    def strangers(self) -> int:
+        """Accepted connections that are in their handshake."""
+        return len(self.transport._strangers)
+
+    @property
+    def connections(self) -> int:
+        """Accepted connections of peers."""
+        return len(self.transport._incoming)
+
+    def queued_bytes(self, lane: int) -> int:
+        """What waits to be sent on that lane of all links."""
+        lanes = (link.lanes[lane] for link in self.transport.links())
+        return sum(one.waiting_bytes + one.unsent_bytes for one in lanes)
+
     async def stop(self) -> None:
         await self.transport.stop()
 

@@ -62,7 +62,7 @@ def test_an_answer_goes_by_the_link_to_the_sender() -> None:
         assert bob.received[0][0] is bob.transport.link(ann.address)
         assert ann.transport.link(bob.address).peer == bob.transport.identity
         # Each end opened one connection, and sends on no other.
-        assert (ann.transport.connections, bob.transport.connections) == (1, 1)
+        assert (ann.connections, bob.connections) == (1, 1)
         await ann.stop()
         await bob.stop()
 
@@ -227,7 +227,6 @@ def test_who_is_not_there_is_reported_and_found_once_it_is() -> None:
         await until(lambda: ann.events)
         assert ann.events[0] == ("disconnected", bob.address, True)
         await until(lambda: not link.send(DATA, b"lost"))
-        assert ann.transport.messages_dropped
         returned = await Node("127.0.0.2").start(bob.address[1])
         await until(lambda: link.is_connected)
         assert ann.events[-1] == ("connected", bob.address)
@@ -251,7 +250,7 @@ def test_a_peer_that_restarts_is_found_again_on_every_lane() -> None:
         await until(lambda: not link.is_connected)
         assert ("disconnected", bob.address, False) in ann.events
         returned = await Node("127.0.0.2").start(bob.address[1])
-        await until(lambda: returned.transport.connections == 3)
+        await until(lambda: returned.connections == 3)
         assert returned.messages == []
         for lane in LANES:
             assert link.send(lane, b"after")
@@ -325,7 +324,7 @@ def test_a_peer_that_opens_a_lane_again_replaces_its_older_connection() -> None:
         other_lane.send(b"urgent")
         await until(lambda: len(bob.received) == 3)
         assert sorted(bob.messages) == [b"newer", b"older", b"urgent"]
-        assert bob.transport.connections == 2
+        assert bob.connections == 2
         assert bob.transport.connections_broken == 0
         await bob.stop()
         newer.stop()
@@ -345,7 +344,7 @@ def test_a_forgotten_peer_is_neither_sent_to_nor_heard() -> None:
         assert not link.is_connected
         assert not link.send(DATA, b"z")
         await until(lambda: ("disconnected", ann.address, False) in bob.events)
-        await until(lambda: bob.transport.connections == 0)
+        await until(lambda: bob.connections == 0)
         assert ann.transport.links() == [] or ann.transport.links()[0] is not link
         assert bob.messages == [b"x"]
         # Asked for again, it is another link.
@@ -371,13 +370,13 @@ def test_a_peer_that_is_forgotten_while_it_is_called_is_not_reached() -> None:
                 await asyncio.sleep(0)
             ann.transport.forget(bob.address)
             connected_before = list(ann.events)
-            await until(lambda: bob.transport.strangers == 0)
+            await until(lambda: bob.strangers == 0)
             assert ann.events == connected_before
         ann.events.clear()
         ann.transport.link(bob.address).send(DATA, b"kept")
         await until(lambda: b"kept" in bob.messages)
         assert ann.events == [("connected", bob.address)]
-        await until(lambda: bob.transport.connections == 1 and bob.transport.strangers == 0)
+        await until(lambda: bob.connections == 1 and bob.strangers == 0)
         await ann.stop()
         await bob.stop()
 
@@ -410,14 +409,14 @@ def test_many_short_lives_of_a_peer_leave_nothing_behind() -> None:
         for life in range(8):
             for lane in LANES:
                 link.send(lane, b"%d" % life)
-            await until(lambda bob=bob: bob.transport.connections == 3)
+            await until(lambda bob=bob: bob.connections == 3)
             await bob.stop()
             bob = await Node("127.0.0.2").start(address[1])
-        await until(lambda: bob.transport.connections == 3)
+        await until(lambda: bob.connections == 3)
         await bob.stop()
         await ann.stop()
         await until(lambda: len(asyncio.all_tasks()) == 1)
-        assert ann.transport.queued_bytes(DATA) == 0
+        assert ann.queued_bytes(DATA) == 0
 
     run(test)
 
@@ -443,18 +442,18 @@ def test_what_a_peer_does_not_read_is_shed_and_the_rest_arrives_in_order(
         while not shed:
             for _ in range(20):
                 shed = not link.send(lane, b"%08d" % accepted + padding)
-                assert ann.transport.queued_bytes(lane) <= room
+                assert ann.queued_bytes(lane) <= room
                 if shed:
                     # The kernel may take some of it in the next pass.
-                    assert ann.transport.queued_bytes(lane) > room - 2 * len(padding)
+                    assert ann.queued_bytes(lane) > room - 2 * len(padding)
                     break
                 accepted += 1
             # Passes of the loop: what the kernel takes, leaves.
             await asyncio.sleep(0)
             # Nothing waits that isn't counted: counting anew doesn't find more.
-            counted = ann.transport.queued_bytes(lane)
+            counted = ann.queued_bytes(lane)
             link.lanes[lane].flush()
-            assert ann.transport.queued_bytes(lane) <= counted
+            assert ann.queued_bytes(lane) <= counted
         assert ann.transport.messages_shed == 1
         # The other lanes don't suffer.
         other = (lane + 1) % 3
@@ -463,7 +462,7 @@ def test_what_a_peer_does_not_read_is_shed_and_the_rest_arrives_in_order(
         await bob.read(other, 1)
         await bob.read(lane, accepted)
         assert [int(message[:8]) for message in bob.received[lane]] == list(range(accepted))
-        await until(lambda: ann.transport.queued_bytes(lane) == 0)
+        await until(lambda: ann.queued_bytes(lane) == 0)
         assert link.send(lane, b"goes on")
         await bob.read(lane, accepted + 1)
         await ann.stop()
@@ -484,7 +483,7 @@ def test_a_peer_that_reads_nothing_for_long_is_cut_off(monkeypatch: pytest.Monke
         while ("disconnected", link.address, False) not in ann.events:
             link.send(DATA, noise)
             await asyncio.sleep(0.001)
-        assert ann.transport.queued_bytes(DATA) == 0
+        assert ann.queued_bytes(DATA) == 0
         await ann.stop()
         bob.stop()
 
@@ -544,8 +543,8 @@ def test_garbage_is_closed_and_counted_and_does_no_harm() -> None:
         await until(lambda: ann.transport.handshakes_refused == len(GARBAGE))
         bob.transport.link(ann.address).send(DATA, b"after")
         await until(lambda: ann.messages == [b"before", b"after"])
-        assert ann.transport.strangers == 0
-        assert ann.transport.connections == 1
+        assert ann.strangers == 0
+        assert ann.connections == 1
         await ann.stop()
         await bob.stop()
 
@@ -560,7 +559,7 @@ def test_who_sends_broken_frames_is_closed_and_may_come_again() -> None:
         caller.send(b"right")
         caller.writer.write(bytes(1000))
         await caller.closed()
-        await until(lambda: bob.transport.connections == 0)
+        await until(lambda: bob.connections == 0)
         assert bob.messages == [b"right"]
         assert (bob.transport.connections_broken, bob.transport.handshakes_refused) == (1, 0)
         again = await RawCaller(bob.address, identity, DATA).connect()
@@ -580,16 +579,16 @@ def test_strangers_that_wait_keep_no_peer_out() -> None:
         most = limits.PEER_UNAUTHENTICATED_CONNECTIONS_MAX
         waiting = [await asyncio.open_connection(*ann.address) for _ in range(most + 10)]
         await until(lambda: ann.transport.handshakes_refused >= 10)
-        assert ann.transport.strangers == most
+        assert ann.strangers == most
         for reader, _ in waiting[:10]:
             with contextlib.suppress(ConnectionError):
                 assert await reader.read() == b""
         bob.transport.link(ann.address).send(DATA, b"x")
         await until(lambda: ann.received)
-        assert ann.transport.strangers <= most
+        assert ann.strangers <= most
         for _, writer in waiting:
             writer.transport.abort()
-        await until(lambda: ann.transport.strangers == 0)
+        await until(lambda: ann.strangers == 0)
         await ann.stop()
         await bob.stop()
 
@@ -606,7 +605,7 @@ def test_who_does_not_finish_the_handshake_is_closed(said: bytes, monkeypatch: p
         ann = await Node("127.0.0.1").start()
         assert await spoken_to(ann, said) == b""
         await until(lambda: ann.transport.handshakes_refused == 1)
-        assert ann.transport.strangers == 0
+        assert ann.strangers == 0
         await ann.stop()
 
     run(test)
@@ -624,7 +623,7 @@ def test_whoever_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) ->
         await until(lambda: link.is_failing)
         assert ann.events[0] == ("disconnected", link.address, False)
         assert "took too long" in str(link.fault)
-        assert ann.transport.queued_bytes(DATA) == 0
+        assert ann.queued_bytes(DATA) == 0
         await ann.stop()
         silent.close()
 
@@ -708,7 +707,7 @@ def test_a_message_that_cannot_be_handled_costs_only_itself() -> None:
             link.send(DATA, message)
         await until(lambda: bob.messages == [b"one", b"two"])
         assert bob.transport.receive_failures == 1
-        assert bob.transport.connections == 1
+        assert bob.connections == 1
         await ann.stop()
         await bob.stop()
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from uuid import UUID
 
 from ourodb.peer.connection import Admit, PeerConnection, State, everybody
+from ourodb.peer.frames import FrameDecoder
 from ourodb.peer.handshake import VERSIONS, PeerIdentity, Role
 from ourodb.ports import DATA
 
@@ -69,3 +70,9 @@ def in_chunks(data: bytes, places: list[int]) -> list[bytes]:
     """The data, cut at the given places (modulo its length)."""
     cuts = sorted({place % (len(data) + 1) for place in places})
     return [data[a:b] for a, b in zip([0, *cuts], [*cuts, len(data)], strict=True)]
+
+
+def buffered_bytes(end: PeerConnection | FrameDecoder) -> int:
+    """Bytes received that don't yet make a message."""
+    decoder = end._decoder if isinstance(end, PeerConnection) else None
+    return len(end._partial) + (0 if decoder is None else len(decoder._partial))

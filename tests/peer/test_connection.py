@@ -16,6 +16,7 @@ from tests.peer.ends import (
     BOB,
     NONCES,
     SECRET,
+    buffered_bytes,
     initiator,
     pair,
     renamed,
@@ -85,7 +86,7 @@ def test_nodes_of_one_cluster_meet_and_speak(lane: int) -> None:
         assert receiver.receive(sender.encode(messages)) == messages
     assert sender.error is None
     assert receiver.error is None
-    assert receiver.buffered_bytes == 0
+    assert buffered_bytes(receiver) == 0
 
 
 def test_golden_handshake() -> None:
@@ -207,7 +208,7 @@ def test_a_handshake_with_any_byte_changed_never_comes_to_anything(mask: int) ->
             frame[place] ^= mask
             received += ends[1].receive(bytes(frame))
         assert received == []
-        assert any(end.error is not None or end.buffered_bytes for end in ends), (flight, place)
+        assert any(end.error is not None or buffered_bytes(end) for end in ends), (flight, place)
 
 
 def test_a_recorded_handshake_cannot_be_replayed() -> None:
@@ -378,7 +379,7 @@ def test_who_speaks_something_else_is_closed_at_its_first_eight_bytes(
     assert connection.state is State.CLOSED
     assert isinstance(connection.error, BrokenBytes | OwnReflection)
     assert connection.receive(b"more") == []
-    assert connection.buffered_bytes == 0
+    assert buffered_bytes(connection) == 0
 
 
 @pytest.mark.parametrize(("role", "state", "kind"), TRANSITIONS, ids=lambda value: value.name)

@@ -11,7 +11,7 @@ import lz4.block
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.peer.ends import in_chunks
+from tests.peer.ends import buffered_bytes, in_chunks
 
 from ourodb.limits import (
     PEER_COMPRESS_BYTES_MIN,
@@ -53,7 +53,7 @@ def test_messages_arrive_whole_and_in_order_however_the_stream_is_cut(
     read = [message for chunk in in_chunks(stream, places) for message in decoder.decode(chunk)]
     assert read == [message for messages in sent for message in messages]
     assert decoder.error is None
-    assert decoder.buffered_bytes == 0
+    assert buffered_bytes(decoder) == 0
 
 
 def test_one_byte_at_a_time() -> None:
@@ -91,7 +91,7 @@ def test_every_flipped_bit_is_seen(place: int, bit: int, compressible: bool) -> 
     assert decoder.decode(bytes(frame)) == []
     assert decoder.error is not None
     assert decoder.decode(encoder.encode([b"later"])) == []
-    assert decoder.buffered_bytes == 0
+    assert buffered_bytes(decoder) == 0
 
 
 @pytest.mark.parametrize("order", [[1], [0, 2], [0, 0], [1, 0], [0, 1, 1]])
@@ -132,7 +132,7 @@ def test_a_frame_that_claims_too_much_is_refused_by_its_header(lane: int, expand
     decoder = FrameDecoder(lane, CHAIN)
     assert decoder.decode(claim) == []
     assert decoder.error is not None
-    assert decoder.buffered_bytes == 0
+    assert buffered_bytes(decoder) == 0
 
 
 def test_a_bomb_is_refused_before_it_is_expanded() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.peer.ends import SECRET, in_chunks, initiator, pair, responder, shake_hands
+from tests.peer.ends import SECRET, buffered_bytes, in_chunks, initiator, pair, responder, shake_hands
 
 from ourodb.limits import PEER_UNAUTHENTICATED_BYTES_MAX
 from ourodb.peer.connection import PeerConnection, State
@@ -52,7 +52,7 @@ def feed(connection: PeerConnection, chunks: list[bytes]) -> tuple[list[bytes], 
         received += connection.receive(chunk)
         answered.append(connection.take_outgoing())
         if connection.state is not State.READY:
-            assert connection.buffered_bytes <= PEER_UNAUTHENTICATED_BYTES_MAX
+            assert buffered_bytes(connection) <= PEER_UNAUTHENTICATED_BYTES_MAX
         assert connection.error is None or isinstance(connection.error, RemoteFault)
     return received, b"".join(answered), connection.state, str(connection.error)
 

@@ -318,7 +318,6 @@ class Lane:
         link = self.link
         if link.is_failing or link.is_forgotten:
             self.is_wanted = True
-            link.owner.messages_dropped += 1
             return False
         self.connect()
         return True
@@ -405,7 +404,6 @@ class Dialer:
         on_fault: called with a peer's address and the fault when a handshake with it failed.
         messages_out, bytes_out: sent on established connections.
         messages_shed: not queued because their peer is too slow, or they are too large.
-        messages_dropped: not queued because their peer is away.
         cut: the peers that are cut off.
         tls: None: connections are plain; set before ``start``.
     """
@@ -428,7 +426,7 @@ class Dialer:
         self.on_lane_lost: Callable[[Address, int], None] = lambda address, lane: None
         self.on_fault: Callable[[Address, PeerFault], None] = lambda address, fault: None
         self.messages_out = self.bytes_out = 0
-        self.messages_shed = self.messages_dropped = 0
+        self.messages_shed = 0
         self.cut: dict[Address, None] = {}
         self._passes = passes
         self._secret = secret

@@ -231,21 +231,6 @@ class PeerTransport(Dialer):
         """All links, in the order in which they were first asked for."""
         return list(self._links.values())
 
-    def queued_bytes(self, lane: int) -> int:
-        """What waits to be sent on that lane of all links."""
-        lanes = (link.lanes[lane] for link in self._links.values())
-        return sum(one.waiting_bytes + one.unsent_bytes for one in lanes)
-
-    @property
-    def strangers(self) -> int:
-        """Accepted connections that are in their handshake."""
-        return len(self._strangers)
-
-    @property
-    def connections(self) -> int:
-        """Accepted connections of peers."""
-        return len(self._incoming)
-
     # Callbacks for accepted connections
 
     def answer(self) -> PeerConnection:

@@ -170,11 +170,6 @@ class PeerConnection:
         self._partial = self._shake_hands(self._partial + data if self._partial else data)
         return self._begin() if self._partial else []
 
-    @property
-    def buffered_bytes(self) -> int:
-        """Bytes received that don't yet make a message."""
-        return len(self._partial) + (0 if self._decoder is None else self._decoder.buffered_bytes)
-
     def receive_eof(self) -> None:
         """The other end will send nothing more."""
         if self.state not in (State.READY, State.CLOSED):

@@ -101,11 +101,6 @@ class FrameDecoder:
         self._partial = bytearray()
         self._needed = 0
 
-    @property
-    def buffered_bytes(self) -> int:
-        """Bytes received that don't yet make a frame."""
-        return len(self._partial)
-
     def decode(self, data: bytes | memoryview) -> list[bytes]:
         """The messages that ``data`` completes; sets ``error`` when what follows them is broken."""
         messages: list[bytes] = []

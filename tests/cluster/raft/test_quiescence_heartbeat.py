@@ -135,9 +135,14 @@ class Nodes:
         """A copy that was vouched for of late has all that had been applied anywhere long before."""
         for number, group in enumerate(self.groups):
             for machine in group.running():
-                vouched_ms = self.vouching[machine.id].vouched_ms(number)
+                vouched_ms = last_vouched_ms(self.vouching[machine.id], number)
                 if vouched_ms is not None and self.now_ms - vouched_ms < TIMING.election_ms:
                     assert machine.up.commit >= before[number], f"group {number} on {machine.id}"
+
+
+def last_vouched_ms(node: QuiescenceHeartbeat, group: int) -> int | None:
+    """When a node last heard that its resting replica has all entries; None: unknown."""
+    return None if node.as_of_ms(group) is None else node._others[node._leaders[group]].said_ms
 
 
 def test_idle_groups_cost_one_message_between_two_nodes() -> None:
@@ -151,7 +156,7 @@ def test_idle_groups_cost_one_message_between_two_nodes() -> None:
     assert len(nodes.sent) <= 20 * 2_000 // TIMING.heartbeat_ms
     assert not any(group.letters for group in nodes.groups)
     assert all(
-        nodes.vouching[machine.id].vouched_ms(number) is not None
+        last_vouched_ms(nodes.vouching[machine.id], number) is not None
         for number, group in enumerate(nodes.groups)
         for machine in group.running()
         if machine.up.role is not Role.LEADER
@@ -201,16 +206,16 @@ def test_garbage_is_refused(text: bytes) -> None:
 def test_a_copy_is_fresh_only_while_its_very_state_is_vouched_for() -> None:
     leader, follower = QuiescenceHeartbeat(1, TIMING), QuiescenceHeartbeat(2, TIMING)
     follower.follows(0, 7, B, (2, 5))
-    assert follower.vouched_ms(7) is None
+    assert last_vouched_ms(follower, 7) is None
     leader.leads(7, [B], (2, 5))
     follower.on_vouch(10, B, leader.beat(10)[0][0][1])
-    assert follower.vouched_ms(7) == 10
+    assert last_vouched_ms(follower, 7) == 10
     leader.leads(7, [B], None)
     follower.on_vouch(20, B, leader.beat(20)[0][0][1])
-    assert follower.vouched_ms(7) is None
+    assert last_vouched_ms(follower, 7) is None
     leader.leads(7, [B], (2, 6))
     follower.on_vouch(30, B, leader.beat(30)[0][0][1])
-    assert follower.vouched_ms(7) is None
+    assert last_vouched_ms(follower, 7) is None
     assert follower.beat(1_019)[1] == []
     assert follower.beat(1_020)[1] == [7]
 

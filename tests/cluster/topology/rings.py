@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from ourodb.cluster.topology.allocation import choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
-from ourodb.cluster.topology.tokens import TOKENS, tokens_between
+from ourodb.cluster.topology.tokens import FIRST_BOUND, TOKENS, PositionRange, bound_of, tokens_between
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.ports import NodeId
 from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
@@ -98,3 +98,14 @@ def primary_ownership(ring: Ring, replication: Replication) -> dict[NodeId, floa
         if token_range.replicas.nodes:
             owned[token_range.primary] += tokens_between(token_range.start, token_range.end)
     return {node: count / TOKENS for node, count in owned.items()}
+
+
+def positions_of(start: int, end: int) -> Sequence[PositionRange]:
+    """The token range ``(start, end]`` as slices of positions, in position order: one, or two when it wraps around."""
+    after_start, after_end = bound_of(start), bound_of(end)
+    if start < end:
+        assert after_start is not None
+        return ((after_start, after_end),)
+    if after_start is None:
+        return ((FIRST_BOUND, after_end),)
+    return ((FIRST_BOUND, after_end), (after_start, None))

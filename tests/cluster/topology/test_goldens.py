@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.cluster.topology.rings import member, primary_ownership
+from tests.cluster.topology.rings import member, positions_of, primary_ownership
 
 from ourodb.cluster.topology.allocation import choose_tokens
 from ourodb.cluster.topology.model import Member
@@ -65,7 +65,7 @@ def answer(script: str) -> Iterator[str]:
 
 def show(ring: Ring, placement: Placement, replication: Replication) -> Iterator[str]:
     for each in placement.token_ranges():
-        slices = " ".join(map(slice_text, each.positions))
+        slices = " ".join(map(slice_text, positions_of(each.start, each.end)))
         nodes = " ".join(map(str, each.secondaries))
         yield f"  ({each.start:>20}, {each.end:>20}] {each.share:6.1%}  {each.primary} then {nodes or '-'}  {slices}"
     first = primary_ownership(ring, replication)

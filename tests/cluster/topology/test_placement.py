@@ -15,6 +15,7 @@ from tests.cluster.topology.rings import (
     member,
     network,
     position,
+    positions_of,
     primary_ownership,
     replications,
     rings,
@@ -70,7 +71,10 @@ def test_a_position_has_the_replicas_of_its_range(
     assert by_token is not None
     assert by_token.replicas is replicas
     assert by_token in placement.token_ranges()
-    assert any(start <= here and (end is None or here < end) for start, end in by_token.positions)
+    assert any(
+        start <= here and (end is None or here < end)
+        for start, end in positions_of(by_token.start, by_token.end)
+    )
     assert by_token.end in owner_of(members, token).tokens
     assert replicas.primary == by_token.primary
     assert (replicas.primary, *replicas.secondaries) == (replicas.nodes or (0,))

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.cluster.topology.rings import position, tokens
+from tests.cluster.topology.rings import position, positions_of, tokens
 
-from ourodb.cluster.topology.tokens import TOKENS, bound_of, positions_of, token_of, tokens_between, wrapped
+from ourodb.cluster.topology.tokens import TOKENS, bound_of, token_of, tokens_between, wrapped
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.storage import keys
 

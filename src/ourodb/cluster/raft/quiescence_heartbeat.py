@@ -178,11 +178,6 @@ class QuiescenceHeartbeat:
             other.followed[group] = position
             self._compare(now_ms, other, group)
 
-    def vouched_ms(self, group: int) -> int | None:
-        """When this node last heard that its resting replica has all entries; None: unknown."""
-        leader = self._leaders.get(group)
-        return None if leader is None or group in self._doubted else self._others[leader].said_ms
-
     def as_of_ms(self, group: int) -> int | None:
         """A moment at which this node's resting replica had all committed entries; None: unknown."""
         leader = self._leaders.get(group)

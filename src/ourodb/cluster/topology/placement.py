@@ -23,9 +23,7 @@ from ourodb.cluster.topology.strategies import place, zones_of
 from ourodb.cluster.topology.tokens import (
     FIRST_BOUND,
     TOKENS,
-    PositionRange,
     bound_of,
-    positions_of,
     tokens_between,
 )
 from ourodb.ports import NodeId
@@ -95,11 +93,6 @@ class TokenRange:
     def share(self) -> float:
         """The part of all tokens that is in it, 0 to 1."""
         return tokens_between(self.start, self.end) / TOKENS
-
-    @property
-    def positions(self) -> Sequence[PositionRange]:
-        """Where its partitions are: one slice of positions, or two when it wraps around."""
-        return positions_of(self.start, self.end)
 
 
 class Placement:

@@ -16,7 +16,6 @@ Source: Karger et al. 1997, "Consistent Hashing and Random Trees"; Cassandra's `
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
 from typing import Final
 
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
@@ -52,14 +51,3 @@ def tokens_between(start: int, end: int) -> int:
 def wrapped(token: int) -> int:
     """A sum or difference of tokens, brought back on the circle."""
     return (token - TOKEN_MIN) % TOKENS + TOKEN_MIN
-
-
-def positions_of(start: int, end: int) -> Sequence[PositionRange]:
-    """The token range ``(start, end]`` as slices of positions, in position order: one, or two when it wraps around."""
-    after_start, after_end = bound_of(start), bound_of(end)
-    if start < end:
-        assert after_start is not None
-        return ((after_start, after_end),)
-    if after_start is None:
-        return ((FIRST_BOUND, after_end),)
-    return ((FIRST_BOUND, after_end), (after_start, None))
