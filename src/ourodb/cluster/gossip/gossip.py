@@ -36,7 +36,6 @@ from ourodb.cluster.gossip.messages import (
     Digest,
     Entry,
     MalformedGossip,
-    Message,
     Syn,
     decode,
     encode,
@@ -326,13 +325,11 @@ class Gossip:
         """Begin a whole exchange."""
         if not peers:
             return
-        entries: list[Entry] = [
-            (node, state.generation, state.beat, state.version) for node, state in self._states.items()
-        ]
+        entries = list(self._states.items())
         if len(entries) > GOSSIP_DIGEST_NODES_MAX:
             first = self._random.below(len(entries))
             entries = (entries[first:] + entries[:first])[:GOSSIP_DIGEST_NODES_MAX]
-        body = encode(Syn(self._me, now_ms, self._own.delta(self._me, 0), Digest.of(entries)))
+        body = self._syn(now_ms, entries)
         for peer in peers:
             peer.asked_ms = now_ms
             self._send(peer.node, body, output)
@@ -340,11 +337,11 @@ class Gossip:
     def _ask(self, now_ms: int, peer: Peer, output: Output) -> None:
         """Probe a peer: begin an exchange whose digest has only the two nodes."""
         peer.asked_ms = now_ms
-        entries: list[Entry] = [
-            (node, state.generation, state.beat, state.version)
-            for node, state in ((self._me, self._own), (peer.node, peer.state))
-        ]
-        self._say(peer, Syn(self._me, now_ms, self._own.delta(self._me, 0), Digest.of(entries)), output)
+        self._send(peer.node, self._syn(now_ms, [(self._me, self._own), (peer.node, peer.state)]), output)
+
+    def _syn(self, now_ms: int, states: list[tuple[NodeId, NodeState]]) -> bytes:
+        digest = Digest.of([(node, state.generation, state.beat, state.version) for node, state in states])
+        return encode(Syn(self._me, now_ms, self._own.delta(self._me, 0), digest))
 
     def _ask_down(self, now_ms: int, output: Output) -> None:
         """Probe some DOWN peers: first those that sent other messages, then each in turn."""
@@ -358,9 +355,6 @@ class Gossip:
             peer.is_speaking = False
             if peer.asked_ms != now_ms:
                 self._ask(now_ms, peer, output)
-
-    def _say(self, peer: Peer, message: Message, output: Output) -> None:
-        self._send(peer.node, encode(message), output)
 
     def _send(self, node: NodeId, body: bytes, output: Output) -> None:
         self.messages_sent += 1
@@ -409,7 +403,7 @@ class Gossip:
             self._deltas(lacking),
             Digest.of(wanted),
         )
-        self._say(peer, ack, output)
+        self._send(peer.node, encode(ack), output)
 
     def _on_ack(self, now_ms: int, peer: Peer, ack: Ack, rumoured: list[Peer], output: Output) -> None:
         newer, wanted = ack.newer.entries(), ack.wanted.entries()
@@ -426,7 +420,7 @@ class Gossip:
                 lacking.append((node, version if state.generation == of_generation else 0))
         deltas = self._deltas(lacking)
         if deltas:
-            self._say(peer, Ack2(self._me, deltas), output)
+            self._send(peer.node, encode(Ack2(self._me, deltas)), output)
         if self._own.generation != generation:
             # Until the peer hears what overrides the rumour, it may have this node DOWN.
             self._ask(now_ms, peer, output)
