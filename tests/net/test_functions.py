@@ -4,15 +4,22 @@ or stops the node for everybody else.
 
 from __future__ import annotations
 
+import asyncio
 import socket
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 from cassandra import FunctionFailure, InvalidRequest
 from cassandra.cluster import Cluster, Session
 from tests.harness.nodes import NodeProcess
+from tests.net.ring import run, until
+
+from ourodb.net.functions import FunctionProcesses
+from ourodb.net.loop import LoopScheduler
 
 pytestmark = pytest.mark.slow
 
@@ -149,3 +156,20 @@ def test_another_language_is_refused_by_name(session: Session) -> None:
         session.execute(
             "CREATE FUNCTION j (v int) RETURNS NULL ON NULL INPUT RETURNS int LANGUAGE java AS 'return v;'"
         )
+
+
+def test_processes_that_make_room_for_others_leave_no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Else a node whose keyspaces call functions in turn gains a thread with each call."""
+    monkeypatch.setattr("ourodb.net.functions.PROCESSES_MAX", 1)
+
+    async def test() -> None:
+        before = set(threading.enumerate())
+        processes = FunctionProcesses(LoopScheduler(asyncio.get_running_loop()), 1, 256)
+        for keyspace in "aba":
+            answered: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+            processes.call(keyspace, msgspec.msgpack.encode(([], [])), answered.set_result)
+            assert isinstance(await answered, bytes)
+        await until(lambda: len(set(threading.enumerate()) - before) == 1)
+        processes.stop()
+
+    run(test)

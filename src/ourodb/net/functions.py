@@ -59,7 +59,8 @@ class _Process:
         self._aside(lambda: answers.append(self._ask(question)), answered)
 
     def stop(self) -> None:
-        """Kill the process; safe from any thread."""
+        """Kill the process and end its thread; safe from any thread."""
+        self._aside.stop()
         if self._process is not None:
             self._process.kill()
 

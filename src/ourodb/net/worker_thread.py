@@ -18,6 +18,9 @@ SWITCH_INTERVAL_S: Final = 0.0001
 """How soon the loop gets the GIL back each time it has released it."""
 
 
+_Job = tuple[Callable[[], None], Callable[[], None]]
+
+
 class WorkerThread:
     """``ports.Aside`` on one thread, which is started when it is first needed."""
 
@@ -28,7 +31,7 @@ class WorkerThread:
         """
         self._scheduler = scheduler
         self._turns = nullcontext if lets_go else _alternating
-        self._wanted: queue.SimpleQueue[tuple[Callable[[], None], Callable[[], None]]] = queue.SimpleQueue()
+        self._wanted: queue.SimpleQueue[_Job | None] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
 
     def __call__(self, work: Callable[[], None], done: Callable[[], None]) -> None:
@@ -37,14 +40,18 @@ class WorkerThread:
             self._thread.start()
         self._wanted.put((work, done))
 
+    def stop(self) -> None:
+        """End the thread once it has done the work that waits."""
+        self._wanted.put(None)
+
     def _run(self) -> None:
-        while True:
-            work, done = self._wanted.get()
+        while (job := self._wanted.get()) is not None:
+            work, done = job
             with self._turns():
                 work()
             self._scheduler.from_thread(done)
             # Release what the callbacks refer to now, not when the next job comes.
-            del work, done
+            del job, work, done
 
 
 @contextmanager
