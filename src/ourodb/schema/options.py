@@ -33,7 +33,6 @@ from ourodb.schema.properties import (
 )
 from ourodb.schema.tombstone_gc import build_tombstone_gc
 
-
 BLOOM_FILTER_FP_CHANCE_MIN: Final = 6.71e-05
 """What the largest filter that Cassandra knows would reach."""
 
