@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import copy
 
 from ourodb.cql.wire.client_messages import encode_parameters
 from ourodb.cql.wire.primitives import (
@@ -33,7 +34,9 @@ def encode_batch(version: int, batch: Batch) -> bytes:
             parts += (b"\x00", write_long_string(statement.statement))
         parts.append(pack_short(len(statement.values)))
         parts += map(write_value, statement.values)
-    parts.append(encode_parameters(version, batch.parameters, with_values=False))
+    parameters = copy(batch.parameters)
+    parameters.values = []
+    parts.append(encode_parameters(version, parameters))
     return b"".join(parts)
 
 

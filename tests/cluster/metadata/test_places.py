@@ -149,8 +149,8 @@ def test_the_leader_records_the_level_that_all_members_have(common: int) -> None
         done(None)
 
     log = SimpleNamespace(applied=5, last_index=6)
-    consensus = SimpleNamespace(is_leader=True, me=NodeId(1), view=ring_of(3), log=log)
-    placing = Placing(consensus, None, SimpleNamespace(submit_command=decide))  # type: ignore[arg-type]
+    consensus = SimpleNamespace(is_leader=True, is_live=lambda node: True, view=ring_of(3), log=log)
+    placing = Placing(consensus, SimpleNamespace(submit_command=decide))  # type: ignore[arg-type]
     placing.all_know = lambda level: level <= common
     placing.tick(0)
     assert consensus.view.feature_level == RELEASE_1, "the last entry may admit an older node"
@@ -199,9 +199,8 @@ def test_a_node_gets_its_copies_though_others_were_just_on_their_way_to_another_
         done(None)
 
     log = SimpleNamespace(applied=5, last_index=5)
-    consensus = SimpleNamespace(is_leader=True, me=NodeId(1), view=view, log=log)
-    peers = SimpleNamespace(is_up=lambda node: True)
-    placing = Placing(consensus, peers, SimpleNamespace(submit_command=decide))  # type: ignore[arg-type]
+    consensus = SimpleNamespace(is_leader=True, is_live=lambda node: True, view=view, log=log)
+    placing = Placing(consensus, SimpleNamespace(submit_command=decide))  # type: ignore[arg-type]
     for number in (4, 5, 6):
         consensus.view = grown(consensus.view, AddMember(newcomer(number, knows=RELEASE_2)))
         placing.tick(0)
