@@ -6,14 +6,13 @@ there, or link to nowhere.
 
 from __future__ import annotations
 
-import argparse
 import re
 import shutil
 import subprocess
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 import pytest
 import typer
@@ -36,6 +35,7 @@ from ourodb.cli.application import UsageError, application
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.serve import parser
 from ourodb.config import load
+from ourodb.errors import ConfigurationProblem
 from ourodb.sim.__main__ import _parser as parser_of_simulator
 
 pytestmark = pytest.mark.slow
@@ -98,21 +98,16 @@ def parse(command: Any, words: list[str], outer: Any = None) -> None:
     """Read a command line as ``ouro`` does, and run nothing.
 
     Raises:
-        UsageError: it is refused.
+        UsageError, ConfigurationProblem: it is refused.
     """
     context = command.make_context(command.name, list(words), parent=outer)
     if isinstance(command, TyperGroup) and context._protected_args:
         _, inner, rest = command.resolve_command(context, [*context._protected_args, *context.args])
         parse(inner, rest, context)
     elif command.name == "serve":
-        parser(Refusing).parse_args(words)
+        parser().parse_args(words)
     elif "serve_options" in context.params:
-        parser(Refusing).parse_args(context.params["serve_options"] or ())
-
-
-class Refusing(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        raise UsageError(message)
+        parser().parse_args(context.params["serve_options"] or ())
 
 
 def test_commands_are_found_in_every_kind_of_block() -> None:
@@ -164,8 +159,9 @@ def test_what_stands_in_for_a_command_is_there() -> None:
 def refusal(words: list[str]) -> str:
     try:
         parse(OURO, [word for word in words if word not in ("--help", "--version")] or ["status"])
-    except UsageError as error:
-        return "" if ONLY_NAMED.search(error.format_message()) else str(error.format_message())
+    except (UsageError, ConfigurationProblem) as error:
+        text = error.format_message() if isinstance(error, UsageError) else str(error)
+        return "" if ONLY_NAMED.search(text) else text
     return ""
 
 

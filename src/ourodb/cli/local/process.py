@@ -11,7 +11,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_address
 from pathlib import Path
@@ -24,7 +23,6 @@ WAS_REMOVED: Final = 3
 PYTHON: Final = (sys.executable, "-P")
 """This interpreter; ``-P``: whatever lies in the working directory is not imported."""
 
-POLL_S: Final = 0.01
 TAIL_BYTES: Final = 8192
 LISTENING: Final = "0A"
 COMMAND_CHARACTERS_MAX: Final = 120
@@ -41,18 +39,24 @@ def started_at(pid: int) -> int | None:
     return None if fields[0] in "ZX" else int(fields[19])
 
 
-def start_detached(command: Sequence[str], log: Path, pid_file: Path) -> subprocess.Popen[bytes]:
-    """Start a process that goes on without us, in a session of its own, and note which it is."""
+def start_detached(
+    command: Sequence[str], log: Path, environment: Mapping[str, str] | None = None
+) -> subprocess.Popen[bytes]:
+    """Start a process in a session of its own, which Ctrl-C doesn't reach; what it prints is added to the log."""
     with log.open("ab") as output:
-        process = subprocess.Popen(
+        return subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
+            env=environment,
             start_new_session=True,
         )
-    pid_file.write_text(f"{process.pid} {started_at(process.pid) or 0}\n")
-    return process
+
+
+def note(pid_file: Path, pid: int) -> None:
+    """Write down which process this is."""
+    pid_file.write_text(f"{pid} {started_at(pid) or 0}\n")
 
 
 def running(pid_file: Path) -> int | None:
@@ -74,16 +78,6 @@ def end(pid_file: Path, number: int) -> bool:
     except ProcessLookupError:
         return False
     return True
-
-
-def wait_for_end(pid_files: Sequence[Path], timeout_s: float) -> list[Path]:
-    """Wait until these have ended; returns those that haven't."""
-    until = time.monotonic() + timeout_s
-    while left := [path for path in pid_files if running(path) is not None]:
-        if time.monotonic() >= until:
-            return left
-        time.sleep(POLL_S)
-    return []
 
 
 def last_lines(log: Path, count: int = 5, *, start: int = 0) -> list[str]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
-from ourodb.ports import Random
+from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.rows import (
     MARKER,
     Change,
@@ -59,43 +59,39 @@ def swept(shape: Shape) -> bool:
     return shape.gc_grace_seconds < DEFAULT_GRACE_S
 
 
+Part = str | tuple[Value, str]
+"""Text, or a value with its type."""
+
+
 class Cql:
     """A statement builder: text, and values that become literals or bound values."""
 
-    def __init__(self) -> None:
-        self._parts: list[str | tuple[Value, str]] = []
+    def __init__(self, *parts: Part) -> None:
+        self.parts = list(parts)
 
-    def add(self, *texts: str) -> None:
-        self._parts += texts
-
-    def extend(self, other: Cql) -> None:
-        self._parts += other._parts
-
-    def value(self, value: Value, type: str) -> None:
-        self._parts.append((value, type))
+    def add(self, *parts: Part) -> None:
+        self.parts += parts
 
     def values(self, typed: Iterable[tuple[Value, str]]) -> None:
         """Append ``(1, 2)``."""
         self.add("(")
-        for index, (value, type) in enumerate(typed):
-            self.add(", " if index else "")
-            self.value(value, type)
+        for index, value in enumerate(typed):
+            self.add(", " if index else "", value)
         self.add(")")
 
-    def equal(self, columns: Sequence[Column], values: Sequence[Value]) -> None:
-        """Append ``a = 1 AND b = 2``."""
-        for index, (column, value) in enumerate(zip(columns, values, strict=True)):
-            self.add(" AND " if index else "", f"{column.name} = ")
-            self.value(value, column.type)
+    def equal(self, columns: Sequence[Column], values: Sequence[Value], before: str = " AND ") -> None:
+        """Append `` AND a = 1 AND b = 2`` for the first columns, one for each value. ``before`` is the first AND."""
+        for index, value in enumerate(values):
+            self.add(" AND " if index else before, f"{columns[index].name} = ", (value, columns[index].type))
 
     def text(self) -> str:
         """Return the statement with literals."""
-        return "".join(part if isinstance(part, str) else literal(*part) for part in self._parts)
+        return "".join(part if isinstance(part, str) else literal(*part) for part in self.parts)
 
     def bound(self) -> tuple[str, list[bytes | None]]:
         """Return the statement with bind markers, and their values."""
-        text = "".join(part if isinstance(part, str) else "?" for part in self._parts)
-        return text, [encoded(*part) for part in self._parts if not isinstance(part, str)]
+        text = "".join(part if isinstance(part, str) else "?" for part in self.parts)
+        return text, [encoded(*part) for part in self.parts if not isinstance(part, str)]
 
 
 def literal(value: Value, type: str) -> str:
@@ -116,11 +112,7 @@ def encoded(value: Value, type: str) -> bytes | None:
     return type_of(type).encode(dict(value) if type.startswith("map") else value)
 
 
-def choice(random: Random, items: Sequence[T]) -> T:
-    return items[random.below(len(items))]
-
-
-def some(random: Random, items: Sequence[T]) -> list[T]:
+def some(random: Chance, items: Sequence[T]) -> list[T]:
     """Return a random subset of the items, in their order."""
     return [item for item in items if random.below(2)]
 
@@ -128,13 +120,13 @@ def some(random: Random, items: Sequence[T]) -> list[T]:
 # --- Tables ----------------------------------------------------------------------------------------------------
 
 
-def draw_shape(random: Random, name: str) -> Shape:
+def draw_shape(random: Chance, name: str) -> Shape:
     """Draw a random table."""
-    partition = [Column("p", choice(random, ["int", "text"]))]
+    partition = [Column("p", random.choice(["int", "text"]))]
     if random.below(3) == 0:
         partition.append(Column("q", "int"))
     clustering = [
-        Column(f"c{number}", choice(random, ["int", "int", "text"])) for number in range(random.below(3))
+        Column(f"c{number}", random.choice(["int", "int", "text"])) for number in range(random.below(3))
     ]
     statics = [Column("s", "int")] if clustering and random.below(3) else []
     if statics and random.below(2):
@@ -159,12 +151,12 @@ def key_of(shape: Shape, client: int, number: int) -> Key:
     return tuple(values + [number % 2] * (len(shape.partition) - 1))
 
 
-def draw_value(random: Random, type: str) -> Value:
+def draw_value(random: Chance, type: str) -> Value:
     """A value, or None one time in six."""
     if random.below(6) == 0:
         return None
     if type == "text":
-        return choice(random, TEXTS)
+        return random.choice(TEXTS)
     if type.startswith("set"):
         return tuple(some(random, range(VALUES)))
     if type.startswith("map"):
@@ -172,16 +164,16 @@ def draw_value(random: Random, type: str) -> Value:
     return random.below(100) - 50 if type == "int" else random.below(1 << 40) - (1 << 39)
 
 
-def draw_part(random: Random, column: Column) -> Value:
+def draw_part(random: Chance, column: Column) -> Value:
     """A value of a clustering column."""
-    return choice(random, TEXTS) if column.type == "text" else random.below(VALUES) - 1
+    return random.choice(TEXTS) if column.type == "text" else random.below(VALUES) - 1
 
 
-def draw_row(random: Random, shape: Shape) -> Key:
+def draw_row(random: Chance, shape: Shape) -> Key:
     return tuple(draw_part(random, column) for column in shape.clustering)
 
 
-def draw_slice(random: Random, shape: Shape, *, may_list: bool) -> Slice:
+def draw_slice(random: Chance, shape: Shape, *, may_list: bool) -> Slice:
     """Draw a slice of a table with clustering columns: never all rows, and never one row by its full key."""
     prefix: Key = ()
     if len(shape.clustering) > 1 and random.below(2):
@@ -201,16 +193,13 @@ def draw_slice(random: Random, shape: Shape, *, may_list: bool) -> Slice:
 
 def add_slice(cql: Cql, shape: Shape, rows: Slice) -> None:
     """Append `` AND c0 = 1 AND c1 > 2``."""
-    for column, value in zip(shape.clustering, rows.prefix, strict=False):
-        cql.add(f" AND {column.name} = ")
-        cql.value(value, column.type)
+    cql.equal(shape.clustering, rows.prefix)
     if len(rows.prefix) == len(shape.clustering):
         return
     column = shape.clustering[len(rows.prefix)]
     for bound, sign in ((rows.low, ">"), (rows.high, "<")):
         if bound is not None:
-            cql.add(f" AND {column.name} {sign}{'=' * bound[1]} ")
-            cql.value(bound[0], column.type)
+            cql.add(f" AND {column.name} {sign}{'=' * bound[1]} ", (bound[0], column.type))
     if rows.among is not None:
         cql.add(f" AND {column.name} IN ")
         cql.values((value, column.type) for value in rows.among)
@@ -225,7 +214,7 @@ class Scribe:
 
     shape: Shape
     key: Key
-    random: Random
+    random: Chance
     _newest: int = TIMESTAMP_STEP
     _used: set[int] = field(default_factory=set)
 
@@ -274,11 +263,9 @@ class Scribe:
         return self.random.below(16) == 0
 
     def _using(self, cql: Cql, timestamp: int, expires: bool) -> None:
-        cql.add(" USING TIMESTAMP ")
-        cql.value(timestamp, "bigint")
+        cql.add(" USING TIMESTAMP ", (timestamp, "bigint"))
         if expires or self.random.below(16) == 0:
-            cql.add(" AND TTL ")
-            cql.value(1 + self.random.below(SHORT_TTL_S_MAX) if expires else LONG_TTL_S, "int")
+            cql.add(" AND TTL ", (1 + self.random.below(SHORT_TTL_S_MAX) if expires else LONG_TTL_S, "int"))
 
     def _insert(self, cql: Cql, timestamp: int) -> list[Change]:
         shape, random = self.shape, self.random
@@ -302,7 +289,7 @@ class Scribe:
         shape, random = self.shape, self.random
         expires = self._expires()
         columns = some(random, [*(() if expires else shape.statics), *shape.regulars]) or [
-            choice(random, shape.regulars)
+            random.choice(shape.regulars)
         ]
         is_static = all(column in shape.statics for column in columns)
         row = None if is_static else draw_row(random, shape)
@@ -313,7 +300,6 @@ class Scribe:
         for index, column in enumerate(columns):
             cql.add(", " if index else "")
             changes += self._assign(cql, None if column in shape.statics else row, column, expires)
-        cql.add(" WHERE ")
         self._where(cql, row)
         return changes
 
@@ -322,22 +308,16 @@ class Scribe:
         drawn = random.below(3) if column.is_collection else 0
         value = draw_value(random, column.type)
         if drawn == 0:
-            cql.add(f"{name} = ")
-            cql.value(value, column.type)
+            cql.add(f"{name} = ", (value, column.type))
             return overwritten(row, column, value, expires)
         if drawn == 1:
-            cql.add(f"{name} = {name} + ")
-            cql.value(value or (), column.type)
+            cql.add(f"{name} = {name} + ", (value or (), column.type))
             return elements(row, column, value or (), expires)
         if column.type.startswith("map"):
-            key, element = choice(random, TEXTS), draw_value(random, "int")
-            cql.add(f"{name}[")
-            cql.value(key, "text")
-            cql.add("] = ")
-            cql.value(element, "int")
+            key, element = random.choice(TEXTS), draw_value(random, "int")
+            cql.add(f"{name}[", (key, "text"), "] = ", (element, "int"))
             return [Put(row, name, key, element, expires)]
-        cql.add(f"{name} = {name} - ")
-        cql.value(value or (), column.type)
+        cql.add(f"{name} = {name} - ", (value or (), column.type))
         return [Put(row, name, element, None) for element in value or ()]
 
     def _delete(self, cql: Cql, timestamp: int) -> list[Change]:
@@ -348,7 +328,7 @@ class Scribe:
         rows: Slice | None = None
         cql.add("DELETE ")
         if drawn < 4:
-            columns = some(random, shape.regulars) or [choice(random, shape.regulars)]
+            columns = some(random, shape.regulars) or [random.choice(shape.regulars)]
             if shape.statics and random.below(4) == 0:
                 columns, row = list(shape.statics), None
             for index, column in enumerate(columns):
@@ -363,9 +343,7 @@ class Scribe:
         else:
             row = None
             changes.append(Delete(None))
-        cql.add(f"FROM {shape.name} USING TIMESTAMP ")
-        cql.value(timestamp, "bigint")
-        cql.add(" WHERE ")
+        cql.add(f"FROM {shape.name} USING TIMESTAMP ", (timestamp, "bigint"))
         self._where(cql, row)
         if rows is not None:
             add_slice(cql, shape, rows)
@@ -377,17 +355,13 @@ class Scribe:
         if self.random.below(2):
             return Clear(row, column.name)
         is_map = column.type.startswith("map")
-        element = choice(self.random, TEXTS) if is_map else self.random.below(VALUES)
-        cql.add("[")
-        cql.value(element, "text" if is_map else "int")
-        cql.add("]")
+        element = self.random.choice(TEXTS) if is_map else self.random.below(VALUES)
+        cql.add("[", (element, "text" if is_map else "int"), "]")
         return Put(row, column.name, element, None)
 
     def _where(self, cql: Cql, row: Key | None) -> None:
-        cql.equal(self.shape.partition, self.key)
-        if row:
-            cql.add(" AND ")
-            cql.equal(self.shape.clustering, row)
+        cql.equal(self.shape.partition, self.key, " WHERE ")
+        cql.equal(self.shape.clustering, row or ())
 
 
 def overwritten(row: Key | None, column: Column, value: Value, expires: bool) -> list[Change]:
@@ -407,7 +381,7 @@ def elements(row: Key | None, column: Column, value: Value, expires: bool) -> li
 # --- SELECTs ---------------------------------------------------------------------------------------------------
 
 
-def draw_select(random: Random, shape: Shape, keys: Sequence[Key]) -> tuple[Select, Cql]:
+def draw_select(random: Chance, shape: Shape, keys: Sequence[Key]) -> tuple[Select, Cql]:
     """Draw a SELECT of some partitions.
 
     Args:
@@ -416,9 +390,8 @@ def draw_select(random: Random, shape: Shape, keys: Sequence[Key]) -> tuple[Sele
     # An IN list returns its partitions in the order of their keys.
     chosen = sorted(keys)
     cql = Cql()
-    cql.add(" WHERE ")
     if len(chosen) == 1:
-        cql.equal(shape.partition, chosen[0])
+        cql.equal(shape.partition, chosen[0], " WHERE ")
     else:
         chosen = _add_lists(cql, shape, chosen)
     rows: Slice | None = None
@@ -442,7 +415,7 @@ def draw_select(random: Random, shape: Shape, keys: Sequence[Key]) -> tuple[Sele
     return _finished(random, shape, select, cql)
 
 
-def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Select, Cql]:
+def draw_scan(random: Chance, shape: Shape, near: Callable[[], Key]) -> tuple[Select, Cql]:
     """Draw a SELECT of all partitions, or of a token range.
 
     Args:
@@ -455,8 +428,7 @@ def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Se
     for is_low in (True, False):
         if random.below(3) == 0:
             bound, is_in = shape.token(near()), random.below(2) == 1
-            cql.add(before, f"token({names}) {'>' if is_low else '<'}{'=' * is_in} ")
-            cql.value(bound, "bigint")
+            cql.add(before, f"token({names}) {'>' if is_low else '<'}{'=' * is_in} ", (bound, "bigint"))
             before = " AND "
             if is_low:
                 low = bound + (not is_in)
@@ -465,25 +437,22 @@ def draw_scan(random: Random, shape: Shape, near: Callable[[], Key]) -> tuple[Se
     distinct = random.below(6) == 0
     equals: tuple[str, Value] | None = None
     if not distinct and random.below(6) == 0:
-        equals = ("w", choice(random, TEXTS))
-        cql.add(before, "w = ")
-        cql.value(equals[1], "text")
+        equals = ("w", random.choice(TEXTS))
+        cql.add(before, "w = ", (equals[1], "text"))
     select = Select(shape.name, (), distinct=distinct, tokens=(low, high), equals=equals)
     return _finished(random, shape, select, cql)
 
 
 def _add_lists(cql: Cql, shape: Shape, keys: Sequence[Key]) -> list[Key]:
-    """Append ``p IN (1, 2) AND q = 3``. Return the keys that it selects, which differ only in the first column."""
+    """Append `` WHERE p IN (1, 2) AND q = 3``. Return the keys that it selects, which differ only in ``p``."""
     alike = [key for key in keys if key[1:] == keys[0][1:]]
-    cql.add(f"{shape.partition[0].name} IN ")
+    cql.add(f" WHERE {shape.partition[0].name} IN ")
     cql.values((key[0], shape.partition[0].type) for key in alike)
-    for column, value in zip(shape.partition[1:], keys[0][1:], strict=True):
-        cql.add(f" AND {column.name} = ")
-        cql.value(value, column.type)
+    cql.equal(shape.partition[1:], keys[0][1:])
     return alike
 
 
-def _finished(random: Random, shape: Shape, select: Select, where: Cql) -> tuple[Select, Cql]:
+def _finished(random: Chance, shape: Shape, select: Select, where: Cql) -> tuple[Select, Cql]:
     """Complete a SELECT by drawing its columns and limits."""
     distinct = select.distinct
     counts = not distinct and not select.sorts and random.below(12) == 0
@@ -497,19 +466,15 @@ def _finished(random: Random, shape: Shape, select: Select, where: Cql) -> tuple
         columns += [
             f"writetime({column.name})" for column in cells if not column.is_collection and random.below(2)
         ]
-    cql = Cql()
     shown = "count(*)" if counts else ", ".join(columns)
-    cql.add(f"SELECT {'DISTINCT ' * distinct}{shown} FROM {shape.name}")
-    cql.extend(where)
+    cql = Cql(f"SELECT {'DISTINCT ' * distinct}{shown} FROM {shape.name}", *where.parts)
     per_partition = limit = None
     if not distinct and not counts and random.below(4) == 0:
         per_partition = 1 + random.below(3)
-        cql.add(" PER PARTITION LIMIT ")
-        cql.value(per_partition, "int")
+        cql.add(" PER PARTITION LIMIT ", (per_partition, "int"))
     if not counts and random.below(4) == 0:
         limit = 1 + random.below(8)
-        cql.add(" LIMIT ")
-        cql.value(limit, "int")
+        cql.add(" LIMIT ", (limit, "int"))
     if select.equals is not None:
         cql.add(" ALLOW FILTERING")
     select = replace(select, columns=("count",) if counts else tuple(columns), counts=counts)
