@@ -17,10 +17,11 @@ from tests.sim.toy import toy_world
 from ourodb.cql.wire.codes import Consistency
 from ourodb.limits import PEER_UNACKNOWLEDGED_MS_MAX
 from ourodb.ports import BULK, DATA, URGENT, Address
+from ourodb.sim.chance import Chance
 from ourodb.sim.client import CqlClient
 from ourodb.sim.faults.kinds import FAULTS
 from ourodb.sim.faults.nemesis import Nemesis
-from ourodb.sim.faults.paths import between
+from ourodb.sim.faults.paths import PARTITIONS, around, between, one_way_paths
 from ourodb.sim.machine import Machine
 from ourodb.sim.network import CLIENTS, LAN, RACK, WAN, Impairment, Latency
 from ourodb.sim.ouro import build_node, inspect
@@ -178,6 +179,11 @@ def test_a_mended_path_makes_good_for_what_is_late() -> None:
 
 
 # --- Disks -----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("choose", [*PARTITIONS, one_way_paths, around])
+def test_one_machine_has_no_path_to_cut(choose: Callable[..., Any]) -> None:
+    assert not any(choose([0], Chance.of_seed(seed)) for seed in range(20))
 
 
 def test_a_torn_record_is_dropped_as_a_whole() -> None:

@@ -53,7 +53,7 @@ def one_way_paths(places: Sequence[int], chance: Chance) -> list[Path]:
     alone = chance.choice(places)
     others = [place for place in places if place != alone]
     drawn = chance.below(3)
-    if drawn == 0:
+    if drawn == 0 or not others:
         return [(alone, other) for other in others]
     if drawn == 1:
         return [(other, alone) for other in others]
@@ -65,7 +65,7 @@ def around(places: Sequence[int], chance: Chance) -> list[Path]:
     one = chance.choice(places)
     others = [place for place in places if place != one]
     drawn = chance.below(4)
-    if drawn == 0:
+    if drawn == 0 and others:
         return [(one, chance.choice(others))]
     if drawn == 1:
         return [path for pair in combinations(places, 2) for path in between(pair[:1], pair[1:])]
