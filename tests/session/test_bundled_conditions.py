@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 TABLES = (
     "CREATE TABLE ks.t (k int PRIMARY KEY, v int)",
-    "CREATE TABLE ks.w (k int, c int, s int STATIC, v int, l list<int>, PRIMARY KEY (k, c))",
+    "CREATE TABLE ks.w (k int, c int, s int STATIC, v int, l frozen<list<int>>, PRIMARY KEY (k, c))",
     "CREATE INDEX ON ks.w (v)",
 )
 CLAIM = "INSERT INTO ks.t (k, v) VALUES (?, ?) IF NOT EXISTS"
@@ -31,8 +31,8 @@ STATEMENTS = (
     "UPDATE ks.t SET v = ? WHERE k = ? IF v != ?",
     "DELETE FROM ks.t WHERE k = ? IF v IN (1, ?)",
     "INSERT INTO ks.w (k, c, v) VALUES (?, ?, ?) IF NOT EXISTS",
-    "UPDATE ks.w SET v = ?, l = l + [1] WHERE k = ? AND c = ? IF s = null",
-    "UPDATE ks.w SET l[0] = ? WHERE k = ? AND c = ? IF EXISTS",
+    "UPDATE ks.w SET v = ?, l = [1] WHERE k = ? AND c = ? IF v = null",
+    "UPDATE ks.w SET s = ?, l = [2] WHERE k = ? AND c = ? IF EXISTS",
     "UPDATE ks.w SET s = ? WHERE k = ? IF s < ?",
     "DELETE FROM ks.w WHERE k = ? AND c = ? IF v >= ?",
     "UPDATE ks.w SET s = ? WHERE k = ?",
@@ -84,7 +84,7 @@ def responses_to_random_requests(nodes: int) -> list[tuple[int, int, bytes]]:
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_bundles_change_no_response(nodes: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(modification, "recipe_of_read", lambda *_: None)
+        patch.setattr(modification, "recipe_of_condition", lambda *_: None)
         ordinary = responses_to_random_requests(nodes)
     with pytest.MonkeyPatch.context() as patch:
         bundled = Bundled(patch)
@@ -126,4 +126,14 @@ def test_the_outcome_is_unknown_if_the_store_loses_the_batch(bundled: Bundled) -
 def test_one_node_is_no_quorum_of_three(bundled: Bundled) -> None:
     pipeline = Pipeline(new_ring(factor=3))
     assert applied(pipeline.run(CLAIM, CLAIMS, Consistency.ONE)) == [Unavailable] * 4
+    assert not bundled.sizes
+
+
+def test_conditions_that_may_scan_take_the_ordinary_way(bundled: Bundled) -> None:
+    ring = new_ring()
+    ring.done(0, "CREATE TABLE ks.s (k int PRIMARY KEY, v int, elements set<int>)")
+    pipeline = Pipeline(ring)
+    assert applied(pipeline.run(CLAIM.replace("ks.t", "ks.s"), CLAIMS)) == [True, True, False, True]
+    of_statics = "UPDATE ks.w SET s = 1, v = 1 WHERE k = ? AND c = ? IF s = null"
+    assert applied(pipeline.run(of_statics, CLAIMS)) == [True, True, False, True]
     assert not bundled.sizes

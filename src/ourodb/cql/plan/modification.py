@@ -21,7 +21,7 @@ from ourodb.cql.analysis.operations import CellIds, UpdateParameters
 from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key, checked
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_read, recipe_of_write
+from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_condition, recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UNSET, Value
@@ -223,9 +223,8 @@ class ModificationPlan:
         recipe = None if self.wishes else recipe_of_write(modification, keys, len(self.variables))
         self.recipe = None if modification.is_conditional or self.table.is_counter else recipe
         self.recipe_if_applied = recipe if modification.is_conditional else None
-        key = modification.key if modification.is_conditional and not self.called else None
         self.condition_recipe = (
-            None if key is None else recipe_of_read(keys, len(self.variables), key.partition, ())
+            None if self.called else recipe_of_condition(modification, keys, len(self.variables))
         )
         counts = self.table.is_counter and modification.kind is ModificationKind.UPDATE and not has_leaders
         self.increments = IncrementRecipe(recipe, modification) if counts and recipe is not None else None

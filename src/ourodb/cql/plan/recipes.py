@@ -15,6 +15,7 @@ from ourodb.schema.model import ColumnKind
 from ourodb.storage.counter import increment
 from ourodb.storage.keys import TableKeys, composite_position, single_position
 from ourodb.storage.record import UniformShape, greatest_timestamp, is_of_counters, is_plain, shards_in
+from ourodb.storage.resolve import may_have_elements
 
 if TYPE_CHECKING:
     from ourodb.cql.plan.recipe import Source
@@ -63,6 +64,19 @@ def recipe_of_read(
 ) -> Recipe | None:
     """Return the recipe that finds the row with this key, or None."""
     return _recipe(READ, keys, markers, partition, clustering, {}, (None, None))
+
+
+def recipe_of_condition(modification: Modification, keys: TableKeys, markers: int) -> Recipe | None:
+    """Return the recipe that finds the partition of a statement with conditions; None if they may take a scan."""
+    key, table = modification.key, keys.table
+    if not modification.is_conditional or key is None or key.clustering is None:
+        return None
+    if may_have_elements(table) or table.has_static_multicell:
+        return None
+    # A refusal for static columns alone shows the partition's first row.
+    if any(each.column.kind is ColumnKind.STATIC for each in modification.conditions):
+        return None
+    return recipe_of_read(keys, markers, key.partition, ())
 
 
 def recipe_of_write(modification: Modification, keys: TableKeys, markers: int) -> Recipe | None:
