@@ -7,15 +7,16 @@ from __future__ import annotations
 
 import sys
 from decimal import Decimal
+from itertools import compress
 from random import Random
-from typing import Any
 
+import numpy as np
 import pytest
-from tests.harness.native import twins
+from tests.cql.wire.test_cells import some_rows
 
 from ourodb.cql.types import parse_type
 from ourodb.cql.wire.columns import encode_row
-from ourodb.sql import arrow
+from ourodb.sql import arrow, batches
 from ourodb.sql.batches import Batch, Condition
 from ourodb.sql.catalog import Table
 from ourodb.sql.cells import Cells
@@ -23,50 +24,42 @@ from ourodb.sql.client import Page
 from ourodb.sql.reading import read
 
 
-def some_rows(chance: Random, width: int) -> list[list[bytes | None]]:
-    sizes = chance.choice([(4,), (None, 0, 1, 300), (None,), (0,), (None, 8)])
-    return [
-        [None if size is None else chance.randbytes(size) for size in chance.choices(sizes, k=width)]
-        for _ in range(chance.choice((0, 1, 7)))
-    ]
-
-
-def test_pages_keep_their_cells() -> None:
+def test_pages_keep_their_cells(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batches, "BATCH_BYTES", 200)
     chance = Random(1)
     for _ in range(100):
-        parts = [some_rows(chance, 3) for _ in range(chance.randrange(3))]
+        parts = [some_rows(chance, 3) for _ in range(chance.randrange(5))]
         pages = [Page(None, len(rows), b"".join(map(encode_row, rows))) for rows in parts]
-        batch = Batch.of(pages, "abc")
-        assert batch.wire_bytes == sum(len(page.body) for page in pages)
-        for place, cells in enumerate(batch.columns.values()):
-            assert cells.listed() == [row[place] for rows in parts for row in rows]
+        found = list(batches.batches_of(pages, "abc"))
+        assert sum(batch.wire_bytes for batch in found) == sum(len(page.body) for page in pages)
+        for place, name in enumerate("abc"):
+            cells = [cell for batch in found for cell in batch.columns[name].listed()]
+            assert cells == [row[place] for rows in parts for row in rows]
 
 
-def test_c_cuts_as_python_does_and_refuses_the_same() -> None:
-    def outcome(module: Any, *arguments: Any) -> Any:
-        try:
-            return module.cut(*arguments)
-        except ValueError as error:
-            return str(error)
+@pytest.mark.parametrize("sizes", [(1,), (2,), (4,), (8,), (16,), (0,), (4, 8), (None, 4), (None,)])
+def test_cells_are_chosen_and_told_apart_whatever_their_sizes(sizes: tuple[int | None, ...]) -> None:
+    chance = Random(5)
+    for count in (0, 1, 40):
+        cells = [
+            None if size is None else bytes(chance.choices(b"\0\xff", k=size))
+            for size in chance.choices(sizes, k=count)
+        ]
+        kept = [chance.random() < 0.6 for _ in cells]
+        assert Cells.of(cells).distinct() == set(cells) - {None}
+        assert Cells.of(cells).where(np.array(kept, np.bool_)).listed() == list(compress(cells, kept))
 
-    chance, refused = Random(2), 0
-    for _ in range(1_000):
-        width = chance.randint(1, 4)
-        rows = some_rows(chance, width)
-        body, count = bytearray(b"".join(map(encode_row, rows))), len(rows)
-        match chance.randrange(8):
-            case 0:
-                del body[chance.randint(0, len(body)) :]
-            case 1 if body:
-                body[chance.randrange(min(len(body), 12))] = chance.choice((0, 1, 0x7F, 0x80, 0xFF))
-            case 2:
-                count = chance.choice((-1, count - 1, count + 1, sys.maxsize))
-            case 3:
-                width = chance.choice((-1, 0, width + 1))
-        in_python, in_c = (outcome(each, bytes(body), count, width) for each in twins("ourodb.sql.columns"))
-        assert in_python == in_c
-        refused += isinstance(in_c, str)
-    assert 100 < refused < 500
+
+def test_a_row_has_to_meet_all_conditions() -> None:
+    types = {"n": parse_type("int"), "t": parse_type("text")}
+    numbers, texts = [types["n"].encode(n) for n in range(9)], [b"a", b"b", None] * 3
+    conditions = [
+        Condition("t", "=", (b"b",)),
+        Condition("n", ">", (numbers[1],)),
+        Condition("n", "<", (numbers[7],)),
+    ]
+    found = Batch({"n": Cells.of(numbers), "t": Cells.of(texts)}).narrowed("n", conditions, types)
+    assert found.columns["n"].listed() == [numbers[4]]
 
 
 @pytest.mark.parametrize("kind", ["decimal", "varint"])

@@ -10,8 +10,8 @@ steps:
    out anew, with the values as parameters.
 2. ``fetching`` reads the tables, by key where every CQL encoding of a value is known (``keys``). It may read more rows
    than needed, never fewer, because DuckDB applies the whole query to them; that keeps it simple. The one exception is
-   LIMIT: it reads a part first, and more if the result isn't full (``limit``). ``columns`` cuts each page into two
-   buffers a column (``cells``), and ``batches`` drops the rows that fail the conditions. The nodes count and sum a
+   LIMIT: it reads a part first, and more if the result isn't full (``limit``). ``batches`` cuts the pages into two
+   buffers a column (``cells``), and drops the rows that fail the conditions. The nodes count and sum a
    table of which nothing else is needed (``totals``).
 3. ``arrow`` converts the buffers, and ``engine`` has DuckDB join them. ``answers`` encodes the result for CQL, and
    ``results`` keeps it until the client has all pages; a paging state names the node whose process has it. Long

@@ -6,6 +6,7 @@ It exits when the node closes its end of the pipe.
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -163,6 +164,8 @@ def main() -> None:
     password = os.environ.get(PASSWORD, "")
     room = Memory(int(memory_mb) << 20).more
     engine = Engine((address, int(port)), folder, int(memory_mb), int(seconds), password, room)
+    # Else a full collection walks all objects of the libraries, in the midst of some statement.
+    gc.freeze()
     process = Process(engine, out)
     process.tell(framed(LISTENING, b""))
     with open(0, "rb") as questions:

@@ -7,22 +7,10 @@ from typing import Final
 
 from sqlglot import exp
 
-from ourodb.sql.conversions import (
-    aligned,
-    calculated,
-    converted,
-    scaled,
-    text,
-    with_nanoseconds,
-)
-from ourodb.sql.decimals import (
-    assembled,
-    numeric_of,
-    parts,
-)
+from ourodb.sql.conversions import aligned, calculated, converted, scaled, text, with_nanoseconds
+from ourodb.sql.decimals import assembled, numeric_of, parts
 from ourodb.sql.kinds import (
     BIGINT,
-    BOOLEAN,
     DOUBLE,
     INT,
     INTERVAL,
@@ -69,24 +57,6 @@ def _with_call(node: exp.Expr, made: exp.Expr) -> exp.Expr:
         inner = inner.this
     inner.set("this", made)
     return typed(node, kind(made))
-
-
-@rule(exp.Window, exp.Filter)
-def _window(context: Context, node: exp.Expr) -> exp.Expr:
-    inner = _call_of(node)
-    if isinstance(node.parent, exp.Window | exp.Filter) and node.parent.this is node:
-        return node
-    translate = _AGGREGATES.get(type(inner))
-    return typed(node, kind(inner)) if translate is None else translate(node, inner)
-
-
-def _aggregate(function: Callable[[exp.Expr, exp.Expr], exp.Expr]) -> Callable[[Context, exp.Expr], exp.Expr]:
-    def translated(_: Context, node: exp.Expr) -> exp.Expr:
-        if isinstance(node.parent, exp.Window | exp.Filter) and node.parent.this is node:
-            return node
-        return function(node, node)
-
-    return translated
 
 
 def _doubles(argument: exp.Expr) -> exp.Expr:
@@ -204,11 +174,18 @@ _AGGREGATES: Final[dict[type[exp.Expr], Callable[[exp.Expr, exp.Expr], exp.Expr]
     **dict.fromkeys((exp.Lag, exp.Lead), _shifted),
     **dict.fromkeys((exp.Count, exp.RowNumber, exp.Rank, exp.DenseRank), _counted(BIGINT)),
     **dict.fromkeys((exp.PercentRank, exp.CumeDist), _counted(DOUBLE)),
-    **dict.fromkeys((exp.LogicalAnd, exp.LogicalOr), _counted(BOOLEAN)),
     exp.Ntile: _ntile,
 }
-for _class, _function in _AGGREGATES.items():
-    rule(_class)(_aggregate(_function))
+
+
+@rule(exp.Window, exp.Filter, *_AGGREGATES)
+def _aggregate(_: Context, node: exp.Expr) -> exp.Expr:
+    """Translate a call together with its window and filter, at the outermost of them."""
+    if isinstance(node.parent, exp.Window | exp.Filter) and node.parent.this is node:
+        return node
+    inner = _call_of(node)
+    translate = _AGGREGATES.get(type(inner))
+    return typed(node, kind(inner)) if translate is None else translate(node, inner)
 
 
 @rule(exp.Corr, exp.CovarPop, exp.CovarSamp)

@@ -8,10 +8,11 @@ from decimal import Decimal
 from typing import Any, Final
 
 from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType, parse_type
+from ourodb.cql.types.base import quote_string
 from ourodb.cql.types.vector import VectorType
 from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest
-from ourodb.sql.arrow import STORED
+from ourodb.sql.arrow import STORED, field_names
 from ourodb.sql.texts import read_interval, write_interval
 
 _TYPES: Final = {
@@ -90,21 +91,12 @@ def _form(value: str, type_: CqlType) -> str:
         key, element = _form("e.key", type_.key), _form("e.value", type_.element)
         return f"list_transform(map_entries({value}), lambda e: struct_pack(k := {key}, v := {element}))"
     if isinstance(type_, UserType | TupleType):
-        names = (
-            type_.field_names
-            if isinstance(type_, UserType)
-            else [f"f{n + 1}" for n in range(len(type_.parts))]
-        )
         parts = [
-            f"p{place} := {_form(f'''struct_extract({value}, {_text(name)})''', part)}"
-            for place, (name, part) in enumerate(zip(names, type_.components, strict=True))
+            f"p{place} := {_form(f'''struct_extract({value}, {quote_string(name)})''', part)}"
+            for place, (name, part) in enumerate(zip(field_names(type_), type_.components, strict=True))
         ]
         return f"CASE WHEN {value} IS NOT NULL THEN struct_pack({', '.join(parts)}) END"
     return value
-
-
-def _text(value: str) -> str:
-    return f"'{value.replace(chr(39), chr(39) * 2)}'"
 
 
 def encoder(type_: CqlType) -> Encode:

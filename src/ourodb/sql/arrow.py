@@ -8,6 +8,7 @@ Source: the Arrow Columnar Format and its C Data Interface (arrow.apache.org).
 
 from __future__ import annotations
 
+import math
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
@@ -20,7 +21,7 @@ from nanoarrow.c_array_stream import CArrayStream
 from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import InvalidRequest
-from ourodb.sql.cells import WHOLE, Cells, Flags
+from ourodb.sql.cells import STRINGS, WHOLE, Cells, Flags
 
 _FIXED: Final[dict[str, Callable[[], Any]]] = {
     "tinyint": nanoarrow.int8,
@@ -101,11 +102,12 @@ def arrow_type(type_: CqlType, form: Form = _UNKNOWN) -> Any:
         return nanoarrow.map_(arrow_type(type_.key, form), arrow_type(type_.element, form))
     if isinstance(type_, UserType | TupleType):
         parts = [arrow_type(part, form) for part in type_.components]
-        return nanoarrow.struct(dict(zip(_names(type_), parts, strict=True)))
+        return nanoarrow.struct(dict(zip(field_names(type_), parts, strict=True)))
     return nanoarrow.binary()
 
 
-def _names(type_: UserType | TupleType) -> Sequence[str]:
+def field_names(type_: UserType | TupleType) -> Sequence[str]:
+    """What DuckDB calls the parts of a value."""
     if isinstance(type_, UserType):
         return type_.field_names
     return [f"f{number}" for number in range(1, len(type_.components) + 1)]
@@ -137,20 +139,20 @@ def form_of(type_: CqlType, pages: Sequence[Cells], name: str) -> Form:
 
 
 def _form_of_decimals(pages: Sequence[Cells], name: str) -> Form:
-    longest: dict[int, int] = {}
+    found: set[int] = set()
+    before_point = -math.inf
     for cells in pages:
         there = cells.lengths > 0
-        for both in np.unique(cells.scales()[there] << 32 | cells.lengths[there]).tolist():
-            scale, length = divmod(both, 1 << 32)
-            longest[scale] = max(longest.get(scale, 0), length - 4)
-    if any(abs(scale) > _WRITTEN_MAX for scale in longest):
-        raise _too_long(name, _WRITTEN_MAX)
-    if not longest:
+        own = cells.scales()[there]
+        if abs(own).max(initial=0) > _WRITTEN_MAX:
+            raise _too_long(name, _WRITTEN_MAX)
+        found.update(np.flatnonzero(np.bincount(np.maximum(own, 0))).tolist())
+        # A byte has 2.41 digits.
+        before_point = ((cells.lengths[there] - 4) * 2.41 - own).max(initial=before_point)
+    if not found:
         return _UNKNOWN
-    scales = tuple(sorted({max(scale, 0) for scale in longest}))
-    # A byte has 2.41 digits.
-    digits = max(length * 2.41 - scale for scale, length in longest.items()) + scales[-1]
-    if digits >= _DIGITS_MAX:
+    scales = tuple(sorted(found))
+    if before_point + scales[-1] >= _DIGITS_MAX:
         return Scales(scales, is_text=True)
     return scales[0] if len(scales) == 1 else Scales(scales, is_text=False)
 
@@ -190,7 +192,7 @@ def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> An
         InvalidRequest: a value can't be carried.
     """
     kind = type_.cql_name
-    there = cells.lengths >= (0 if kind in ("text", "ascii", "blob") else 1)
+    there = cells.lengths >= (0 if kind in STRINGS else 1)
     valid = None if there.all() else _bits(there)
 
     def of(*buffers: bytes, children: Sequence[Any] = (), made: Any = None) -> Any:

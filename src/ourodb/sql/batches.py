@@ -7,7 +7,7 @@ those that the node would have dropped, before they count against the statement'
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Final, NamedTuple
@@ -16,9 +16,12 @@ import numpy as np
 
 from ourodb.cql.types import CqlType
 from ourodb.cql.types.collection import join_collection
+from ourodb.cql.wire.cells import cut
 from ourodb.sql.cells import WHOLE, Cells, Flags
 from ourodb.sql.client import Page
-from ourodb.sql.columns import cut
+
+BATCH_BYTES: Final = 512 << 10
+"""Pages are gathered up to this size: a batch costs as much as thousands of rows, however few it has."""
 
 _COMPARISONS: Final[dict[str, Callable[[Any, Any], Any]]] = {
     "=": operator.eq,
@@ -50,26 +53,45 @@ class Batch(NamedTuple):
 
     @staticmethod
     def of(pages: Sequence[Page], names: Sequence[str]) -> Batch:
-        """Cut pages into columns, all in one go: a batch costs as much as thousands of rows."""
+        """Cut pages into columns."""
         found = cut(b"".join([page.body for page in pages]), sum([page.rows for page in pages]), len(names))
         return Batch({name: Cells(*buffers) for name, buffers in zip(names, found, strict=True)})
+
+    @property
+    def rows(self) -> int:
+        """Their number."""
+        return len(next(iter(self.columns.values())))
 
     @property
     def wire_bytes(self) -> int:
         """What the rows take in a result."""
         return sum([cells.wire_bytes for cells in self.columns.values()])
 
-    def where(self, kept: Flags) -> Batch:
-        """The rows whose flags are set."""
-        return self if kept.all() else Batch({name: each.where(kept) for name, each in self.columns.items()})
-
     def narrowed(
         self, names: Sequence[str], conditions: Sequence[Condition], types: Mapping[str, CqlType]
     ) -> Batch:
         """These columns of the rows that meet all conditions."""
-        batch = Batch({name: self.columns[name] for name in names})
-        flags = [_meeting(self.columns[each.column], types[each.column], each) for each in conditions]
-        return batch.where(np.logical_and.reduce(flags)) if flags else batch
+        kept = np.ones(self.rows, np.bool_)
+        # Whole numbers cost least, and each further condition looks only at the rows that are left.
+        for each in sorted(conditions, key=lambda each: types[each.column].cql_name not in WHOLE):
+            kept[np.flatnonzero(kept)] = _meeting(
+                self.columns[each.column].where(kept), types[each.column], each
+            )
+        return Batch({name: self.columns[name].where(kept) for name in names})
+
+
+def batches_of(pages: Iterable[Page], names: Sequence[str]) -> Iterator[Batch]:
+    """Yield the rows of pages as they arrive, several pages at a time."""
+    gathered: list[Page] = []
+    size = 0
+    for page in pages:
+        gathered.append(page)
+        size += len(page.body)
+        if size >= BATCH_BYTES:
+            yield Batch.of(gathered, names)
+            gathered, size = [], 0
+    if gathered:
+        yield Batch.of(gathered, names)
 
 
 def _meeting(cells: Cells, type_: CqlType, condition: Condition) -> Flags:

@@ -8,19 +8,8 @@ from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
 from ourodb.sql import kinds
-from ourodb.sql.conversions import (
-    bare,
-    calculated,
-    converted,
-    literal_as,
-    text,
-    with_nanoseconds,
-)
-from ourodb.sql.decimals import (
-    assembled,
-    numeric_of,
-    parts,
-)
+from ourodb.sql.conversions import bare, calculated, converted, literal_as, text, with_nanoseconds
+from ourodb.sql.decimals import assembled, numeric_of, parts
 from ourodb.sql.kinds import (
     BIGINT,
     BOOLEAN,

@@ -1,13 +1,14 @@
-"""Holds a page's cells of one column in two buffers, which numpy converts and filters without an object for each."""
+"""Holds a batch's cells of one column in two buffers, which numpy converts and filters without an object for each."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
+
+from ourodb.cql.wire.cells import listed
 
 Flags = NDArray[np.bool_]
 Numbers = NDArray[np.int64]
@@ -23,6 +24,10 @@ WHOLE: Final = {
     "date": ">u4",
 }
 """The CQL types whose values are whole numbers of one size, and numpy's names for their encodings."""
+STRINGS: Final = ("text", "ascii", "blob")
+"""The types whose empty value isn't null in SQL."""
+ORDERED: Final = (*(name for name in WHOLE if name != "counter"), *STRINGS)
+"""The types whose values CQL and SQL sort alike, and call equal only where their bytes are."""
 
 
 class Cells:
@@ -36,7 +41,7 @@ class Cells:
     __slots__ = ("data", "lengths")
 
     def __init__(self, lengths: bytes, data: bytes) -> None:
-        """Take a column as ``columns.cut`` returns it."""
+        """Take a column as ``cut`` returns it."""
         self.lengths = np.frombuffer(lengths, np.int32)
         self.data = data
 
@@ -62,20 +67,36 @@ class Cells:
 
     def listed(self) -> list[bytes | None]:
         """The cells one by one."""
-        data, lengths = self.data, self.lengths
-        found: list[bytes | None]
-        if data and (lengths == lengths[0]).all():
-            found = np.frombuffer(data, f"V{lengths[0]}").tolist()
-            return found
-        found = [data[start:end] for start, end in pairwise(self.offsets().tolist())]
-        for row in np.flatnonzero(lengths < 0).tolist():
-            found[row] = None
-        return found
+        return listed(self.lengths.tobytes(), self.data)
+
+    def distinct(self) -> set[bytes]:
+        """The values that the cells have; null is none."""
+        words = self._as_words()
+        if words is None:
+            return {cell for cell in set(self.listed()) if cell is not None}
+        words = np.sort(words)
+        firsts = np.append(words[:1], words[1:][words[1:] != words[:-1]])
+        return set(firsts.view(f"V{words.itemsize}").tolist())
 
     def where(self, kept: Flags) -> Cells:
         """The cells whose flags are set."""
-        data = np.frombuffer(self.data, np.uint8)[np.repeat(kept, np.maximum(self.lengths, 0))]
-        return Cells(self.lengths[kept].tobytes(), data.tobytes())
+        if kept.all():
+            return self
+        data = self._as_words()
+        if data is None:
+            data = np.frombuffer(self.data, np.uint8)[np.repeat(kept, np.maximum(self.lengths, 0))]
+        else:
+            data = data.compress(kept)
+        return Cells(self.lengths.compress(kept).tobytes(), data.tobytes())
+
+    def _as_words(self) -> NDArray[Any] | None:
+        """One number for each cell, if all have the same size and a machine has numbers of that size."""
+        size = self.lengths.max(initial=0)
+        return (
+            np.frombuffer(self.data, f"u{size}")
+            if size in (1, 2, 4, 8) and self.lengths.min() == size
+            else None
+        )
 
     def fixed(self, encoding: str) -> NDArray[Any]:
         """Values of one size, in this machine's byte order; zero for nulls and empty cells."""
@@ -86,16 +107,16 @@ class Cells:
 
     def scales(self) -> Numbers:
         """The scales of decimals; zero for nulls and empty cells."""
-        return np.where(self.lengths > 0, self._words(0) >> 32, 0)
+        return np.where(self.lengths > 0, self._after(0) >> 32, 0)
 
     def varints(self, skipped: int) -> Numbers | None:
         """The numbers that follow the first ``skipped`` bytes of each cell; None if one has more than eight bytes."""
         sizes = self.lengths - skipped
         if sizes.max(initial=0) > 8:
             return None
-        return np.where(sizes > 0, self._words(skipped) >> (64 - 8 * np.maximum(sizes, 1)), 0)
+        return np.where(sizes > 0, self._after(skipped) >> (64 - 8 * np.maximum(sizes, 1)), 0)
 
-    def _words(self, skipped: int) -> Numbers:
+    def _after(self, skipped: int) -> Numbers:
         """The eight bytes after the first ``skipped`` of each cell, as a number; they may reach past the cell."""
         padded = self.data + bytes(skipped + 8)
         at_each_byte: NDArray[Any] = np.ndarray((len(self.data) + 1,), ">i8", padded, skipped, (1,))

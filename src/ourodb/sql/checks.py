@@ -11,7 +11,7 @@ from ourodb.cql.types import ListType
 from ourodb.cql.types.civil import parse_date
 from ourodb.errors import InvalidRequest
 from ourodb.sql.functions import KNOWN, NAMED
-from ourodb.sql.kinds import BRACES
+from ourodb.sql.kinds import BRACES, COMPARISONS
 from ourodb.sql.needs import CQL
 
 _REFUSED: Final = (
@@ -39,18 +39,6 @@ _KINDS: Final = {
     _Type.VARBINARY: "bytea",
 }
 _TIMES: Final = (_Type.DATE, _Type.TIMESTAMP, _Type.TIMESTAMPTZ, _Type.TIME)
-_COMPARED: Final = (
-    exp.EQ,
-    exp.NEQ,
-    exp.LT,
-    exp.LTE,
-    exp.GT,
-    exp.GTE,
-    exp.In,
-    exp.Between,
-    exp.NullSafeEQ,
-    exp.NullSafeNEQ,
-)
 
 _DAY: Final = r"\s*(\d{4}-\d\d-\d\d)(?!\d)"
 _SPELLED: Final = {
@@ -118,7 +106,7 @@ def check_types(tree: exp.Expression) -> None:
             and place.name == "0"
         ):
             raise InvalidRequest("The first element of a list is number 1 in SQL")
-    for node in tree.find_all(*_COMPARED):
+    for node in tree.find_all(*COMPARISONS, exp.In, exp.Between):
         sides = [each for each in node.iter_expressions() if not isinstance(each, exp.Query | exp.Any)]
         if len({isinstance(side.unnest(), exp.Tuple) for side in sides}) > 1:
             raise InvalidRequest("Several values can't be compared with one")

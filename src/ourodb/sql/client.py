@@ -93,7 +93,7 @@ class NodeClient(Client):
         """A result, page by page; raises as ``query``. If ``is_patient`` it waits until the connection is closed."""
         self._send(0, prepared, parameters)
         while True:
-            ((_, page),) = self._answers(1, is_patient=is_patient)
+            ((_, page),) = self._answers(is_patient=is_patient)
             if page.state is not None:
                 parameters.paging_state = page.state
                 self._send(0, prepared, parameters)
@@ -123,12 +123,12 @@ class NodeClient(Client):
         )
         self.wire.send(stream, EXECUTE, body)
 
-    def _answers(self, least: int = 0, *, is_patient: bool = False) -> list[tuple[int, Page]]:
-        """Wait for at least ``least`` responses, and return each with its stream."""
+    def _answers(self, *, is_patient: bool = False) -> list[tuple[int, Page]]:
+        """Wait for at least one response, and return each with its stream."""
         found: list[tuple[int, Page]] = []
         try:
             self.socket.sendall(self.wire.take_outgoing())
-            while len(found) < max(least, 1):
+            while not found:
                 try:
                     data = self.socket.recv(RECEIVE_BYTES)
                 except TimeoutError:

@@ -19,7 +19,7 @@ Address = tuple[str, int]
 
 
 class RingConnections:
-    """Implements ``fetching.Connections``; each connection is one thread's at a time."""
+    """Lends connections to the ring's nodes, each to one thread at a time."""
 
     def __init__(self, address: Address, password: str = "") -> None:
         """Start with an empty pool.

@@ -11,10 +11,7 @@ from ourodb.cql.types.civil import parse_timestamp
 from ourodb.cql.types.duration import Duration
 from ourodb.errors import InvalidRequest
 from ourodb.sql import kinds, numeric, texts
-from ourodb.sql.decimals import (
-    numeric_of,
-    written_as,
-)
+from ourodb.sql.decimals import numeric_of, written_as
 from ourodb.sql.kinds import (
     BIGINT,
     BOOLEAN,
@@ -81,6 +78,12 @@ def with_nanoseconds(node: exp.Expr) -> InvalidRequest:
     )
 
 
+def refused(test: exp.Expr, message: str, value: exp.Expr) -> exp.Expr:
+    """Return an expression that raises ``message`` if the test holds, and otherwise gives the value."""
+    error = call("error", message, of=NULL)
+    return typed(exp.Case(ifs=[exp.If(this=test, true=error)], default=value), kind(value))
+
+
 def calculated(operation: str, *operands: exp.Expr) -> exp.Expr:
     """Compute an operation exactly, with the functions of ``numeric``."""
     return numeric_of(call(f"numeric_{operation}", *[text(each) for each in operands], of=TEXT))
@@ -95,9 +98,7 @@ def converted(node: exp.Expr, to: Kind) -> exp.Expr:
         return literal_as(node, to)
     if to == DOUBLE and found == VARIED:
         return cast(text(node), DOUBLE)
-    if is_number(found) and is_number(to):
-        return cast(node, to)
-    if found == DATE and to == TIMESTAMP:
+    if (is_number(found) and is_number(to)) or (found == DATE and to == TIMESTAMP):
         return cast(node, to)
     return node
 

@@ -15,14 +15,12 @@ from typing import Any, Final
 import duckdb
 
 from ourodb.bench.options import BenchError
-from ourodb.cql.types import CqlType, ListType, parse_type
-from ourodb.cql.wire.columns import encode_row
+from ourodb.cql.types import CqlType, ListType, native
 from ourodb.errors import InvalidRequest, Overloaded, RequestError
 from ourodb.sql.answers import cql_type, encode_rows, encoder, outgoing
 from ourodb.sql.arrow import Relation, form_of, has_form
 from ourodb.sql.catalog import Catalog, read_catalog
-from ourodb.sql.cells import Cells
-from ourodb.sql.client import NodeClient
+from ourodb.sql.cells import STRINGS, Cells
 from ourodb.sql.connections import RingConnections
 from ourodb.sql.conversions import interval_text
 from ourodb.sql.fetching import Fetching
@@ -57,17 +55,13 @@ RESULTS: Final = "results"
 SPILLED: Final = "spilled"
 """In the folder of the node's joins."""
 
-_EXPLAINED: Final = (
-    ("table", "text"),
-    ("read", "text"),
-    ("conditions", "text"),
-    ("partitions", "bigint"),
-    ("rows", "bigint"),
-    ("bytes", "bigint"),
-    ("ms", "double"),
-)
-
 Columns = list[tuple[str, CqlType]]
+
+_EXPLAINED: Final[Columns] = [
+    *((name, native.TEXT) for name in ("table", "read", "conditions")),
+    *((name, native.BIGINT) for name in ("partitions", "rows", "bytes")),
+    ("ms", native.DOUBLE),
+]
 
 
 class GivenUp(Exception):
@@ -200,8 +194,8 @@ class Engine:
         fetching = Fetching(self._connections, statement, bound, question, bytes_max, task.check)
         if statement.explains == 1:
             with self._reading(fetching, question.role):
-                plan = list(fetching.plan())
-            return self._answered(question, statement, columns, _explained(statement, fetching, plan))
+                fetching.plan()
+            return self._answered(question, statement, columns, _explained(statement, fetching))
         while True:
             with self._reading(fetching, question.role), self._room(READ_TIMES * bytes_max):
                 fetching.run()
@@ -210,8 +204,7 @@ class Engine:
                 break
             fetching.want_more()
         if statement.explains:
-            plan = [(number, fetched.how) for number, fetched in fetching.fetched.items()]
-            rows = _explained(statement, fetching, plan)
+            rows = _explained(statement, fetching)
         return self._answered(question, statement, columns, rows)
 
     @contextmanager
@@ -221,11 +214,11 @@ class Engine:
         fetching.client, fetching.borrowed = client, []
         try:
             yield
-        except BenchError as error:
-            _close([client, *fetching.borrowed])
-            raise Overloaded(f"The rows can't be read: {error}") from None
-        except BaseException:
-            _close([client, *fetching.borrowed])
+        except BaseException as error:
+            for each in (client, *fetching.borrowed):
+                each.close()
+            if isinstance(error, BenchError):
+                raise Overloaded(f"The rows can't be read: {error}") from None
             raise
         self._connections.give_back([client, *fetching.borrowed])
 
@@ -248,17 +241,13 @@ class Engine:
                 None if value is None or number in statement.composed else _as_python(type_, value)
                 for number, (type_, value) in enumerate(_values(statement, bound))
             ]
-            with self._over(relations, statement, bound) as connection:
-                try:
-                    with task.interrupting(connection):
-                        _run(task, connection, statement, columns, forms, values)
-                        while found := connection.fetchmany(FETCHED_AT_ONCE):
-                            task.check()
-                            count += len(found)
-                            if not statement.explains:
-                                rows.add(encode_rows(encoders, found))
-                except duckdb.Error as error:
-                    raise _refusal(error) from None
+            with self._over(relations, statement, bound) as connection, task.interrupting(connection):
+                _run(task, connection, statement, columns, forms, values)
+                while found := connection.fetchmany(FETCHED_AT_ONCE):
+                    task.check()
+                    count += len(found)
+                    if not statement.explains:
+                        rows.add(encode_rows(encoders, found))
         return rows, count
 
     def page(self, question: Question) -> Answer:
@@ -273,7 +262,11 @@ class Engine:
     def _over(
         self, relations: Sequence[Relation], statement: Statement, bound: Sequence[bytes | None]
     ) -> Iterator[Any]:
-        """Yield a DuckDB connection that sees only these relations and the composite bound values."""
+        """Yield a DuckDB connection that sees only these relations and the composite bound values.
+
+        Raises:
+            InvalidRequest: in place of DuckDB's errors in the block.
+        """
         with self._lock:
             connection = self._database.cursor()
         try:
@@ -285,7 +278,11 @@ class Engine:
                     row.add([Cells.of([value])])
                     row.forms()
                     connection.register(f"{VALUES}{number}", row)
-            yield connection
+            try:
+                yield connection
+            except duckdb.Error as error:
+                is_memory = isinstance(error, duckdb.OutOfMemoryException)
+                raise InvalidRequest(MEMORY if is_memory else _told(error)) from None
         finally:
             connection.close()
 
@@ -301,7 +298,7 @@ class Engine:
         catalog = self._known(question.epoch)
         try:
             statement = read(question.text, question.keyspace, catalog)
-            columns = _explained_columns() if statement.explains else self._columns(statement)
+            columns = _EXPLAINED if statement.explains else self._columns(statement)
         except RequestError as error:
             raise NotUnderstood(error) from None
         with self._lock:
@@ -316,15 +313,12 @@ class Engine:
         unbound = [None] * len(statement.markers)
         forms = _forms(relations, statement, unbound)
         with self._over(relations, statement, unbound) as connection:
-            try:
-                text = statement.meaning.sql(forms, as_texts=False)
-                connection.execute(f"DESCRIBE {text}", [None] * len(_values(statement, unbound)))
-                described = connection.fetchall()
-            except duckdb.Error as error:
-                raise _refusal(error) from None
+            text = statement.meaning.sql(forms, as_texts=False)
+            connection.execute(f"DESCRIBE {text}", [None] * len(_values(statement, unbound)))
+            described = connection.fetchall()
         found: Columns = []
         for name, origin, (_, type_, *_) in zip(statement.names, statement.origins, described, strict=True):
-            made = parse_type("bigint") if origin is not None and origin.is_counter else origin
+            made = native.BIGINT if origin is not None and origin.is_counter else origin
             found.append((name, (made or cql_type(type_, name)).frozen()))
         return found
 
@@ -346,11 +340,6 @@ def _spilling(folder: Path) -> dict[str, str]:
     shutil.rmtree(spilled, ignore_errors=True)
     free_mb = shutil.disk_usage(folder).free >> 20
     return {"temp_directory": str(spilled), "max_temp_directory_size": f"{free_mb // 2}MiB"}
-
-
-def _close(clients: Sequence[NodeClient]) -> None:
-    for client in clients:
-        client.close()
 
 
 def _forms(relations: Sequence[Relation], statement: Statement, bound: Sequence[bytes | None]) -> Forms:
@@ -409,7 +398,7 @@ def _as_python(type_: CqlType, value: bytes) -> Any:
     name = type_.cql_name
     if isinstance(type_, ListType):
         return [None if each is None else _as_python(type_.element, each) for each in type_.split(value)]
-    if not value and name not in ("text", "ascii", "blob"):
+    if not value and name not in STRINGS:
         # As in a column.
         return None
     if name == "duration":
@@ -425,11 +414,6 @@ def _wire(columns: Columns) -> list[tuple[str, bytes]]:
     return [(name, type_.option) for name, type_ in columns]
 
 
-def _refusal(error: duckdb.Error) -> InvalidRequest:
-    is_memory = isinstance(error, duckdb.OutOfMemoryException)
-    return InvalidRequest(MEMORY if is_memory else _told(error))
-
-
 def _told(error: Exception) -> str:
     """Return DuckDB's message without its excerpt of the query, which isn't the client's text."""
     return re.sub(r"^.* Error: (Python exception .*: InvalidRequest: )?", "", str(error).split("\n")[0])[:500]
@@ -438,15 +422,11 @@ def _told(error: Exception) -> str:
 # EXPLAIN
 
 
-def _explained_columns() -> Columns:
-    return [(name, parse_type(type_)) for name, type_ in _EXPLAINED]
-
-
-def _explained(statement: Statement, fetching: Fetching, plan: Sequence[tuple[int, str]]) -> Rows:
+def _explained(statement: Statement, fetching: Fetching) -> Rows:
     rows = Rows()
-    encoders = [type_.encode for _, type_ in _explained_columns()]
-    for number, how in plan:
-        source, fetched = statement.sources[number], fetching.fetched[number]
+    encoders = [type_.encode for _, type_ in _EXPLAINED]
+    for number, fetched in fetching.fetched.items():
+        source = statement.sources[number]
         conditions = " AND ".join(
             [f"{each.column} {each.op} {_shown(each.values)}" for each in source.filters]
         )
@@ -454,11 +434,8 @@ def _explained(statement: Statement, fetching: Fetching, plan: Sequence[tuple[in
             (fetched.relation.rows, fetched.bytes, fetched.ms) if statement.explains > 1 else (None,) * 3
         )
         name = f"{source.table.keyspace}.{source.table.name}"
-        cells = (name, how, conditions, fetched.partitions, *measured)
-        cells_encoded = [
-            None if cell is None else encode(cell) for encode, cell in zip(encoders, cells, strict=True)
-        ]
-        rows.add([encode_row(cells_encoded)])
+        cells = (name, fetched.how, conditions, fetched.partitions, *measured)
+        rows.add(encode_rows(encoders, [cells]))
     return rows
 
 

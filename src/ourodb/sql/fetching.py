@@ -13,17 +13,15 @@ keys, if its table turns out to be small.
 from __future__ import annotations
 
 import math
-import operator
 import queue
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
+from functools import cmp_to_key
 from itertools import chain, islice, product
-from typing import Any, Final, NamedTuple, Protocol
-
-import numpy as np
+from typing import Final, NamedTuple
 
 from ourodb.bench.options import BenchError
 from ourodb.cql.types import ListType
@@ -33,8 +31,10 @@ from ourodb.cql.wire.primitives import Value
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, Overloaded, ReadFailure, ReadTimeout, Unavailable
 from ourodb.sql.arrow import Relation
-from ourodb.sql.batches import Batch, Condition
+from ourodb.sql.batches import Batch, Condition, batches_of
+from ourodb.sql.cells import ORDERED
 from ourodb.sql.client import NodeClient, Page
+from ourodb.sql.connections import RingConnections
 from ourodb.sql.keys import (
     TERM_BYTES_MAX,
     as_bound,
@@ -44,7 +44,7 @@ from ourodb.sql.keys import (
     is_exact,
     of_literal,
 )
-from ourodb.sql.limit import PART_ROWS_MAX, rank_of
+from ourodb.sql.limit import PART_ROWS_MAX
 from ourodb.sql.messages import Question
 from ourodb.sql.needs import Equality, Filter, Source
 from ourodb.sql.reading import Statement
@@ -52,8 +52,6 @@ from ourodb.sql.reading import Statement
 PAGE_ROWS: Final = 5_000
 PAGES_AHEAD: Final = 2
 """Pages per node that may be fetched ahead of their use."""
-GATHERED: Final = 500
-"""Single-partition pages that make one batch."""
 SAMPLE_ROWS: Final = 100
 SMALL_ROW_BYTES: Final = 512
 """If a table's first rows are no larger on average, a node sends its rows for less than it takes to test them."""
@@ -165,18 +163,6 @@ class Kept:
         )
 
 
-class Connections(Protocol):
-    """Lends connections to the ring's nodes."""
-
-    def own(self, role: str = "") -> NodeClient:
-        """Borrow a connection to this process's node."""
-        ...
-
-    def others(self, role: str) -> list[NodeClient]:
-        """Borrow one connection to each other node that responds."""
-        ...
-
-
 class Fetching:
     """Fetches the rows of one statement.
 
@@ -188,7 +174,7 @@ class Fetching:
 
     def __init__(
         self,
-        connections: Connections,
+        connections: RingConnections,
         statement: Statement,
         values: Sequence[bytes | None],
         question: Question,
@@ -247,15 +233,14 @@ class Fetching:
             self._fetch(*self._next())
             self._kept = [each for each in self._kept if self._unread(each.query.source)]
 
-    def plan(self) -> Iterator[tuple[int, str]]:
-        """In which order the sources will be read, and how, as far as it is known before."""
+    def plan(self) -> None:
+        """Note in which order the sources will be read, and how, as far as it is known before."""
         while len(self.fetched) < len(self._sources):
             number, way = self._next()
             is_part = self._query(number, way).limit is not None
             how, partitions = way.how + IN_PART * is_part, None if way.keys is None else len(way.keys)
             seen = {column: set[bytes]() for column in self._sources[number].columns}
             self.fetched[number] = Fetched(Relation({}), how, partitions, is_part=is_part, seen=seen)
-            yield number, how
 
     # What comes next
 
@@ -292,9 +277,8 @@ class Fetching:
         """Whether its keys may be known once some other source has been read."""
         source = self._sources[number]
         named = {each.column for each in source.filters if each.op in ("=", "IN")}
-        named |= {each.column for each in source.equalities if each.other in left and each.other != number}
         others = {each.column for each in source.equalities if each.other in left and each.other != number}
-        return set(source.table.partition_key) <= named or bool(source.table.indexed & others)
+        return set(source.table.partition_key) <= named | others or bool(source.table.indexed & others)
 
     def _by_index(self, number: int) -> Way | None:
         """Plan index lookups for values from other sources; None if no index serves."""
@@ -341,12 +325,9 @@ class Fetching:
             if choice is None:
                 return None
             choices.append(choice)
-        count = 1
-        for choice in choices:
-            count *= len(choice)
-        how = f"by the keys in {', '.join(sorted(learnt))}" if learnt else "by key"
-        if count > KEYS_MAX:
+        if math.prod(map(len, choices)) > KEYS_MAX:
             return None
+        how = f"by the keys in {', '.join(sorted(learnt))}" if learnt else "by key"
         return Way(how, source.table.partition_key, list(product(*choices)))
 
     def _values_of(self, condition: Filter, source: Source) -> list[bytes] | None:
@@ -394,7 +375,7 @@ class Fetching:
         for batch in batches:
             fetched.relation.add(list(batch.columns.values()))
             for column, seen in list(watched.items()):
-                seen.update([cell for cell in set(batch.columns[column].listed()) if cell is not None])
+                seen |= batch.columns[column].distinct()
                 if len(seen) > SEEN_MAX:
                     del watched[column]
         if query.order is None and query.limit is not None:
@@ -422,7 +403,7 @@ class Fetching:
             # They are all held as they came, until it is known where the part ends.
             return whole
         part = whole._replace(order=limit.order, limit=self._parts[0])
-        return part if rank_of(source.table.columns[first]) is not None and self._is_taken(part) else whole
+        return part if source.table.columns[first].cql_name in ORDERED and self._is_taken(part) else whole
 
     def _scan(self, query: Query) -> Iterator[Batch]:
         """Yield the rows from all partitions, and keep them if they serve other sources."""
@@ -439,8 +420,7 @@ class Fetching:
         if query.limit is None and any(map(kept.serves, others)):
             self._kept.append(kept)
         with closing(self._all_pages(asked)) as pages:
-            for page in whole or pages:
-                batch = Batch.of([page], asked.source.columns)
+            for batch in batches_of(whole or pages, asked.source.columns):
                 if kept in self._kept:
                     kept.add(batch)
                 yield self._narrowed(batch, source, () if asked.conditions else query.conditions)
@@ -547,10 +527,10 @@ class Fetching:
         left = len(slices)
         try:
             while left:
+                self._check()
                 try:
                     page = pages.get(timeout=LOOK_S)
                 except queue.Empty:
-                    self._check()
                     continue
                 if page is None:
                     left -= 1
@@ -621,15 +601,10 @@ class Fetching:
         rows, start = 0, 0
         while start < len(keys) and (query.limit is None or rows < query.limit):
             end = len(keys) if query.limit is None else 2 * start + FIRST_KEYS
-            gathered: list[Page] = []
-            for _, page in self._pages_of(query, keys[start:end]):
-                rows += page.rows
-                gathered.append(page)
-                if len(gathered) == GATHERED or page.rows >= GATHERED:
-                    yield Batch.of(gathered, query.source.columns)
-                    gathered = []
-            if gathered:
-                yield Batch.of(gathered, query.source.columns)
+            pages = (page for _, page in self._pages_of(query, keys[start:end]))
+            for batch in batches_of(pages, query.source.columns):
+                rows += batch.rows
+                yield batch
             start = end
 
     def _pages_of(self, query: Query, keys: Sequence[Key]) -> Iterator[tuple[int, Page]]:
@@ -656,8 +631,7 @@ class Fetching:
         """
         assert query.order is not None
         name, descends = query.order
-        columns, rank = query.source.columns, rank_of(query.source.table.columns[name])
-        assert rank is not None
+        columns, types = query.source.columns, query.source.table.columns
         pages = list(self._pages_of(query, keys))
         whole = Batch.of([page for _, page in pages], columns)
         cells = whole.columns[name].listed()
@@ -672,9 +646,9 @@ class Fetching:
         ends = [page for _, page in self._pages_of(other_end, [keys[each] for each in longer])]
         if not all(chain(cells, Batch.of(ends, columns).columns[name].listed())):
             return None
-        lasts: list[Any] = [rank(by_key[number][-1] or b"") for number in longer]
-        before, bound = (operator.gt, max(lasts)) if descends else (operator.lt, min(lasts))
-        return [whole.where(np.array([before(rank(cell or b""), bound) for cell in cells]))], True
+        lasts = [by_key[number][-1] or b"" for number in longer]
+        bound = (max if descends else min)(lasts, key=cmp_to_key(types[name].compare))
+        return [whole.narrowed(columns, [Condition(name, ">" if descends else "<", (bound,))], types)], True
 
     def _count(self, size: int) -> None:
         """Count a source's bytes; kept scans make way. Raises as ``check``, and InvalidRequest past the limit."""

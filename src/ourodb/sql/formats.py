@@ -10,9 +10,10 @@ import re
 from collections.abc import Callable
 from decimal import ROUND_HALF_UP, Decimal
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from ourodb.errors import InvalidRequest
+from ourodb.sql.numeric import Function
 
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 _ROMAN: Final = ("I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII")
@@ -195,7 +196,7 @@ def _filled(
     return made if re.search(r"[\d#]", made) else f"0{made}"
 
 
-def functions() -> dict[str, tuple[Callable[..., Any], list[str], str]]:
+def functions() -> dict[str, Function]:
     """Return the functions to register in DuckDB, in the form of ``numeric.functions``."""
     return {
         "moment_text": (moment_text, ["BIGINT", "VARCHAR"], "VARCHAR"),

@@ -13,6 +13,7 @@ from typing import Final
 
 from ourodb.cql.types import CqlType
 from ourodb.errors import InvalidRequest
+from ourodb.sql.cells import STRINGS
 
 _WHOLE: Final = ("tinyint", "smallint", "int", "bigint")
 _FLOATING: Final = ("float", "double")
@@ -73,23 +74,17 @@ def of_literal(literal: str, type_: CqlType) -> bytes | None:
     return None if name == "inet" and ":" in text and len(value) == 4 else value
 
 
-def as_partition_key(type_: CqlType, values: Iterable[bytes], *, is_alone: bool) -> list[bytes] | None:
+def as_partition_key(type_: CqlType, values: list[bytes], *, is_alone: bool) -> list[bytes] | None:
     """Return every encoding of a partition key column that SQL treats as equal to one of these; None if unknown.
 
     Args:
         is_alone: the column is the whole key, which can't be empty.
     """
-    found: dict[bytes, None] = {}
-    for value in values:
-        spellings = _spellings(type_, value)
-        if spellings is None:
-            return None
-        for each in spellings:
-            if len(each) <= KEY_BYTES_MAX:
-                found[each] = None
-    if is_alone:
-        found.pop(b"", None)
-    return list(found)
+    spellings = _spellings(type_, values)
+    if spellings is None:
+        return None
+    least = 1 if is_alone else 0
+    return [each for each in dict.fromkeys(spellings) if least <= len(each) <= KEY_BYTES_MAX]
 
 
 def as_terms(type_: CqlType, values: Iterable[bytes]) -> list[bytes] | None:
@@ -98,7 +93,7 @@ def as_terms(type_: CqlType, values: Iterable[bytes]) -> list[bytes] | None:
     for value in values:
         if len(value) > TERM_BYTES_MAX:
             return None
-        spellings = _spellings(type_, value) if type_.cql_name in _FLOATING else [value]
+        spellings = _spellings(type_, [value]) if type_.cql_name in _FLOATING else [value]
         found |= dict.fromkeys(map(type_.canonical, spellings or [value]))
     return list(found)
 
@@ -116,7 +111,7 @@ def is_exact(type_: CqlType, value: bytes, *, is_key: bool) -> bool:
     Args:
         is_key: it is asked of a column of the partition key.
     """
-    return (not is_key and type_.cql_name not in _FLOATING) or _spellings(type_, value) == [value]
+    return (not is_key and type_.cql_name not in _FLOATING) or _spellings(type_, [value]) == [value]
 
 
 def converted(values: Iterable[bytes], from_: CqlType | None, to: CqlType) -> list[bytes] | None:
@@ -127,27 +122,22 @@ def converted(values: Iterable[bytes], from_: CqlType | None, to: CqlType) -> li
         or not (from_ == to or _KINDS.get(from_.cql_name, "") == _KINDS.get(to.cql_name))
     ):
         return None
-    found = []
+    # An empty value of other types is null.
+    found = list(values if to.cql_name in STRINGS else filter(None, values))
+    return found if from_ == to else [each for value in found if (each := _fitted(value, to)) is not None]
+
+
+def _spellings(type_: CqlType, values: list[bytes]) -> list[bytes] | None:
+    """Return all encodings of these values; None if they aren't known."""
+    if type_.cql_name not in _FLOATING:
+        return None if values and (type_.normalizes or type_.parts) else values
+    found: list[bytes] = []
     for value in values:
-        if not value and _KINDS.get(to.cql_name) != "text" and to.cql_name != "blob":
-            # An empty value of other types is null.
-            continue
-        if from_ != to:
-            fitting = _fitted(value, to)
-            if fitting is None:
-                continue
-            value = fitting
-        found.append(value)
-    return found
-
-
-def _spellings(type_: CqlType, value: bytes) -> list[bytes] | None:
-    if type_.cql_name in _FLOATING:
         number = type_.decode(value)
         if number != number:
             return None
-        return [value] if number else [type_.encode(0.0), type_.encode(-0.0)]
-    return None if type_.normalizes or type_.parts else [value]
+        found += [value] if number else [type_.encode(0.0), type_.encode(-0.0)]
+    return found
 
 
 def _fitted(value: bytes, type_: CqlType) -> bytes | None:

@@ -45,6 +45,8 @@ SQL_TYPES: Final = {
 }
 """What a type is called in the dialect; others have no name there."""
 
+COMPARISONS: Final = (exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.NullSafeEQ, exp.NullSafeNEQ)
+
 _META: Final = "kind"
 
 

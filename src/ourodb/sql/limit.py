@@ -8,13 +8,12 @@ must come first in that order, which holds if partitions are read by the cluster
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from sqlglot import exp
 
-from ourodb.cql.types import CqlType
 from ourodb.sql.functions import AGGREGATES, NAMED_AGGREGATES
 from ourodb.sql.kinds import MARKER
 from ourodb.sql.needs import Found
@@ -23,10 +22,6 @@ SPARE_ROWS: Final = 8
 MORE_TIMES: Final = 20
 PART_ROWS_MAX: Final = 50_000
 """A table is read whole rather than a larger part of it."""
-
-_BY_NUMBER: Final = ("tinyint", "smallint", "int", "bigint", "timestamp", "time")
-_BY_BYTES: Final = ("text", "ascii", "blob", "date")
-"""Types whose values CQL and SQL sort alike, and call equal only where their bytes are."""
 
 
 @dataclass
@@ -146,10 +141,3 @@ def _sorted_by(term: exp.Expression, select: exp.Select) -> exp.Column | None:
             return None
         term = named[0]
     return term if isinstance(term, exp.Column) else None
-
-
-def rank_of(type_: CqlType) -> Callable[[bytes], int | bytes] | None:
-    """Return a sort key that matches both CQL's and SQL's order; None if they differ."""
-    if type_.cql_name in _BY_NUMBER:
-        return lambda value: int.from_bytes(value, "big", signed=True)
-    return bytes if type_.cql_name in _BY_BYTES else None

@@ -11,6 +11,7 @@ from sqlglot import exp
 from sqlglot.optimizer.scope import Scope, traverse_scope
 
 from ourodb.cql.types import CqlType
+from ourodb.cql.types.base import quote_string
 from ourodb.sql.catalog import Catalog, Table
 from ourodb.sql.kinds import MARKER, SQL_TYPES
 
@@ -269,7 +270,7 @@ def _constant(node: exp.Expression, type_: CqlType) -> str | int | None:
         return int(node.name.removeprefix(MARKER))
     if isinstance(node, exp.Literal):
         if node.is_string:
-            return f"'{node.this.replace(chr(39), chr(39) * 2)}'"
+            return quote_string(node.this)
         return str(node.this) if re.fullmatch(r"\d+(\.\d+)?", node.this) else None
     if isinstance(node, exp.Neg):
         inner = _constant(node.this, type_)

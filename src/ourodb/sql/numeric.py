@@ -214,8 +214,8 @@ def _deviation(values: Sequence[Decimal], *, of_all: bool, root: bool) -> Decima
 
 
 _UNARY: Final[dict[str, Callable[[Decimal], Decimal]]] = {
-    "neg": lambda value: _EXACT.minus(value),
-    "abs": lambda value: _EXACT.abs(value),
+    "neg": _EXACT.minus,
+    "abs": _EXACT.abs,
     "sqrt": _root,
     "ln": _ln,
     "log10": lambda value: _log(Decimal(10), value),
@@ -225,14 +225,13 @@ _UNARY: Final[dict[str, Callable[[Decimal], Decimal]]] = {
     "sign": lambda value: Decimal((value > 0) - (value < 0)),
 }
 _BINARY: Final[dict[str, Callable[[Decimal, Decimal], Decimal]]] = {
-    "add": lambda left, right: _EXACT.add(left, right),
-    "sub": lambda left, right: _EXACT.subtract(left, right),
-    "mul": lambda left, right: _EXACT.multiply(left, right),
+    "add": _EXACT.add,
+    "sub": _EXACT.subtract,
+    "mul": _EXACT.multiply,
     "div": _quotient,
     "mod": _remainder,
     "log": _log,
     "power": _power,
-    "div_whole": lambda left, right: _round(_remainderless(left, right), 0, ROUND_DOWN),
 }
 _OF_ALL: Final[dict[str, Callable[[Sequence[Decimal]], Decimal | None]]] = {
     "greatest": lambda values: max(values, default=None),
@@ -244,12 +243,6 @@ _OF_ALL: Final[dict[str, Callable[[Sequence[Decimal]], Decimal | None]]] = {
     "stddev_samp": lambda values: _deviation(values, of_all=False, root=True),
     "stddev_pop": lambda values: _deviation(values, of_all=True, root=True),
 }
-
-
-def _remainderless(left: Decimal, right: Decimal) -> Decimal:
-    if right.is_zero():
-        raise InvalidRequest("division by zero")
-    return _EXACT.divide_int(left, right)
 
 
 Texts = list[str | None] | None

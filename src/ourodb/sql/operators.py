@@ -20,18 +20,12 @@ from ourodb.sql.conversions import (
     in_nanoseconds,
     interval,
     literal_as,
+    refused,
     scaled,
     text,
     with_nanoseconds,
 )
-from ourodb.sql.decimals import (
-    SCALE_MAX,
-    all_parts,
-    assembled,
-    in_values,
-    numeric_of,
-    parts,
-)
+from ourodb.sql.decimals import SCALE_MAX, all_parts, assembled, in_values, numeric_of, parts
 from ourodb.sql.kinds import (
     BIGINT,
     BOOLEAN,
@@ -162,9 +156,8 @@ def zero_refused(node: exp.Expr) -> exp.Expr:
     divisor = bare(node)
     if isinstance(divisor, exp.Literal) and Decimal(str(divisor.this)):
         return node
-    refused = call("error", "division by zero", of=NULL)
     test = exp.EQ(this=node.copy(), expression=exp.Literal.number(0))
-    return typed(exp.Case(ifs=[exp.If(this=test, true=refused)], default=node.copy()), kind(node))
+    return refused(test, "division by zero", node.copy())
 
 
 _OPERATIONS: Final = {exp.Add: "add", exp.Sub: "sub", exp.Mul: "mul", exp.Div: "div", exp.Mod: "mod"}
@@ -251,9 +244,7 @@ def _dated(node: exp.Binary, left: exp.Expr, right: exp.Expr) -> exp.Expr:
             return typed(type(node)(this=cast(left, INT), expression=right), DATE)
         if found == DATE and other == INTERVAL:
             return typed(type(node)(this=cast(left, TIMESTAMP), expression=right), TIMESTAMP)
-        if found == DATE and other == TIME and isinstance(node, exp.Add):
-            return typed(made, TIMESTAMP)
-        if found == TIME and other == DATE and isinstance(node, exp.Add):
+        if {found, other} == {DATE, TIME} and isinstance(node, exp.Add):
             return typed(made, TIMESTAMP)
         if {found, other} <= {DATE, TIMESTAMP}:
             return typed(
@@ -261,10 +252,9 @@ def _dated(node: exp.Binary, left: exp.Expr, right: exp.Expr) -> exp.Expr:
             )
         if found == TIME and other == TIME and isinstance(node, exp.Sub):
             times = [
-                exp.Div(this=call("epoch_ns", each, of=BIGINT), expression=exp.Literal.number(1000))
+                exp.IntDiv(this=call("epoch_ns", each, of=BIGINT), expression=exp.Literal.number(1000))
                 for each in (left, right)
             ]
-            times = [exp.IntDiv(this=each.this, expression=each.expression) for each in times]
             return call("to_microseconds", exp.Sub(this=times[0], expression=times[1]), of=INTERVAL)
         if found in (TIMESTAMP, TIME, INTERVAL) and other == INTERVAL:
             return typed(made, found)
@@ -293,7 +283,7 @@ def _negative(context: Context, node: exp.Neg) -> exp.Expr:
 # Comparisons
 
 
-@rule(exp.EQ, exp.NEQ, exp.LT, exp.LTE, exp.GT, exp.GTE, exp.NullSafeEQ, exp.NullSafeNEQ)
+@rule(*kinds.COMPARISONS)
 def _comparison(_: Context, node: exp.Binary) -> exp.Expr:
     if isinstance(node.right, exp.Any | exp.All):
         values = bare(node.right.this)

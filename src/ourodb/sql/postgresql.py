@@ -27,15 +27,8 @@ from ourodb.sql import (
     textual,
 )
 from ourodb.sql.arrow import SCALE, VALUE, Scales
-from ourodb.sql.conversions import (
-    converted,
-    text,
-)
-from ourodb.sql.decimals import (
-    assembled,
-    numeric_of,
-    without_parts,
-)
+from ourodb.sql.conversions import converted, text
+from ourodb.sql.decimals import assembled, numeric_of, without_parts
 from ourodb.sql.kinds import (
     DOUBLE,
     INT,
@@ -252,26 +245,9 @@ def _varied(column: exp.Column, form: Scales) -> exp.Expr:
 
 _OPERATORS: Final = (
     *(exp.Add, exp.Sub, exp.Mul, exp.Div, exp.IntDiv, exp.Mod, exp.Neg, exp.DPipe, exp.Not, exp.Is),
-    *(
-        exp.EQ,
-        exp.NEQ,
-        exp.LT,
-        exp.LTE,
-        exp.GT,
-        exp.GTE,
-        exp.NullSafeEQ,
-        exp.NullSafeNEQ,
-        exp.Between,
-        exp.In,
-    ),
-    *(
-        exp.BitwiseAnd,
-        exp.BitwiseOr,
-        exp.BitwiseXor,
-        exp.BitwiseNot,
-        exp.BitwiseLeftShift,
-        exp.BitwiseRightShift,
-    ),
+    *(*kinds.COMPARISONS, exp.Between, exp.In),
+    *(exp.BitwiseAnd, exp.BitwiseOr, exp.BitwiseXor, exp.BitwiseNot),
+    *(exp.BitwiseLeftShift, exp.BitwiseRightShift),
 )
 
 

@@ -100,16 +100,12 @@ def read(text: str, keyspace: str, catalog: Catalog) -> Statement:
             # All columns would be read.
             exists.this.select("1", append=False, copy=False)
     _find_tables(tree, keyspace, catalog)
-    types = {
-        name: {
-            table.name: {
-                column: SQL_TYPES.get(type_.cql_name, "JSON") for column, type_ in table.columns.items()
+    types: dict[str, dict[str, dict[str, str]]] = {}
+    for table in tree.find_all(exp.Table):
+        if (stored := catalog.get(table.db, {}).get(table.name)) is not None:
+            types.setdefault(table.db, {})[table.name] = {
+                column: SQL_TYPES.get(type_.cql_name, "JSON") for column, type_ in stored.columns.items()
             }
-            for table in tables.values()
-        }
-        for name, tables in catalog.items()
-        if any(found.db == name for found in tree.find_all(exp.Table))
-    }
     schema = MappingSchema(types, dialect=DIALECT, normalize=False)
     try:
         tree = qualify(

@@ -7,11 +7,7 @@ from typing import Final
 from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
-from ourodb.sql.conversions import (
-    bare,
-    converted,
-    with_nanoseconds,
-)
+from ourodb.sql.conversions import bare, converted, with_nanoseconds
 from ourodb.sql.kinds import (
     BIGINT,
     DATE,

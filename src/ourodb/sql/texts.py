@@ -7,9 +7,10 @@ import re
 from collections.abc import Callable
 from decimal import Decimal
 from fractions import Fraction
-from typing import Any, Final
+from typing import Final
 
 from ourodb.errors import InvalidRequest
+from ourodb.sql.numeric import Function
 
 Interval = tuple[int, int, int]
 """Months, days and microseconds."""
@@ -259,9 +260,6 @@ def similar(pattern: str, escape: str = "\\") -> str:
         else:
             made.append("\\" + each if each in "\\.^$" else each)
     return f"(?s)^(?:{''.join(made)})$"
-
-
-Function = tuple[Callable[..., Any], list[str], str]
 
 
 def functions() -> dict[str, Function]:

@@ -7,18 +7,13 @@ import re
 from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
-from ourodb.sql.conversions import (
-    bare,
-    converted,
-    text,
-)
+from ourodb.sql.conversions import bare, converted, refused, text
 from ourodb.sql.kinds import (
     BIGINT,
     BOOLEAN,
     BYTES,
     INT,
     LITERAL,
-    NULL,
     OTHER,
     TEXT,
     WHOLE,
@@ -50,7 +45,7 @@ def _concatenated(_: Context, node: exp.Expr) -> exp.Expr:
         if kind(value) != BOOLEAN:
             return text(value)
         # As a client would get it.
-        return typed(call("left", cast(value, TEXT), 1, of=TEXT), TEXT)
+        return call("left", cast(value, TEXT), 1, of=TEXT)
 
     name = "concat_ws" if isinstance(node, exp.ConcatWs) else "concat"
     return call(name, *[written(each.copy()) for each in node.expressions], of=TEXT)
@@ -111,11 +106,10 @@ def _substring(_: Context, node: exp.Substring) -> exp.Expr:
     # What stands before the first character counts.
     end = exp.Add(this=exp.Paren(this=start.copy()), expression=exp.Paren(this=length.copy()))
     count = call("greatest", exp.Sub(this=end, expression=first.copy()), 0, of=BIGINT)
-    refused = call("error", "negative substring length not allowed", of=NULL)
-    test = exp.LT(this=length.copy(), expression=exp.Literal.number(0))
-    constant = isinstance(bare(length), exp.Literal)
-    checked = count if constant else exp.Case(ifs=[exp.If(this=test, true=refused)], default=count)
-    return call("substring", value, first, checked, of=found)
+    if not isinstance(bare(length), exp.Literal):
+        test = exp.LT(this=length.copy(), expression=exp.Literal.number(0))
+        count = refused(test, "negative substring length not allowed", count)
+    return call("substring", value, first, count, of=found)
 
 
 def _matched(value: exp.Expr, pattern: exp.Expr) -> exp.Expr:
@@ -128,22 +122,16 @@ def _matched(value: exp.Expr, pattern: exp.Expr) -> exp.Expr:
     return typed(exp.Case(ifs=[exp.If(this=test, true=found)]), TEXT)
 
 
-def _refused(test: exp.Expr, message: str, value: exp.Expr) -> exp.Expr:
-    """Return an expression that raises ``message`` if the test holds, and otherwise gives the value."""
-    error = call("error", message, of=NULL)
-    return typed(exp.Case(ifs=[exp.If(this=test, true=error)], default=value), kind(value))
-
-
 @rule(exp.SplitPart)
 def _split(_: Context, node: exp.SplitPart) -> exp.Expr:
     test = exp.EQ(this=node.args["part_index"].copy(), expression=exp.Literal.number(0))
-    return _refused(test, "field position must not be zero", typed(node.copy(), TEXT))
+    return refused(test, "field position must not be zero", typed(node.copy(), TEXT))
 
 
 @rule(exp.Chr)
 def _character(_: Context, node: exp.Chr) -> exp.Expr:
     test = exp.EQ(this=node.expressions[0].copy(), expression=exp.Literal.number(0))
-    return _refused(test, "null character not permitted", typed(node.copy(), TEXT))
+    return refused(test, "null character not permitted", typed(node.copy(), TEXT))
 
 
 @rule(exp.Hex)
@@ -156,19 +144,8 @@ def _hexadecimal(_: Context, node: exp.Hex) -> exp.Expr:
     return call("lower", call("to_hex", value, of=TEXT), of=TEXT)
 
 
-@rule(
-    exp.Upper,
-    exp.Lower,
-    exp.Initcap,
-    exp.Pad,
-    exp.Repeat,
-    exp.Replace,
-    exp.Reverse,
-    exp.Left,
-    exp.Right,
-    exp.Trim,
-    exp.Translate,
-)
+@rule(exp.Upper, exp.Lower, exp.Initcap, exp.Pad, exp.Repeat, exp.Replace, exp.Reverse, exp.Left, exp.Right)
+@rule(exp.Trim, exp.Translate, exp.MD5, exp.ByteString, exp.RawString, exp.UnicodeString)
 def _text(_: Context, node: exp.Expr) -> exp.Expr:
     return typed(node, TEXT)
 
@@ -188,11 +165,6 @@ def _overlaid(_: Context, node: exp.Overlay) -> exp.Expr:
     )
 
 
-@rule(exp.MD5)
-def _hashed(_: Context, node: exp.MD5) -> exp.Expr:
-    return typed(node, TEXT)
-
-
 @rule(exp.Collate)
 def _collated(_: Context, node: exp.Collate) -> exp.Expr:
     """All texts have the order of their bytes."""
@@ -206,11 +178,6 @@ def _collated(_: Context, node: exp.Collate) -> exp.Expr:
 @rule(exp.ArrayToString)
 def _array_to_string(_: Context, node: exp.ArrayToString) -> exp.Expr:
     return call("array_written", node.this.copy(), node.expression.copy(), of=TEXT)
-
-
-@rule(exp.ByteString, exp.RawString, exp.UnicodeString)
-def _spelled(_: Context, node: exp.Expr) -> exp.Expr:
-    return typed(node, TEXT)
 
 
 @rule(exp.Encode, exp.Decode)

@@ -17,7 +17,7 @@ from sqlglot import exp
 
 from ourodb.cql.types import CqlType, native
 from ourodb.cql.types.identifiers import quote_identifier
-from ourodb.sql.cells import WHOLE
+from ourodb.sql.cells import ORDERED, STRINGS
 from ourodb.sql.limit import is_aggregate
 from ourodb.sql.needs import CQL, Found, Source
 from ourodb.sql.postgresql import AVERAGE
@@ -27,16 +27,12 @@ _SMALL: Final = ("tinyint", "smallint", "int")
 _INTEGERS: Final = (*_SMALL, "bigint", "counter")
 _EXACT: Final = (*_INTEGERS, "varint", "decimal")
 """Types whose sums don't depend on the order of the rows."""
-_STRINGS: Final = ("text", "ascii", "blob")
-"""Types whose empty value isn't null in SQL."""
-_ORDERED: Final = (*(name for name in WHOLE if name != "counter"), *_STRINGS)
-"""Types whose values CQL and SQL sort alike, and call equal only where their bytes are."""
 _TAKEN: Final = {
-    exp.Count: (*_EXACT, *_ORDERED, "float", "double", "boolean", "uuid", "timeuuid"),
+    exp.Count: (*_EXACT, *ORDERED, "float", "double", "boolean", "uuid", "timeuuid"),
     exp.Sum: _EXACT,
     exp.Avg: _EXACT,
-    exp.Min: _ORDERED,
-    exp.Max: _ORDERED,
+    exp.Min: ORDERED,
+    exp.Max: ORDERED,
 }
 _CLAUSES: Final = {"expressions", "from_", "having", "order", "limit", "offset"}
 _OTHER_USES: Final = (exp.Query, exp.Window, exp.Filter, exp.WithinGroup, exp.TableColumn)
@@ -95,7 +91,7 @@ def _combined(call: exp.Func, source: Source, selectors: dict[str, CqlType]) -> 
     type_: CqlType = native.BLOB if is_star else call.this.meta[CQL]
 
     def of_nodes(function: str, result: CqlType) -> exp.Column:
-        is_plain = function == "max" or type_.cql_name in _STRINGS
+        is_plain = function == "max" or type_.cql_name in STRINGS
         selector = f"{function}({argument})" if is_plain else f'"sql {function}"({argument})'
         selectors[selector] = result
         return exp.column(selector, source.alias, quoted=True)

@@ -18,6 +18,7 @@ from ourodb.cql.plan.copying import RowCopier
 from ourodb.cql.types.fixed import FixedIntegerType
 from ourodb.cql.types.text import BytesOrderedType
 from ourodb.cql.types.uuids import TimeUuidType, UuidType
+from ourodb.cql.wire.cells import cut, listed
 from ourodb.cql.wire.primitives import NULL
 from ourodb.schema.model import Column, ColumnKind
 from ourodb.storage.key_types import Decoder
@@ -28,9 +29,7 @@ from ourodb.storage.row import LiveRow
 
 EncodeRow: TypeAlias = Callable[[LiveRow], bytes]
 
-_INT: Final = struct.Struct(">i")
-_pack_int: Final = _INT.pack
-_int_at: Final = _INT.unpack_from
+_pack_int: Final = struct.Struct(">i").pack
 
 _NO_KEY: Final = (b"",)
 
@@ -80,16 +79,7 @@ def encode_value(value: bytes | None) -> bytes:
 
 def split_columns(rows: list[bytes], count: int) -> list[list[bytes | None]]:
     """Return the values of each of the ``count`` columns of result rows."""
-    if count == 1:
-        return [[None if row == NULL else row[4:] for row in rows]]
-    columns: list[list[bytes | None]] = [[] for _ in range(count)]
-    for row in rows if count else []:
-        at = 0
-        for column in columns:
-            size: int = _int_at(row, at)[0]
-            at += 4 + max(size, 0)
-            column.append(None if size < 0 else row[at - size : at])
-    return columns
+    return [listed(*column) for column in cut(b"".join(rows), len(rows), count)] if count else []
 
 
 def compile_values(functions: Sequence[Callable[[LiveRow], bytes | None]]) -> EncodeRow:

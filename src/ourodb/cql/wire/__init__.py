@@ -14,6 +14,8 @@ How the pieces stand on each other, lowest first:
     From a stream of bytes to envelopes, for both ends and all versions.
 ``columns``
     Column specifications and the metadata of results, encoded once for each prepared statement.
+``cells``
+    From result rows to the cells of each column, and their sums: for aggregates and for SQL.
 ``requests``
     Decoding what clients ask. EXECUTE is the hot one.
 ``responses``

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from itertools import groupby
-from operator import itemgetter
 from typing import Final, NamedTuple, Protocol
 
 from ourodb.cql.analysis.functions.numbers import INTEGERS
@@ -17,6 +15,7 @@ from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.fixed import FixedIntegerType
 from ourodb.cql.types.numbers import encode_varint
 from ourodb.cql.types.text import BytesOrderedType
+from ourodb.cql.wire.cells import sums
 
 COUNT: Final = "count"
 SUM: Final = "sum"
@@ -26,7 +25,8 @@ MAX: Final = "max"
 
 _CODES: Final[dict[int | None, str]] = {1: "b", 2: "h", 4: "i", 8: "q"}
 """How ``struct`` names signed numbers of so many bytes."""
-_from_bytes: Final = int.from_bytes
+_SCALE_BYTES: Final = 4
+"""A decimal begins with its scale."""
 
 
 class Subtotal(NamedTuple):
@@ -60,29 +60,13 @@ def subtotal_of(reduction: str, type: CqlType, values: list[bytes | None]) -> Su
     filled = list(filter(None, values))
     reduced: list[bytes] = []
     if filled and reduction == SUM:
-        is_decimal = type.cql_name == "decimal"
-        reduced = _decimal_sums(filled) if is_decimal else [encode_varint(sum(_numbers(type, filled)))]
+        by_scale = sums(filled, _SCALE_BYTES if type.cql_name == "decimal" else 0)
+        reduced = [scale + encode_varint(total) for scale, total in by_scale.items()]
     elif filled and reduction != COUNT:
         extreme = min if reduction == MIN else max
         if isinstance(type, FixedIntegerType) and type.least < 0:
-            numbers = _numbers(type, filled)
+            numbers = struct.unpack(f">{len(filled)}{_CODES[type.fixed_length]}", b"".join(filled))
             reduced = [filled[numbers.index(extreme(numbers))]]
         else:
             reduced = [extreme(filled)]
     return Subtotal(len(filled), 0 if len(filled) == len(values) else values.count(b""), reduced)
-
-
-def _numbers(type: CqlType, filled: list[bytes]) -> Sequence[int]:
-    """Decode signed whole numbers; those of one size in one call."""
-    if type.fixed_length in _CODES:
-        return struct.unpack(f">{len(filled)}{_CODES[type.fixed_length]}", b"".join(filled))
-    return [_from_bytes(value, signed=True) for value in filled]
-
-
-def _decimal_sums(decimals: list[bytes]) -> list[bytes]:
-    """Return one sum for each scale, which a decimal has in its first four bytes."""
-    sums: dict[bytes, int] = {}
-    # Neighbours mostly have the same scale.
-    for scale, run in groupby(decimals, itemgetter(slice(4))):
-        sums[scale] = sums.get(scale, 0) + sum([_from_bytes(value[4:], signed=True) for value in run])
-    return [scale + encode_varint(unscaled) for scale, unscaled in sums.items()]

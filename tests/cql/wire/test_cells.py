@@ -1,0 +1,81 @@
+"""The module in C cuts, lists and sums cells as its twin in Python does.
+
+If this fails, a compiled node's sums and joins differ from those of a node that isn't compiled.
+"""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from random import Random
+from typing import Any
+
+from tests.harness.native import twins
+
+from ourodb.cql.wire.columns import encode_row
+
+
+def some_rows(chance: Random, width: int) -> list[list[bytes | None]]:
+    sizes = chance.choice([(4,), (None, 0, 1, 300), (None,), (0,), (None, 8)])
+    return [
+        [None if size is None else chance.randbytes(size) for size in chance.choices(sizes, k=width)]
+        for _ in range(chance.choice((0, 1, 7)))
+    ]
+
+
+def of_both(name: str, *arguments: Any) -> Any:
+    """Return what a function of both modules returns, or the text of its refusal."""
+    outcomes = []
+    for module in twins("ourodb.cql.wire.cells"):
+        try:
+            outcomes.append(getattr(module, name)(*arguments))
+        except ValueError as error:
+            outcomes.append(str(error))
+    assert outcomes[0] == outcomes[1], arguments
+    return outcomes[0]
+
+
+def test_c_cuts_as_python_does_and_refuses_the_same() -> None:
+    chance, refused = Random(2), 0
+    for _ in range(1_000):
+        width = chance.randint(1, 4)
+        rows = some_rows(chance, width)
+        body, count = bytearray(b"".join(map(encode_row, rows))), len(rows)
+        match chance.randrange(8):
+            case 0:
+                del body[chance.randint(0, len(body)) :]
+            case 1 if body:
+                body[chance.randrange(min(len(body), 12))] = chance.choice((0, 1, 0x7F, 0x80, 0xFF))
+            case 2:
+                count = chance.choice((-1, count - 1, count + 1, sys.maxsize))
+            case 3:
+                width = chance.choice((-1, 0, width + 1))
+        refused += isinstance(of_both("cut", bytes(body), count, width), str)
+    assert 100 < refused < 500
+
+
+def test_a_column_lists_its_cells_unless_its_lengths_are_wrong() -> None:
+    chance = Random(3)
+    for _ in range(200):
+        rows = some_rows(chance, 1)
+        ((lengths, data),) = of_both("cut", b"".join(map(encode_row, rows)), len(rows), 1)
+        assert of_both("listed", lengths, data) == [cell for (cell,) in rows]
+        assert isinstance(of_both("listed", lengths, data + b"x"), str)
+        too_long = array("i", [chance.choice((1, 2**31 - 1))]).tobytes()
+        assert isinstance(of_both("listed", too_long + lengths, data), str)
+
+
+def test_sums_are_exact_for_numbers_of_all_lengths() -> None:
+    chance = Random(4)
+    for _ in range(500):
+        skipped, cells, right = chance.choice((0, 4)), [], {}
+        prefixes = [chance.randbytes(skipped) for _ in range(chance.randint(1, 2))]
+        sizes = chance.choice([(8,), (1, 2, 3), (0, 7, 8, 9, 40)])
+        for size in chance.choices(sizes, k=chance.randrange(12)):
+            half = 256**size // 2
+            number = chance.choice((-half, half - 1, chance.randrange(-half, half))) if size else 0
+            prefix = chance.choice(prefixes)
+            cells.append(prefix + number.to_bytes(size, "big", signed=True))
+            right[prefix] = right.get(prefix, 0) + number
+        assert of_both("sums", cells, skipped) == right
+    assert isinstance(of_both("sums", [bytes(5), bytes(3)], 4), str)
