@@ -12,14 +12,14 @@ import os
 import sys
 from argparse import SUPPRESS
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import replace
 from importlib import import_module
 from typing import NoReturn
 
 from ourodb.cli import rejoining
 from ourodb.cli.core_count import count_for
-from ourodb.cli.folding import folded_errors, folded_output, say
+from ourodb.cli.folding import folding, say
 from ourodb.cli.local.layout import LayoutError, holds_store, is_there
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED
 from ourodb.config import OPTIONS, Config, load
@@ -35,16 +35,15 @@ from ourodb.errors import (
 
 
 class _Parser(argparse.ArgumentParser):
-    """Reports a usage error in one line."""
+    """Leaves it to its caller to report a usage error."""
 
     def error(self, message: str) -> NoReturn:
-        say(f"{self.prog}: {message}; {self.prog} --help shows all options", sys.stderr)
-        self.exit(CANT_START)
+        raise ConfigurationProblem(message)
 
 
-def parser(kind: type[argparse.ArgumentParser] = _Parser) -> argparse.ArgumentParser:
-    """The parser of ``ouro serve``."""
-    result = kind(
+def parser() -> argparse.ArgumentParser:
+    """The parser of ``ouro serve``; it raises ConfigurationProblem."""
+    result = _Parser(
         prog="ouro serve",
         usage="%(prog)s [OPTION]...",
         description="Start a node and run it in the foreground.",
@@ -68,13 +67,18 @@ def parser(kind: type[argparse.ArgumentParser] = _Parser) -> argparse.ArgumentPa
 
 def serve(arguments: Sequence[str]) -> int:
     """Run a node until it is told to stop; returns the exit code."""
-    parsed = vars(parser().parse_args(arguments))
+    try:
+        parsed = vars(parser().parse_args(arguments))
+    except ConfigurationProblem as problem:
+        say(f"ouro serve: {problem}; ouro serve --help shows all options", sys.stderr)
+        return CANT_START
     file = parsed.pop("config")
     try:
         config = load(parsed, os.environ, file)
         config = replace(config, cores=config.cores or count_for(config.data_path))
         # A program reads logs in JSON, a line at a time, even from a container's terminal.
-        with folded_output(), folded_errors() if config.log_format == "text" else nullcontext():
+        errors = folding(sys.stderr) if config.log_format == "text" else sys.stderr
+        with redirect_stdout(folding(sys.stdout)), redirect_stderr(errors):
             if config.cores > 1:
                 if config.rejoin != "off":
                     raise ConfigurationProblem(

@@ -13,16 +13,13 @@ Exit codes: 0; 1 when nodes didn't come up, or didn't go down; 2 when it couldn'
 
 from __future__ import annotations
 
-import argparse
-import json
 import os
-import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from rich.live import Live
 from rich.table import Table
@@ -32,14 +29,14 @@ from ourodb import NOT_COMPILED, is_compiled
 from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.credentials import CA, current
-from ourodb.cli.folding import say
+from ourodb.cli.folding import refuse, say, say_json, say_result
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
-from ourodb.cli.local.layout import DEFAULT_FOLDER, LayoutError, NodePlan, RingPlan
+from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.cli.local.numbers import chosen, numbers_of
 from ourodb.cli.local.process import WAS_REMOVED
 from ourodb.cli.local.residents import residents
-from ourodb.cli.local.ring import LocalRing, how_to_start, shown
+from ourodb.cli.local.ring import LocalRing, data_option, how_to_start, shown
 from ourodb.cli.serve import parser
 from ourodb.config import Config, expanded, load
 from ourodb.errors import ConfigurationProblem
@@ -107,20 +104,17 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
                 bring_up(ring)
             _await_rest(ring)
     except LayoutError as error:
-        sys.stderr.write(f"ouro up: {error}\n")
-        return 2
+        return refuse(f"ouro up: {error}")
     except UpError as error:
-        sys.stderr.write(f"ouro up: {error}\n")
-        return 1
+        return refuse(f"ouro up: {error}", 1)
     except KeyboardInterrupt:
         if ring is not None and any(ring.pid(node) is not None for node in ring.nodes):
             what = f"not waited for; stop the nodes with: ouro down --data {shown(folder)}"
         else:
             what = "interrupted; no node runs"
-        sys.stderr.write(f"ouro up: {what}\n")
-        return 130
+        return refuse(f"ouro up: {what}", 130)
     if as_json:
-        sys.stdout.write(json.dumps(_report(ring, running)) + "\n")
+        say_json(_report(ring, running))
         return 0
     tell(ring, running, time.monotonic() - started_s)
     if asked.options and running:
@@ -139,7 +133,7 @@ def checked(folder: Path, asked: Asked) -> LocalRing:
     path = expanded(folder)
     ring = LocalRing(folder, planned(path, asked))
     running = [node for node in ring.nodes if ring.pid(node) is not None]
-    stop = f"stop it first: ouro down{_option(folder)}"
+    stop = f"stop it first: ouro down{data_option(folder)}"
     if asked.tls and running and not _has_own_tls(path, layout.load(path)):
         raise LayoutError(f"the ring in {shown(folder)} runs without the TLS of --tls; {stop}")
     if running and not (path / layout.SECRET).exists():
@@ -164,11 +158,6 @@ def _check_ports(ring: LocalRing, absent: Sequence[NodePlan]) -> None:
 
 def _of_cores(folder: Path) -> str:
     return f"ouro serve --cores runs the nodes in {shown(folder)}; Ctrl-C or SIGTERM stops it, and them"
-
-
-def _option(folder: Path) -> str:
-    """Return the ``--data`` option that selects this folder; empty for the default."""
-    return "" if shown(folder) == DEFAULT_FOLDER else f" --data {shown(folder)}"
 
 
 def _own_tls(folder: Path) -> tuple[str, str]:
@@ -272,25 +261,18 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
     return plan.grown(more) if more else plan
 
 
-class _Parser(argparse.ArgumentParser):
-    """Parses the options after --."""
-
-    def error(self, message: str) -> NoReturn:
-        raise LayoutError(f"after --: {message}")
-
-
 def check_options(options: Sequence[str]) -> Config:
     """Parse options for ``ouro serve``, before anything is saved or started.
 
     Raises:
         LayoutError: they are invalid, or ``up`` sets them for each node itself.
     """
-    given = vars(parser(_Parser).parse_args(options))
-    for name in OWN_OPTIONS:
-        if given.get(name) is not None:
-            raise LayoutError(f"after --: --{name.replace('_', '-')} is set by ouro up for each node")
-    file = given.pop("config")
     try:
+        given = vars(parser().parse_args(options))
+        for name in OWN_OPTIONS:
+            if given.get(name) is not None:
+                raise ConfigurationProblem(f"--{name.replace('_', '-')} is set by ouro up for each node")
+        file = given.pop("config")
         config = load(given, {}, file)
     except ConfigurationProblem as error:
         raise LayoutError(f"after --: {error}") from error
@@ -300,11 +282,10 @@ def check_options(options: Sequence[str]) -> Config:
     return config
 
 
-def bring_up(ring: LocalRing, *, quiet: bool = False, force: bool = False) -> None:
+def bring_up(ring: LocalRing, *, force: bool = False) -> None:
     """Start the nodes that aren't running, and wait until all agree.
 
     Args:
-        quiet: show no progress.
         force: nodes that lost their data rejoin even if they held the only replica of some rows.
     Raises:
         LayoutError: a port is in use, or the folder can't be written.
@@ -320,7 +301,7 @@ def bring_up(ring: LocalRing, *, quiet: bool = False, force: bool = False) -> No
     try:
         for node in absent:
             ring.start(node, *(["--force"] if force else []))
-        _wait(ring, absent, quiet=quiet)
+        _wait(ring, absent)
     except (UpError, LayoutError, KeyboardInterrupt):
         if before is not None and before.is_formed:
             _go_back(ring, before, absent)
@@ -344,23 +325,11 @@ def _go_back(ring: LocalRing, before: RingPlan, started: Sequence[NodePlan]) -> 
     layout.save(ring.folder, replace(before, nodes=nodes))
 
 
-def _wait(ring: LocalRing, started: Sequence[NodePlan], *, quiet: bool) -> None:
-    output = console()
+def _wait(ring: LocalRing, started: Sequence[NodePlan]) -> None:
     until = time.monotonic() + UP_SECONDS_MAX
     missing = {node.name: "starts" for node in ring.nodes}
     steps: set[tuple[str, str]] = set()
-    with (
-        Live(
-            _progress(ring, missing),
-            console=output,
-            transient=True,
-            refresh_per_second=10,
-            redirect_stdout=False,
-            redirect_stderr=False,
-        )
-        if not quiet and output.is_terminal
-        else _Silent() as live
-    ):
+    with Live(_progress(ring, missing), console=console(), transient=True, refresh_per_second=10) as live:
         while True:
             missing = disagreement(ring.nodes, look(ring.nodes))
             if not missing:
@@ -407,19 +376,6 @@ def _await_rest(ring: LocalRing) -> None:
 
 def _joining(status: Mapping[str, Any]) -> list[int]:
     return [member["id"] for member in status.get("members", ()) if member["movement"] == "join"]
-
-
-class _Silent:
-    """Replaces ``Live`` when no progress is shown."""
-
-    def __enter__(self) -> _Silent:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        pass
-
-    def update(self, table: Table) -> None:
-        pass
 
 
 def _progress(ring: LocalRing, missing: Mapping[str, str]) -> Table:
@@ -477,7 +433,7 @@ def tell(ring: LocalRing, running: Sequence[NodePlan], seconds: float) -> None:
     """Print the running nodes, and the commands to use next."""
     output = console()
     folder = shown(ring.folder)
-    option = _option(ring.folder)
+    option = data_option(ring.folder)
     count = len(ring.nodes)
     nodes = "1 node is" if count == 1 else f"{count} nodes are"
     if len(running) == count:
@@ -520,7 +476,6 @@ def down(folder: Path, *, kill: bool, node: str | None, as_json: bool = False) -
         kill: with SIGKILL.
         node: as ``chosen`` takes it.
     """
-    output = console()
     try:
         ring = LocalRing.load(folder)
         numbers = (
@@ -531,25 +486,17 @@ def down(folder: Path, *, kill: bool, node: str | None, as_json: bool = False) -
             running = [one for one in meant if ring.pid(one) is not None]
             if not running and ring.plan.is_of_cores and any(is_running(ring.data(one)) for one in meant):
                 raise LayoutError(_of_cores(folder))
-            with output.status("stopping") if output.is_terminal else _Silent():
+            with console().status("stopping"):
                 left = ring.stop(running, kill=kill, timeout_s=DOWN_SECONDS_MAX)
     except LayoutError as error:
-        sys.stderr.write(f"ouro down: {error}\n")
-        return 2
+        return refuse(f"ouro down: {error}")
     if left:
         names = ", ".join(f"{ring.called(one, numbers)} (process {ring.pid(one)})" for one in left)
-        sys.stderr.write(
-            f"ouro down: after {DOWN_SECONDS_MAX:.0f} s these still run: {names}; end them with --kill\n"
+        return refuse(
+            f"ouro down: after {DOWN_SECONDS_MAX:.0f} s these still run: {names}; end them with --kill", 1
         )
-        return 1
-    if as_json:
-        stopped = {
-            "stopped": [one.name for one in running],
-            "ids": [numbers[one.name] or None for one in running],
-        }
-        sys.stdout.write(json.dumps(stopped) + "\n")
-        return 0
+    report = {"stopped": [one.name for one in running], "ids": [numbers[one.name] or None for one in running]}
     names = ", ".join(ring.called(one, numbers) for one in running)
-    how = "killed" if kill else "stopped"
-    say(f"{how} {names} in {shown(folder)}" if names else f"nothing ran in {shown(folder)}")
+    what = f"{'killed' if kill else 'stopped'} {names}" if names else "nothing ran"
+    say_result(report, f"{what} in {shown(folder)}", as_json=as_json)
     return 0
