@@ -13,7 +13,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb.errors import StoreDamaged
-from ourodb.ports import Random, Store
+from ourodb.ports import Random, Store, value_of
 from ourodb.storage.families import METADATA
 
 KEY = b"node/identity"
@@ -30,7 +30,6 @@ class Identity:
 
     Attributes:
         counter_incarnation: of this run of the node.
-        was_clean: the node's last run ended with a clean stop (or this is its first run).
         had_former_peers: nodes of release 1 may have been members when the node last ran.
         asked: the security that it required of its clients (``auth.demands``) when it last served them. Empty: it
             hasn't served any. None: the release that ran last didn't record it.
@@ -39,7 +38,6 @@ class Identity:
 
     host_id: UUID
     counter_incarnation: int
-    was_clean: bool
     had_former_peers: bool
     asked: str | None = None
     stop_note: bytes = b""
@@ -64,8 +62,8 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
     Raises:
         StoreDamaged: it can't be read.
     """
-    encoded = _read(store, KEY)
-    was_clean, mark = True, _read(store, CLEAN_KEY)
+    encoded = value_of(store, METADATA, KEY)
+    mark = value_of(store, METADATA, CLEAN_KEY)
     if encoded is None:
         host_id = UUID(bytes=random.bytes(16), version=4).bytes
         stored = _Stored(host_id, _tokens(random), 1, random.bytes(32), has_former_peers=False, asked="")
@@ -76,19 +74,12 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
             raise StoreDamaged(
                 f"this node's identity can't be read: {error}; restore the node from a snapshot"
             ) from error
-        was_clean = mark is not None
-        if not was_clean:
+        if mark is None:
             stored.counter_incarnation = _next(stored.counter_incarnation, now_s)
     store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)), (METADATA, CLEAN_KEY, None)))
     store.settle()
-    return Identity(
-        UUID(bytes=stored.host_id),
-        stored.counter_incarnation,
-        was_clean,
-        stored.has_former_peers,
-        stored.asked,
-        (mark or b"")[1:],
-    )
+    host, note = UUID(bytes=stored.host_id), (mark or b"")[1:]
+    return Identity(host, stored.counter_incarnation, stored.has_former_peers, stored.asked, note)
 
 
 def renew_counter_incarnation(store: Store, now_s: int) -> int:
@@ -154,7 +145,7 @@ def note_removed(store: Store, removed: Removed) -> None:
 
 def read_removed(store: Store) -> Removed | None:
     """What ``note_removed`` stored; None if it was never called."""
-    encoded = _read(store, REMOVED_KEY)
+    encoded = value_of(store, METADATA, REMOVED_KEY)
     return None if encoded is None else msgspec.msgpack.decode(encoded, type=Removed)
 
 
@@ -165,7 +156,7 @@ def mark_clean_stop(store: Store, note: bytes = b"") -> None:
 
 
 def _present(store: Store) -> _Stored:
-    encoded = _read(store, KEY)
+    encoded = value_of(store, METADATA, KEY)
     assert encoded is not None
     return msgspec.msgpack.decode(encoded, type=_Stored)
 
@@ -173,11 +164,6 @@ def _present(store: Store) -> _Stored:
 def _next(incarnation: int, now_s: int) -> int:
     """An incarnation that this store never had, even if it was restored from a snapshot."""
     return max(incarnation + 1, now_s)
-
-
-def _read(store: Store, key: bytes) -> bytes | None:
-    """The value, by a scan, which never answers LATER."""
-    return next((value for _, value in store.scan(METADATA, key, key + b"\x00")), None)
 
 
 def _tokens(random: Random) -> list[int]:
