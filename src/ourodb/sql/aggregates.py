@@ -29,7 +29,7 @@ from ourodb.sql.kinds import (
     kind,
     typed,
 )
-from ourodb.sql.rules import Context, rule
+from ourodb.sql.rules import rule
 
 _SPREADS: Final[dict[type[exp.Expr], str]] = {
     exp.Stddev: "stddev_samp",
@@ -179,7 +179,7 @@ _AGGREGATES: Final[dict[type[exp.Expr], Callable[[exp.Expr, exp.Expr], exp.Expr]
 
 
 @rule(exp.Window, exp.Filter, *_AGGREGATES)
-def _aggregate(_: Context, node: exp.Expr) -> exp.Expr:
+def _aggregate(node: exp.Expr) -> exp.Expr:
     """Translate a call together with its window and filter, at the outermost of them."""
     if isinstance(node.parent, exp.Window | exp.Filter) and node.parent.this is node:
         return node
@@ -189,7 +189,7 @@ def _aggregate(_: Context, node: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.Corr, exp.CovarPop, exp.CovarSamp)
-def _of_doubles(_: Context, node: exp.Binary) -> exp.Expr:
+def _of_doubles(node: exp.Binary) -> exp.Expr:
     made = type(node)(
         this=converted(node.this.copy(), DOUBLE), expression=converted(node.expression.copy(), DOUBLE)
     )
@@ -197,7 +197,7 @@ def _of_doubles(_: Context, node: exp.Binary) -> exp.Expr:
 
 
 @rule(exp.WithinGroup)
-def _within(_: Context, node: exp.WithinGroup) -> exp.Expr:
+def _within(node: exp.WithinGroup) -> exp.Expr:
     ordered = node.expression.expressions[0]
     if isinstance(node.this, exp.PercentileCont) and is_number(kind(ordered.this)):
         ordered.set("this", converted(ordered.this.copy(), DOUBLE))
@@ -206,7 +206,7 @@ def _within(_: Context, node: exp.WithinGroup) -> exp.Expr:
 
 
 @rule(exp.Ordered)
-def _ordered(_: Context, node: exp.Ordered) -> exp.Expr:
+def _ordered(node: exp.Ordered) -> exp.Expr:
     if kind(node.this) == STORED:
         raise with_nanoseconds(node.this)
     known = parts(node.this) if kind(node.this) == VARIED else None
@@ -216,7 +216,7 @@ def _ordered(_: Context, node: exp.Ordered) -> exp.Expr:
 
 
 @rule(exp.GroupConcat)
-def _joined(_: Context, node: exp.GroupConcat) -> exp.Expr:
+def _joined(node: exp.GroupConcat) -> exp.Expr:
     inner = node.this
     target = inner if isinstance(inner, exp.Order) else node
     target.set("this", text(target.this.copy()))
@@ -233,11 +233,11 @@ def _joined(_: Context, node: exp.GroupConcat) -> exp.Expr:
     exp.RegrSxy,
     exp.RegrSyy,
 )
-def _regression(_: Context, node: exp.Func) -> exp.Expr:
+def _regression(node: exp.Func) -> exp.Expr:
     values = [converted(value.copy(), DOUBLE) for value in (node.this, node.expression)]
     return call(type(node).sql_names()[0].lower(), *values, of=DOUBLE)
 
 
 @rule(exp.BitwiseAndAgg, exp.BitwiseOrAgg)
-def _bits(_: Context, node: exp.Func) -> exp.Expr:
+def _bits(node: exp.Func) -> exp.Expr:
     return typed(node, kind(node.this))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
@@ -62,6 +62,8 @@ Form = int | Scales | None
 """For decimals and varints: the one scale of all values, or ``Scales``. For durations and times: 0, or None if some
 have nanoseconds; durations then keep their CQL encoding, and times get nanosecond precision.
 """
+Forms = Mapping[tuple[str, str], Form]
+"""The form of each column of a statement, by (source name, column name), and of each marker, by ("", number)."""
 STORED: Final = "0x"
 """Prefix of durations that keep their CQL encoding."""
 _UNKNOWN: Final = 1

@@ -38,13 +38,13 @@ from ourodb.sql.kinds import (
     typed,
 )
 from ourodb.sql.patterns import written
-from ourodb.sql.rules import Context, rule
+from ourodb.sql.rules import rule
 
 # Casts
 
 
 @rule(exp.Cast)
-def _cast(_: Context, node: exp.Cast) -> exp.Expr:
+def _cast(node: exp.Cast) -> exp.Expr:
     value, type_ = node.this.copy(), node.to
     found, to = kind(value), kinds.of_sql(type_)
     limits = [int(each.name) for each in type_.expressions if isinstance(each, exp.DataTypeParam)]
@@ -119,7 +119,7 @@ def _digits(value: exp.Expr, found: Kind) -> exp.Expr:
 
 
 @rule(exp.Abs, exp.Ceil, exp.Floor, exp.Sign)
-def _whole(_: Context, node: exp.Func) -> exp.Expr:
+def _whole(node: exp.Func) -> exp.Expr:
     value, name = node.this.copy(), type(node).__name__.lower()
     found = kind(value)
     if isinstance(node, exp.Abs):
@@ -133,7 +133,7 @@ def _whole(_: Context, node: exp.Func) -> exp.Expr:
 
 
 @rule(exp.Round, exp.Trunc)
-def _rounded(_: Context, node: exp.Func) -> exp.Expr:
+def _rounded(node: exp.Func) -> exp.Expr:
     value, digits = node.this.copy(), node.args.get("decimals")
     found, name = kind(value), type(node).__name__.lower()
     if found in (DOUBLE, REAL, LITERAL, *WHOLE) and digits is None:
@@ -161,7 +161,7 @@ _BY_NUMERIC: Final[dict[type[exp.Expr], str]] = {exp.Sqrt: "sqrt", exp.Exp: "exp
 
 
 @rule(*_BY_NUMERIC)
-def _by_digits(_: Context, node: exp.Func) -> exp.Expr:
+def _by_digits(node: exp.Func) -> exp.Expr:
     value = node.this.copy()
     if is_numeric(kind(value)):
         return calculated(_BY_NUMERIC[type(node)], value)
@@ -169,7 +169,7 @@ def _by_digits(_: Context, node: exp.Func) -> exp.Expr:
 
 
 @rule(exp.Log)
-def _log(_: Context, node: exp.Log) -> exp.Expr:
+def _log(node: exp.Log) -> exp.Expr:
     if node.expression is not None:
         return calculated("log", node.this.copy(), node.expression.copy())
     if is_numeric(kind(node.this)):
@@ -178,7 +178,7 @@ def _log(_: Context, node: exp.Log) -> exp.Expr:
 
 
 @rule(exp.Pow)
-def _power(_: Context, node: exp.Pow) -> exp.Expr:
+def _power(node: exp.Pow) -> exp.Expr:
     left, right = node.this.copy(), node.expression.copy()
     if is_numeric(common((kind(left), kind(right)), compared=True)):
         return calculated("power", left, right)
@@ -204,7 +204,7 @@ def _power(_: Context, node: exp.Pow) -> exp.Expr:
     exp.Cot,
     exp.Radians,
 )
-def _by_processor(_: Context, node: exp.Func) -> exp.Expr:
+def _by_processor(node: exp.Func) -> exp.Expr:
     for name, value in list(node.args.items()):
         if isinstance(value, exp.Expr):
             node.set(name, converted(value.copy(), DOUBLE))
@@ -222,7 +222,7 @@ _NAMED: Final = {
 
 
 @rule(exp.Anonymous)
-def _anonymous(_: Context, node: exp.Anonymous) -> exp.Expr:
+def _anonymous(node: exp.Anonymous) -> exp.Expr:
     if node.name.lower() in ("gcd", "lcm"):
         return cast(node.copy(), common(map(kind, node.expressions)))
     if node.name.lower() == "to_char":
@@ -237,7 +237,7 @@ def _anonymous(_: Context, node: exp.Anonymous) -> exp.Expr:
 
 
 @rule(exp.ArraySize)
-def _size(_: Context, node: exp.ArraySize) -> exp.Expr:
+def _size(node: exp.ArraySize) -> exp.Expr:
     made = cast(call("len", node.this.copy(), of=BIGINT), INT)
     if node.expression is None:
         return made

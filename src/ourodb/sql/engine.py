@@ -18,7 +18,7 @@ from ourodb.bench.options import BenchError
 from ourodb.cql.types import CqlType, ListType, native
 from ourodb.errors import InvalidRequest, Overloaded, RequestError
 from ourodb.sql.answers import cql_type, encode_rows, encoder, outgoing
-from ourodb.sql.arrow import Relation, form_of, has_form
+from ourodb.sql.arrow import Forms, Relation, form_of, has_form
 from ourodb.sql.catalog import Catalog, read_catalog
 from ourodb.sql.cells import STRINGS, Cells
 from ourodb.sql.connections import RingConnections
@@ -29,7 +29,6 @@ from ourodb.sql.messages import Answer, NotUnderstood, Question, too_long
 from ourodb.sql.postgresql import install
 from ourodb.sql.reading import SOURCE, Statement, read
 from ourodb.sql.results import Head, Results, Rows
-from ourodb.sql.rules import Forms
 
 STATEMENTS_MAX: Final = 500
 """Compiled statements that are cached."""

@@ -9,8 +9,10 @@ from typing import Any, Final
 
 from sqlglot import exp
 
+from ourodb.cql.types import CqlType
 from ourodb.errors import InvalidRequest
 from ourodb.sql import kinds, texts
+from ourodb.sql.arrow import Forms
 from ourodb.sql.conversions import (
     aligned,
     bare,
@@ -53,20 +55,13 @@ from ourodb.sql.kinds import (
     scale,
     typed,
 )
-from ourodb.sql.rules import Context, rule
+from ourodb.sql.rules import rule
 
 # Values
 
 
-@rule(exp.Column)
-def _column(context: Context, node: exp.Column) -> exp.Expr:
-    if isinstance(node.this, exp.Star):
-        return node
-    return context.column(node)
-
-
 @rule(exp.Literal)
-def _literal(_: Context, node: exp.Literal) -> exp.Expr:
+def _literal(node: exp.Literal) -> exp.Expr:
     if isinstance(node.parent, exp.Interval | exp.DataTypeParam | exp.Limit | exp.Offset | exp.Fetch):
         return node
     if node.is_string:
@@ -78,11 +73,11 @@ def _literal(_: Context, node: exp.Literal) -> exp.Expr:
     return constant(format(Decimal(written), "f"))
 
 
-@rule(exp.Placeholder)
-def _placeholder(context: Context, node: exp.Placeholder) -> exp.Expr:
+def marker(markers: Sequence[CqlType], forms: Forms, node: exp.Placeholder) -> exp.Expr:
+    """Translate a marker, given the types of all."""
     number = int(node.name.removeprefix(kinds.MARKER))
     parameter = exp.Parameter(this=exp.Literal.number(number + 1))
-    type_ = context.markers[number]
+    type_, form = markers[number], forms.get(("", str(number)))
     if type_.parts and not isinstance(node.parent, exp.Cast):
         # It comes the way that columns come, so that it has their form. DuckDB wants each parameter to be used.
         row = exp.select("v").from_(exp.table_(f"{kinds.VALUES}{number}", quoted=True))
@@ -90,10 +85,10 @@ def _placeholder(context: Context, node: exp.Placeholder) -> exp.Expr:
         return call("coalesce", row.subquery(), of=OTHER)
     if type_.cql_name not in kinds.SQL_TYPES:
         return typed(parameter, OTHER)
-    found = kinds.of_cql(type_, context.forms.get(("", str(number))))
+    found = kinds.of_cql(type_, form)
     if found == VARIED:
         return numeric_of(cast(parameter, TEXT))
-    if found == TIME and context.forms.get(("", str(number))) is None:
+    if found == TIME and form is None:
         return in_nanoseconds(parameter)
     return cast(parameter, INTERVAL if found == STORED else found)
 
@@ -113,7 +108,7 @@ def _may_fail(node: exp.Expr) -> bool:
 
 
 @rule(exp.And, exp.Or)
-def _connected(_: Context, node: exp.Connector) -> exp.Expr:
+def _connected(node: exp.Connector) -> exp.Expr:
     """Short-circuit AND and OR, so that ``n <> 0 AND 1 / n > 0.5`` never divides by zero."""
     left, right = node.left, node.right
     if _may_fail(right) and left.find(exp.Query) is None:
@@ -124,23 +119,23 @@ def _connected(_: Context, node: exp.Connector) -> exp.Expr:
 
 
 @rule(exp.Null)
-def _null(_: Context, node: exp.Null) -> exp.Expr:
+def _null(node: exp.Null) -> exp.Expr:
     return typed(node, NULL)
 
 
 @rule(exp.Boolean, exp.Not, exp.Is, exp.Exists, exp.LogicalAnd, exp.LogicalOr, exp.StartsWith)
-def _boolean(_: Context, node: exp.Expr) -> exp.Expr:
+def _boolean(node: exp.Expr) -> exp.Expr:
     return typed(node, BOOLEAN)
 
 
 @rule(exp.Paren, exp.Alias, exp.Distinct, exp.Order, exp.IgnoreNulls, exp.RespectNulls)
-def _same(_: Context, node: exp.Expr) -> exp.Expr:
+def _same(node: exp.Expr) -> exp.Expr:
     inner = node.this if node.this is not None else (node.expressions or [None])[0]
     return typed(node, kind(inner))
 
 
 @rule(exp.Interval)
-def _interval(_: Context, node: exp.Interval) -> exp.Expr:
+def _interval(node: exp.Interval) -> exp.Expr:
     unit = node.args.get("unit")
     if not isinstance(node.this, exp.Literal):
         return typed(node, INTERVAL)
@@ -164,7 +159,7 @@ _OPERATIONS: Final = {exp.Add: "add", exp.Sub: "sub", exp.Mul: "mul", exp.Div: "
 
 
 @rule(*_OPERATIONS)
-def _arithmetic(context: Context, node: exp.Binary) -> exp.Expr:
+def _arithmetic(node: exp.Binary) -> exp.Expr:
     left, right = _resolved(node)
     found, other = kind(left), kind(right)
     if NULL in (found, other):
@@ -267,7 +262,7 @@ def _dated(node: exp.Binary, left: exp.Expr, right: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.Neg)
-def _negative(context: Context, node: exp.Neg) -> exp.Expr:
+def _negative(node: exp.Neg) -> exp.Expr:
     inner, found = node.this, kind(node.this)
     if found == VARIED:
         known = parts(inner)
@@ -284,7 +279,7 @@ def _negative(context: Context, node: exp.Neg) -> exp.Expr:
 
 
 @rule(*kinds.COMPARISONS)
-def _comparison(_: Context, node: exp.Binary) -> exp.Expr:
+def _comparison(node: exp.Binary) -> exp.Expr:
     if isinstance(node.right, exp.Any | exp.All):
         values = bare(node.right.this)
         if kind(node.left) == TIME and isinstance(values, exp.Cast):
@@ -318,7 +313,7 @@ def _listed(value: Any) -> list[exp.Expr]:
 
 
 @rule(exp.Group)
-def _group(_: Context, node: exp.Group) -> exp.Expr:
+def _group(node: exp.Group) -> exp.Expr:
     for each in node.expressions:
         if kind(each) == STORED:
             raise with_nanoseconds(each)
@@ -326,20 +321,20 @@ def _group(_: Context, node: exp.Group) -> exp.Expr:
 
 
 @rule(exp.Between)
-def _between(_: Context, node: exp.Between) -> exp.Expr:
+def _between(node: exp.Between) -> exp.Expr:
     align(node, "this", "low", "high")
     return typed(node, BOOLEAN)
 
 
 @rule(exp.In)
-def _in(_: Context, node: exp.In) -> exp.Expr:
+def _in(node: exp.In) -> exp.Expr:
     if node.expressions:
         align(node, "this", "expressions")
     return typed(node, BOOLEAN)
 
 
 @rule(exp.Coalesce, exp.Greatest, exp.Least)
-def _choice(_: Context, node: exp.Expr) -> exp.Expr:
+def _choice(node: exp.Expr) -> exp.Expr:
     values = [node.this.copy(), *[each.copy() for each in node.expressions]]
     made, found = aligned(values)
     known = all_parts(values) if found == VARIED and isinstance(node, exp.Coalesce) else None
@@ -363,7 +358,7 @@ def _choice(_: Context, node: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.Nullif)
-def _nullif(_: Context, node: exp.Nullif) -> exp.Expr:
+def _nullif(node: exp.Nullif) -> exp.Expr:
     value = node.this.copy()
     pair = comparable([value.copy(), node.expression.copy()])
     test = exp.EQ(this=pair[0], expression=pair[1])
@@ -371,7 +366,7 @@ def _nullif(_: Context, node: exp.Nullif) -> exp.Expr:
 
 
 @rule(exp.Case)
-def _case(_: Context, node: exp.Case) -> exp.Expr:
+def _case(node: exp.Case) -> exp.Expr:
     branches = node.args["ifs"]
     if node.this is not None:
         value = node.this

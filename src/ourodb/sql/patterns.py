@@ -22,18 +22,18 @@ from ourodb.sql.kinds import (
     kind,
     typed,
 )
-from ourodb.sql.rules import Context, rule
+from ourodb.sql.rules import rule
 
 
 @rule(exp.RegexpLike, exp.RegexpILike)
-def _matches(_: Context, node: exp.Func) -> exp.Expr:
+def _matches(node: exp.Func) -> exp.Expr:
     # A dot is any character there, the end of a line too.
     options = "si" if isinstance(node, exp.RegexpILike) else "s"
     return call("regexp_matches", text(node.this.copy()), text(node.expression.copy()), options, of=BOOLEAN)
 
 
 @rule(exp.RegexpReplace)
-def _replaced(_: Context, node: exp.RegexpReplace) -> exp.Expr:
+def _replaced(node: exp.RegexpReplace) -> exp.Expr:
     by, options = bare(node.args["replacement"]), node.args.get("modifiers")
     if node.args.get("position") is not None or (
         options is not None and not isinstance(options, exp.Literal)
@@ -68,11 +68,11 @@ def written(node: exp.Anonymous) -> exp.Expr:
 
 
 @rule(exp.Grouping)
-def _grouping(_: Context, node: exp.Grouping) -> exp.Expr:
+def _grouping(node: exp.Grouping) -> exp.Expr:
     return cast(node.copy(), INT)
 
 
 @rule(exp.Explode)
-def _exploded(_: Context, node: exp.Explode) -> exp.Expr:
+def _exploded(node: exp.Explode) -> exp.Expr:
     found = {kind(each) for each in node.this.expressions} if isinstance(node.this, exp.Array) else set()
     return typed(node, found.pop() if len(found) == 1 and found != {LITERAL} else OTHER)

@@ -8,6 +8,7 @@ are Python functions (``numeric``, ``texts``), which ``install`` registers.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from sqlglot import exp
@@ -26,7 +27,7 @@ from ourodb.sql import (
     texts,
     textual,
 )
-from ourodb.sql.arrow import SCALE, VALUE, Scales
+from ourodb.sql.arrow import SCALE, VALUE, Forms, Scales
 from ourodb.sql.conversions import converted, text
 from ourodb.sql.decimals import assembled, numeric_of, without_parts
 from ourodb.sql.kinds import (
@@ -45,7 +46,7 @@ from ourodb.sql.kinds import (
     kind,
     typed,
 )
-from ourodb.sql.rules import RULES, Context, Forms
+from ourodb.sql.rules import RULES, Rule
 
 # Names that DuckDB learns
 
@@ -164,7 +165,12 @@ class _Translation:
         is_exact: bool,
     ) -> None:
         self._tables = tables
-        self._context = Context(markers, forms, self.column)
+        self._forms = forms
+        self._rules: dict[type[exp.Expr], Rule] = {
+            **RULES,
+            exp.Column: self._column,
+            exp.Placeholder: partial(operators.marker, markers, forms),
+        }
         self._is_exact = is_exact
         self._selected: dict[int, dict[str, Kind]] = {}
         self._averages: dict[int, set[str]] = {}
@@ -181,8 +187,8 @@ class _Translation:
                     columns = self._selected.get(id(node.unnest()), {})
                     typed(node, next(iter(columns.values()), OTHER))
                     continue
-                translate, is_average = RULES.get(type(node)), _is_average(node)
-                made = node if translate is None else translate(self._context, node)
+                translate, is_average = self._rules.get(type(node)), _is_average(node)
+                made = node if translate is None else translate(node)
                 if is_average and (is_numeric(kind(made)) or kind(made) == OTHER):
                     made.meta[AVERAGE] = True
                 if self._is_exact and is_numeric(kind(made)) and not isinstance(made, _AROUND):
@@ -207,8 +213,10 @@ class _Translation:
                 each.alias_or_name for each in query.selects if AVERAGE in each.unalias().meta
             }
 
-    def column(self, column: exp.Column) -> exp.Expr:
+    def _column(self, column: exp.Column) -> exp.Expr:
         """A value of a table or of a subquery."""
+        if isinstance(column.this, exp.Star):
+            return column
         scope = self._scope
         while scope is not None and column.table not in scope.sources:
             scope = scope.parent
@@ -217,7 +225,7 @@ class _Translation:
             type_ = self._tables.get(source.name, {}).get(column.name)
             if type_ is None:
                 return typed(column, OTHER)
-            form = self._context.forms.get((source.name, column.name))
+            form = self._forms.get((source.name, column.name))
             found = kinds.of_cql(type_, form)
             if isinstance(form, Scales):
                 return _varied(column, form)

@@ -23,7 +23,7 @@ from ourodb.sql.kinds import (
     kind,
     typed,
 )
-from ourodb.sql.rules import Context, rule
+from ourodb.sql.rules import rule
 
 _PARTS: Final = {
     **dict.fromkeys(
@@ -37,7 +37,7 @@ _PARTS: Final = {
 
 
 @rule(exp.Extract)
-def _extract(_: Context, node: exp.Extract) -> exp.Expr:
+def _extract(node: exp.Extract) -> exp.Expr:
     part, value = node.this.name.lower(), node.expression.copy()
     found = kind(value)
     if found == STORED:
@@ -73,7 +73,7 @@ def _extract(_: Context, node: exp.Extract) -> exp.Expr:
 
 
 @rule(exp.TimestampTrunc, exp.DateTrunc)
-def _truncated(_: Context, node: exp.Expr) -> exp.Expr:
+def _truncated(node: exp.Expr) -> exp.Expr:
     value = node.this.copy()
     found = kind(value)
     if found == DATE:
@@ -91,30 +91,30 @@ _MOMENT: Final = "moment"
 
 
 @rule(exp.CurrentTimestamp, exp.Localtimestamp)
-def _now(_: Context, __: exp.Expr) -> exp.Expr:
+def _now(_: exp.Expr) -> exp.Expr:
     made = call("timezone", "UTC", call("now", of=OTHER), of=TIMESTAMP)
     made.meta[_MOMENT] = True
     return made
 
 
 @rule(exp.CurrentDate)
-def _today(context: Context, node: exp.Expr) -> exp.Expr:
-    return cast(_now(context, node), DATE)
+def _today(node: exp.Expr) -> exp.Expr:
+    return cast(_now(node), DATE)
 
 
 @rule(exp.DateFromParts)
-def _date_of_parts(_: Context, node: exp.DateFromParts) -> exp.Expr:
+def _date_of_parts(node: exp.DateFromParts) -> exp.Expr:
     return call("make_date", *[node.args[part].copy() for part in ("year", "month", "day")], of=DATE)
 
 
 @rule(exp.UnixToTime)
-def _of_seconds(_: Context, node: exp.UnixToTime) -> exp.Expr:
+def _of_seconds(node: exp.UnixToTime) -> exp.Expr:
     seconds = converted(node.this.copy(), DOUBLE)
     return call("timezone", "UTC", call("to_timestamp", cast(seconds, DOUBLE), of=OTHER), of=TIMESTAMP)
 
 
 @rule(exp.AtTimeZone)
-def _at_time_zone(_: Context, node: exp.AtTimeZone) -> exp.Expr:
+def _at_time_zone(node: exp.AtTimeZone) -> exp.Expr:
     """Convert an instant to a zone's local time, or a ``timestamp '…'`` literal in that zone to an instant."""
     value, zone = bare(node.this), node.args["zone"].copy()
     is_moment = value.find(exp.Column) is not None or _MOMENT in value.meta

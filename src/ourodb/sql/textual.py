@@ -23,11 +23,11 @@ from ourodb.sql.kinds import (
     kind,
     typed,
 )
-from ourodb.sql.rules import Context, rule
+from ourodb.sql.rules import rule
 
 
 @rule(exp.DPipe)
-def _piped(_: Context, node: exp.DPipe) -> exp.Expr:
+def _piped(node: exp.DPipe) -> exp.Expr:
     left, right = node.left.copy(), node.right.copy()
     if {kind(left), kind(right)} == {BYTES, LITERAL}:
         left, right = converted(left, BYTES), converted(right, BYTES)
@@ -40,7 +40,7 @@ def _piped(_: Context, node: exp.DPipe) -> exp.Expr:
 
 
 @rule(exp.Concat, exp.ConcatWs)
-def _concatenated(_: Context, node: exp.Expr) -> exp.Expr:
+def _concatenated(node: exp.Expr) -> exp.Expr:
     def written(value: exp.Expr) -> exp.Expr:
         if kind(value) != BOOLEAN:
             return text(value)
@@ -52,18 +52,18 @@ def _concatenated(_: Context, node: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.Length)
-def _length(_: Context, node: exp.Length) -> exp.Expr:
+def _length(node: exp.Length) -> exp.Expr:
     name = "octet_length" if kind(node.this) == BYTES else "length"
     return cast(call(name, node.this.copy(), of=BIGINT), INT)
 
 
 @rule(exp.StrPosition, exp.Unicode, exp.Ascii)
-def _int(_: Context, node: exp.Expr) -> exp.Expr:
+def _int(node: exp.Expr) -> exp.Expr:
     return cast(node.copy(), INT)
 
 
 @rule(exp.Like, exp.ILike)
-def _like(_: Context, node: exp.Binary) -> exp.Expr:
+def _like(node: exp.Binary) -> exp.Expr:
     pattern = node.expression
     if isinstance(node.parent, exp.Escape) or (
         isinstance(pattern, exp.Any | exp.All)
@@ -74,7 +74,7 @@ def _like(_: Context, node: exp.Binary) -> exp.Expr:
 
 
 @rule(exp.Escape)
-def _escape(_: Context, node: exp.Escape) -> exp.Expr:
+def _escape(node: exp.Escape) -> exp.Expr:
     escape = node.expression
     if isinstance(node.this, exp.SimilarTo):
         return _similar_to(node.this, escape.copy())
@@ -84,7 +84,7 @@ def _escape(_: Context, node: exp.Escape) -> exp.Expr:
 
 
 @rule(exp.SimilarTo)
-def _similar(_: Context, node: exp.SimilarTo) -> exp.Expr:
+def _similar(node: exp.SimilarTo) -> exp.Expr:
     return node if isinstance(node.parent, exp.Escape) else _similar_to(node, exp.Literal.string("\\"))
 
 
@@ -95,7 +95,7 @@ def _similar_to(node: exp.Expr, escape: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.Substring)
-def _substring(_: Context, node: exp.Substring) -> exp.Expr:
+def _substring(node: exp.Substring) -> exp.Expr:
     value, start, length = node.this.copy(), node.args.get("start"), node.args.get("length")
     if start is None or not is_number(kind(start)):
         return node if start is None else _matched(value, start.copy())
@@ -123,19 +123,19 @@ def _matched(value: exp.Expr, pattern: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.SplitPart)
-def _split(_: Context, node: exp.SplitPart) -> exp.Expr:
+def _split(node: exp.SplitPart) -> exp.Expr:
     test = exp.EQ(this=node.args["part_index"].copy(), expression=exp.Literal.number(0))
     return refused(test, "field position must not be zero", typed(node.copy(), TEXT))
 
 
 @rule(exp.Chr)
-def _character(_: Context, node: exp.Chr) -> exp.Expr:
+def _character(node: exp.Chr) -> exp.Expr:
     test = exp.EQ(this=node.expressions[0].copy(), expression=exp.Literal.number(0))
     return refused(test, "null character not permitted", typed(node.copy(), TEXT))
 
 
 @rule(exp.Hex)
-def _hexadecimal(_: Context, node: exp.Hex) -> exp.Expr:
+def _hexadecimal(node: exp.Hex) -> exp.Expr:
     value = node.this.copy()
     if kind(value) in WHOLE and kind(value) != BIGINT:
         # Of a negative int 32 bits are shown.
@@ -146,12 +146,12 @@ def _hexadecimal(_: Context, node: exp.Hex) -> exp.Expr:
 
 @rule(exp.Upper, exp.Lower, exp.Initcap, exp.Pad, exp.Repeat, exp.Replace, exp.Reverse, exp.Left, exp.Right)
 @rule(exp.Trim, exp.Translate, exp.MD5, exp.ByteString, exp.RawString, exp.UnicodeString)
-def _text(_: Context, node: exp.Expr) -> exp.Expr:
+def _text(node: exp.Expr) -> exp.Expr:
     return typed(node, TEXT)
 
 
 @rule(exp.Overlay)
-def _overlaid(_: Context, node: exp.Overlay) -> exp.Expr:
+def _overlaid(node: exp.Overlay) -> exp.Expr:
     value, by, start = text(node.this.copy()), text(node.expression.copy()), node.args["from_"]
     length = node.args.get("for_") or call("length", by.copy(), of=BIGINT)
     before = exp.Sub(this=exp.Paren(this=start.copy()), expression=exp.Literal.number(1))
@@ -166,7 +166,7 @@ def _overlaid(_: Context, node: exp.Overlay) -> exp.Expr:
 
 
 @rule(exp.Collate)
-def _collated(_: Context, node: exp.Collate) -> exp.Expr:
+def _collated(node: exp.Collate) -> exp.Expr:
     """All texts have the order of their bytes."""
     if node.expression.name.lower() not in ("c", "posix", "ucs_basic"):
         raise InvalidRequest(
@@ -176,12 +176,12 @@ def _collated(_: Context, node: exp.Collate) -> exp.Expr:
 
 
 @rule(exp.ArrayToString)
-def _array_to_string(_: Context, node: exp.ArrayToString) -> exp.Expr:
+def _array_to_string(node: exp.ArrayToString) -> exp.Expr:
     return call("array_written", node.this.copy(), node.expression.copy(), of=TEXT)
 
 
 @rule(exp.Encode, exp.Decode)
-def _encoded(_: Context, node: exp.Func) -> exp.Expr:
+def _encoded(node: exp.Func) -> exp.Expr:
     """Bytes as a text, and back."""
     value, form = node.this.copy(), node.args["charset"].name.lower()
     if form not in ("hex", "base64"):
