@@ -52,10 +52,7 @@ def _with_call(node: exp.Expr, made: exp.Expr) -> exp.Expr:
     if not isinstance(node, exp.Window | exp.Filter):
         return made
     node = node.copy()
-    inner = node
-    while isinstance(inner.this, exp.Window | exp.Filter):
-        inner = inner.this
-    inner.set("this", made)
+    _call_of(node).replace(made)
     return typed(node, kind(made))
 
 
@@ -66,20 +63,14 @@ def _doubles(argument: exp.Expr) -> exp.Expr:
     return converted(argument, DOUBLE)
 
 
-def _values(argument: exp.Expr) -> exp.Expr:
-    """Collect all of an aggregate's input values as a list of texts."""
-    if isinstance(argument, exp.Distinct):
-        listed = call("list", argument.copy(), of=OTHER)
-        return exp.Cast(this=listed, to=exp.DataType.build("VARCHAR[]", dialect="duckdb"))
-    return call("list", text(argument), of=OTHER)
-
-
 def _of_all(node: exp.Expr, name: str, argument: exp.Expr) -> exp.Expr:
-    values = _values(argument)
-    if isinstance(values, exp.Cast):
-        values.set("this", _with_call(node, values.this))
+    """Compute an aggregate with ``numeric``, from all of its input values as a list of texts."""
+    values: exp.Expr
+    if isinstance(argument, exp.Distinct):
+        listed = _with_call(node, call("list", argument.copy(), of=OTHER))
+        values = exp.Cast(this=listed, to=exp.DataType.build("VARCHAR[]", dialect="duckdb"))
     else:
-        values = _with_call(node, values)
+        values = _with_call(node, call("list", text(argument), of=OTHER))
     return numeric_of(call(f"numeric_{name}", values, of=TEXT))
 
 
@@ -188,14 +179,6 @@ def _aggregate(node: exp.Expr) -> exp.Expr:
     return typed(node, kind(inner)) if translate is None else translate(node, inner)
 
 
-@rule(exp.Corr, exp.CovarPop, exp.CovarSamp)
-def _of_doubles(node: exp.Binary) -> exp.Expr:
-    made = type(node)(
-        this=converted(node.this.copy(), DOUBLE), expression=converted(node.expression.copy(), DOUBLE)
-    )
-    return typed(made, DOUBLE)
-
-
 @rule(exp.WithinGroup)
 def _within(node: exp.WithinGroup) -> exp.Expr:
     ordered = node.expression.expressions[0]
@@ -224,6 +207,9 @@ def _joined(node: exp.GroupConcat) -> exp.Expr:
 
 
 @rule(
+    exp.Corr,
+    exp.CovarPop,
+    exp.CovarSamp,
     exp.RegrSlope,
     exp.RegrIntercept,
     exp.RegrR2,
@@ -233,11 +219,6 @@ def _joined(node: exp.GroupConcat) -> exp.Expr:
     exp.RegrSxy,
     exp.RegrSyy,
 )
-def _regression(node: exp.Func) -> exp.Expr:
+def _of_pairs(node: exp.Func) -> exp.Expr:
     values = [converted(value.copy(), DOUBLE) for value in (node.this, node.expression)]
     return call(type(node).sql_names()[0].lower(), *values, of=DOUBLE)
-
-
-@rule(exp.BitwiseAndAgg, exp.BitwiseOrAgg)
-def _bits(node: exp.Func) -> exp.Expr:
-    return typed(node, kind(node.this))

@@ -129,6 +129,7 @@ def _boolean(node: exp.Expr) -> exp.Expr:
 
 
 @rule(exp.Paren, exp.Alias, exp.Distinct, exp.Order, exp.IgnoreNulls, exp.RespectNulls)
+@rule(exp.BitwiseAndAgg, exp.BitwiseOrAgg)
 def _same(node: exp.Expr) -> exp.Expr:
     inner = node.this if node.this is not None else (node.expressions or [None])[0]
     return typed(node, kind(inner))

@@ -10,7 +10,6 @@ from ourodb.sql.kinds import (
     BIGINT,
     BOOLEAN,
     DATE,
-    INT,
     LITERAL,
     NULL,
     OTHER,
@@ -65,11 +64,6 @@ def written(node: exp.Anonymous) -> exp.Expr:
     if is_number(found) or found == NULL:
         return call("number_text", text(value), template, of=TEXT)
     raise InvalidRequest(f"to_char doesn't write values of type {found.name}")
-
-
-@rule(exp.Grouping)
-def _grouping(node: exp.Grouping) -> exp.Expr:
-    return cast(node.copy(), INT)
 
 
 @rule(exp.Explode)

@@ -57,7 +57,7 @@ def _length(node: exp.Length) -> exp.Expr:
     return cast(call(name, node.this.copy(), of=BIGINT), INT)
 
 
-@rule(exp.StrPosition, exp.Unicode, exp.Ascii)
+@rule(exp.StrPosition, exp.Unicode, exp.Ascii, exp.Grouping)
 def _int(node: exp.Expr) -> exp.Expr:
     return cast(node.copy(), INT)
 
