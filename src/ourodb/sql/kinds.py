@@ -92,26 +92,6 @@ _DUCKDB: Final = {
     "int": "INTEGER",
 }
 
-_OF_CQL: Final = {
-    "tinyint": SMALLINT,
-    "smallint": SMALLINT,
-    "int": INT,
-    "bigint": BIGINT,
-    "counter": BIGINT,
-    "float": REAL,
-    "double": DOUBLE,
-    "boolean": BOOLEAN,
-    "text": TEXT,
-    "ascii": TEXT,
-    "inet": TEXT,
-    "uuid": UUID,
-    "timeuuid": UUID,
-    "date": DATE,
-    "time": TIME,
-    "timestamp": TIMESTAMP,
-    "blob": BYTES,
-}
-
 _T: Final = exp.DataType.Type
 _OF_SQL: Final = {
     _T.TINYINT: SMALLINT,
@@ -132,6 +112,9 @@ _OF_SQL: Final = {
     _T.INTERVAL: INTERVAL,
     _T.UUID: UUID,
     _T.VARBINARY: BYTES,
+}
+_OF_CQL: Final = {
+    cql: _OF_SQL[exp.DataType.build(sql, dialect=DIALECT).this] for cql, sql in SQL_TYPES.items()
 }
 
 
