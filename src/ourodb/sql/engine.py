@@ -6,9 +6,9 @@ import re
 import shutil
 import threading
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -167,7 +167,7 @@ class Engine:
         self._connections = RingConnections(address, password)
         self._lock = threading.Lock()
         self._catalog: tuple[int, Catalog] = (-1, {})
-        self._statements: OrderedDict[tuple[str, str, int], tuple[Statement, Columns]] = OrderedDict()
+        self._statements = lru_cache(STATEMENTS_MAX)(self._compile)
         self._results = Results(Path(folder, RESULTS) if folder else None, self._fetched_max // RESULTS_PARTS)
         settings = {**_SETTINGS, "memory_limit": f"{memory_mb}MB"}
         if folder:
@@ -288,23 +288,15 @@ class Engine:
     # Statements
 
     def _compiled(self, question: Question) -> tuple[Statement, Columns]:
-        named = question.text, question.keyspace, question.epoch
-        with self._lock:
-            found = self._statements.get(named)
-            if found is not None:
-                self._statements.move_to_end(named)
-                return found
-        catalog = self._known(question.epoch)
+        return self._statements(question.text, question.keyspace, question.epoch)
+
+    def _compile(self, text: str, keyspace: str, epoch: int) -> tuple[Statement, Columns]:
+        catalog = self._known(epoch)
         try:
-            statement = read(question.text, question.keyspace, catalog)
-            columns = _EXPLAINED if statement.explains else self._columns(statement)
+            statement = read(text, keyspace, catalog)
+            return statement, _EXPLAINED if statement.explains else self._columns(statement)
         except RequestError as error:
             raise NotUnderstood(error) from None
-        with self._lock:
-            self._statements[named] = statement, columns
-            if len(self._statements) > STATEMENTS_MAX:
-                self._statements.popitem(last=False)
-        return statement, columns
 
     def _columns(self, statement: Statement) -> Columns:
         """Return the result's columns, found by describing the query over empty tables."""
