@@ -117,14 +117,9 @@ class Task:
             if self._connection is not None and (self.is_over or self.makes_way):
                 self._connection.interrupt()
 
-    def run(self, connection: Any, sql: str, values: Sequence[Any]) -> None:
-        """Start a query; DuckDB computes its rows as they are fetched. Raises as ``check``, and DuckDB's errors."""
-        self.check()
-        connection.execute(sql, list(values))
-
     @contextmanager
     def interrupting(self, connection: Any) -> Iterator[None]:
-        """Let ``look`` interrupt this connection during the block. Raises as ``run``."""
+        """Let ``look`` interrupt this connection during the block. Raises as ``check``, and DuckDB's errors."""
         self._connection = connection
         try:
             yield
@@ -347,20 +342,24 @@ def _forms(relations: Sequence[Relation], statement: Statement, bound: Sequence[
 
 
 def _run(
-    task: Task, connection: Any, statement: Statement, columns: Columns, forms: Forms, values: Sequence[Any]
+    task: Task, connection: Any, statement: Statement, columns: Columns, forms: Forms, values: list[Any]
 ) -> None:
-    """Run the query in DuckDB; if its decimals overflow, retry with exact arithmetic. Raises as ``Task.run``."""
+    """Start the query; DuckDB computes its rows as they are fetched. If decimals overflow, retry with exact arithmetic.
 
-    def text(*, is_exact: bool = False) -> str:
-        made = statement.meaning.sql(forms, is_exact=is_exact)
-        return made if statement.explains else outgoing(made, columns)
+    Raises as ``Task.check``, and DuckDB's errors.
+    """
+
+    def start(*, is_exact: bool) -> None:
+        text = statement.meaning.sql(forms, is_exact=is_exact)
+        task.check()
+        connection.execute(text if statement.explains else outgoing(text, columns), values)
 
     try:
-        task.run(connection, text(), values)
+        start(is_exact=False)
     except (duckdb.OutOfRangeException, duckdb.ConversionException) as error:
         if "DECIMAL" not in str(error) and "INT128" not in str(error):
             raise
-        task.run(connection, text(is_exact=True), values)
+        start(is_exact=True)
 
 
 def _in_order(statement: Statement, question: Question) -> Sequence[bytes | None]:
