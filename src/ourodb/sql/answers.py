@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType, parse_type
 from ourodb.cql.types.base import quote_string
+from ourodb.cql.types.civil import DATE_EPOCH
 from ourodb.cql.types.vector import VectorType
 from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest
@@ -44,7 +45,6 @@ _TYPES: Final = {
     '"NULL"': "text",
     "NULL": "text",
 }
-_DATE_OFFSET: Final = 1 << 31
 
 Encode = Callable[[Any], bytes]
 
@@ -109,7 +109,7 @@ def encoder(type_: CqlType) -> Encode:
     if name == "timestamp":
         return lambda value: type_.encode(value // 1000)
     if name == "date":
-        return lambda value: type_.encode(value + _DATE_OFFSET)
+        return lambda value: type_.encode(value + DATE_EPOCH)
     if name == "duration":
         return lambda value: _duration(type_, value)
     if name == "inet":

@@ -19,9 +19,11 @@ import numpy as np
 from nanoarrow.c_array_stream import CArrayStream
 
 from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType
+from ourodb.cql.types.civil import DATE_EPOCH
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import InvalidRequest
 from ourodb.sql.cells import STRINGS, WHOLE, Cells, Flags
+from ourodb.sql.kinds import DIGITS_MAX
 
 _FIXED: Final[dict[str, Callable[[], Any]]] = {
     "tinyint": nanoarrow.int8,
@@ -38,10 +40,6 @@ _FIXED: Final[dict[str, Callable[[], Any]]] = {
 """The Arrow types of numbers of one size."""
 _ENCODINGS: Final = {**WHOLE, "float": ">u4", "double": ">u8", "uuid": "V16", "timeuuid": "V16"}
 """How numpy reads the cells of one size; it leaves the bits of floats alone."""
-_FIRST_DAY: Final = np.uint32(1 << 31)
-"""1970-01-01 in CQL."""
-
-_DIGITS_MAX: Final = 38
 
 
 class Scales(NamedTuple):
@@ -84,7 +82,7 @@ def arrow_type(type_: CqlType, form: Form = _UNKNOWN) -> Any:
     if name == "boolean":
         return nanoarrow.bool_()
     if isinstance(form, Scales) and not form.is_text and name == "decimal":
-        value = nanoarrow.decimal128(_DIGITS_MAX, form.scales[-1])
+        value = nanoarrow.decimal128(DIGITS_MAX, form.scales[-1])
         return nanoarrow.struct({VALUE: value, SCALE: nanoarrow.int32()})
     if name in ("text", "ascii", "inet") or (
         name in ("decimal", "varint", "duration") and not isinstance(form, int)
@@ -93,9 +91,9 @@ def arrow_type(type_: CqlType, form: Form = _UNKNOWN) -> Any:
     if name in ("uuid", "timeuuid"):
         return nanoarrow.extension_type(nanoarrow.fixed_size_binary(16), "arrow.uuid", b"")
     if name == "varint":
-        return nanoarrow.decimal128(_DIGITS_MAX, 0)
+        return nanoarrow.decimal128(DIGITS_MAX, 0)
     if name == "decimal":
-        return nanoarrow.decimal128(_DIGITS_MAX, form)
+        return nanoarrow.decimal128(DIGITS_MAX, form)
     if name == "duration":
         return nanoarrow.interval_month_day_nano()
     if isinstance(type_, ListType | SetType | VectorType):
@@ -154,7 +152,7 @@ def _form_of_decimals(pages: Sequence[Cells], name: str) -> Form:
     if not found:
         return _UNKNOWN
     scales = tuple(sorted(found))
-    if before_point + scales[-1] >= _DIGITS_MAX:
+    if before_point + scales[-1] >= DIGITS_MAX:
         return Scales(scales, is_text=True)
     return scales[0] if len(scales) == 1 else Scales(scales, is_text=False)
 
@@ -163,7 +161,7 @@ def _scales(type_: CqlType, cell: bytes, name: str) -> Iterator[int]:
     """Yield the scales of the decimals inside a value."""
     if type_.cql_name == "decimal":
         scale = int.from_bytes(cell[:4], "big", signed=True)
-        if scale > _DIGITS_MAX:
+        if scale > DIGITS_MAX:
             raise _too_long(name)
         yield max(scale, 0)
     elif type_.cql_name == "duration":
@@ -204,7 +202,7 @@ def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> An
     if kind in _ENCODINGS:
         numbers = cells.fixed(_ENCODINGS[kind])
         if kind == "date":
-            numbers ^= _FIRST_DAY
+            numbers ^= np.uint32(DATE_EPOCH)
         elif kind == "time" and form is not None:
             numbers //= 1000
         return of(numbers.tobytes())
@@ -212,7 +210,7 @@ def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> An
         return of(_bits(cells.fixed("u1") != 0))
     if kind == "decimal" and isinstance(form, Scales) and not form.is_text:
         digits = form.scales[-1]
-        values = of(_numbers(cells, kind, digits, name), made=nanoarrow.decimal128(_DIGITS_MAX, digits))
+        values = of(_numbers(cells, kind, digits, name), made=nanoarrow.decimal128(DIGITS_MAX, digits))
         scales = of(np.maximum(cells.scales(), 0).astype(np.int32).tobytes(), made=nanoarrow.int32())
         return of(children=[values, scales])
     if kind in ("varint", "decimal") and isinstance(form, int):
@@ -279,7 +277,7 @@ def _number(cell: bytes | None, kind: str, scale: int, name: str) -> bytes:
     value = int.from_bytes(cell if kind == "varint" else cell[4:], "big", signed=True)
     if kind == "decimal":
         value *= 10 ** (scale - int.from_bytes(cell[:4], "big", signed=True))
-    if abs(value) >= 10**_DIGITS_MAX:
+    if abs(value) >= 10**DIGITS_MAX:
         raise _too_long(name)
     return value.to_bytes(16, sys.byteorder, signed=True)
 
@@ -292,7 +290,7 @@ def _written(type_: CqlType, cell: bytes, name: str) -> bytes:
     return format(value, "f").encode()
 
 
-def _too_long(name: str, digits: int = _DIGITS_MAX) -> InvalidRequest:
+def _too_long(name: str, digits: int = DIGITS_MAX) -> InvalidRequest:
     return InvalidRequest(f"Column {name} has a number of more than {digits} digits, which joins don't take")
 
 
@@ -311,7 +309,6 @@ class Relation:
         self._columns = columns
         self._pages: list[list[Any]] = []
         """Each page's columns: an Arrow array, or the raw cells if the form isn't known yet."""
-        self._sizes: list[int] = []
         self._has_form = [has_form(type_) for type_ in columns.values()]
         self._made: tuple[Any, list[Any]] | None = None
         self._forms: dict[str, Form] = {}
@@ -330,7 +327,6 @@ class Relation:
                 )
             ]
         )
-        self._sizes.append(count)
         self.rows += count
 
     def forms(self) -> dict[str, Form]:
@@ -345,11 +341,11 @@ class Relation:
         made = {name: arrow_type(type_, forms.get(name, _UNKNOWN)) for name, type_ in self._columns.items()}
         schema = nanoarrow.c_schema(nanoarrow.struct(made))
         batches = []
-        for page, count in zip(self._pages, self._sizes, strict=True):
+        for page in self._pages:
             for place, (name, type_) in enumerate(self._columns.items()):
                 if self._has_form[place]:
                     page[place] = column(type_, page[place], name, forms[name])
-            batches.append(nanoarrow.c_array_from_buffers(schema, count, [None], children=page))
+            batches.append(nanoarrow.c_array_from_buffers(schema, len(page[0]), [None], children=page))
         self._pages = []
         self._made = schema, batches
         return forms

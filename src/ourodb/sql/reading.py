@@ -132,18 +132,9 @@ def read(text: str, keyspace: str, catalog: Catalog) -> Statement:
     _rename(tree, sources)
     of_markers = [type_ for _, type_ in markers] + [type_ for type_, _ in constants]
     composed = composed_markers(tree, of_markers)
-    meaning = Meaning(
-        tree,
-        {
-            f"{SOURCE}{number}": {
-                source.spelled.get(column, column): type_ for column, type_ in source.table.columns.items()
-            }
-            for number, (source, _) in enumerate(sources)
-        },
-        of_markers,
-    )
+    tables = {f"{SOURCE}{number}": source.types for number, (source, _) in enumerate(sources)}
     return Statement(
-        meaning,
+        Meaning(tree, tables, of_markers),
         [source for source, _ in sources],
         markers,
         constants,
