@@ -40,7 +40,6 @@ from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
 from ourodb.replication.replica.writes import as_request_error
-from ourodb.session.access.users import User
 from ourodb.session.answer import Answer
 from ourodb.session.compiler import Compiler, is_long
 from ourodb.session.plans import SchemaMismatch, SqlPlan, metadata_of
@@ -215,23 +214,28 @@ class SqlStatements:
         )
 
         def told(given: Given | RequestError) -> None:
-            # Rights may have been taken since the first page.
-            given = self._allowed(session.user, given)
             if isinstance(given, RequestError):
                 answer.error(given)
                 return
+            if session.user is not None:
+                # Rights may have been taken since the first page.
+                try:
+                    session.user.check_tables(given.tables, self._compiler.schema)
+                except Unauthorized as error:
+                    answer.error(error)
+                    return
             metadata = metadata_of(given.columns, version) if plan is None else plan.metadata(version)
             answer.skips_metadata = plan is not None and parameters.skip_metadata
             answer.rows(metadata, given.rows, given.state or None)
 
         answer.will_come()
         if not parameters.paging_state:
-            self._begin(question, lambda given: told(self._with_node(given)), answer, refusal)
+            self._begin(question, told, answer, refusal)
             return
         question.ask, question.state = Ask.PAGE, parameters.paging_state[_NODE.size :]
         node = NodeId(int.from_bytes(parameters.paging_state[: _NODE.size], "big"))
         if node == self._peers.me:
-            self._ask(question, lambda given: told(self._with_node(given)), answer)
+            self._ask(question, told, answer)
         elif not asking.ask(
             self._peers,
             RequestClass.COUNTER,
@@ -262,20 +266,6 @@ class SqlStatements:
 
         self._moments.of_keyspaces(question.led, question.consistency, chosen)
 
-    def _allowed(self, user: User | None, given: Given | RequestError) -> Given | RequestError:
-        """The result if the user may read all its tables, otherwise the refusal."""
-        if user is not None and isinstance(given, Given):
-            try:
-                user.check_tables(given.tables, self._compiler.schema)
-            except Unauthorized as error:
-                return error
-        return given
-
-    def _with_node(self, given: Given | RequestError) -> Given | RequestError:
-        if isinstance(given, Given) and given.state:
-            given.state = _NODE.pack(self._peers.me) + given.state
-        return given
-
     def _ask(
         self, question: Question, done: Heard, answer: Answer | None, refusal: RequestError | None = None
     ) -> None:
@@ -294,6 +284,8 @@ class SqlStatements:
             given = _read(body, refusal)
             if refusal is not None and given is refusal and not isinstance(body, OuroError):
                 self._refused.offer(question.text, question.keyspace or None, question.epoch, refusal)
+            if isinstance(given, Given) and given.state:
+                given.state = _NODE.pack(self._peers.me) + given.state
             done(given)
 
         def look() -> None:
@@ -315,7 +307,7 @@ class SqlStatements:
             if isinstance(given, RequestError):
                 self._peers.fail(link, Verb.SQL_PAGE, request, encode_failure(given))
             else:
-                self._peers.reply(link, Verb.SQL_PAGE, request, encode(self._with_node(given)))
+                self._peers.reply(link, Verb.SQL_PAGE, request, encode(given))
 
         if self._engine is None:
             told(InvalidRequest("This node joins nothing"))
