@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Generator, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from ourodb import limits
@@ -64,6 +65,9 @@ from ourodb.time_slices import SlicedWork, finish
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")
 NO_BOUNDS: Final = TombstoneBounds(1 << 62, 1 << 62)
+
+_END_OF_SLICE: Final = [(b"", b"")]
+"""A key of no row. It follows the keys of a slice, and so ends the last row as the next row's key ends the others."""
 
 
 class Rows:
@@ -727,30 +731,38 @@ class TableRows:
         pause_in = pause_every
         for start, end in reversed(slices) if reverse else slices:
             ranges = self._ranges(partition, start, end, reverse)
+            shadowed = deleted = partition.deleted
             clustering_key: bytes | None = None
             row_prefix = b""
             at = 0
             record: bytes | None = None
             elements: list[StoredElement] = []
-            for key, value in self.store.scan(DATA, base + start, base + end, reverse=reverse):
+            pairs = self.store.scan(DATA, base + start, base + end, reverse=reverse)
+            for key, value in chain(pairs, _END_OF_SLICE):
                 if (
                     clustering_key is None
                     or not key.startswith(row_prefix)
                     or key[at : at + 1] > ELEMENT_MARK_BYTE
                 ):
                     if clustering_key is not None:
-                        group = partition, clustering_key, record, elements, reverse, ranges, now_s
+                        if reverse:
+                            elements.reverse()
+                        if ranges is not None:
+                            shadowed = max(deleted, ranges.covering(clustering_key))
+                        group = partition, clustering_key, record, elements, shadowed, now_s, self._known
                         if pause_every and len(elements) > RESOLVED_AT_ONCE:
-                            row = yield from self._resolving_group(*group)
+                            row = yield from _with_pauses(resolving_group(*group))
                         else:
-                            row = self._resolve_group(*group)
+                            row = resolve_group(*group)
                         if row is not None:
                             yield row
-                        if pause_every and pause_in <= 0:
-                            pause_in = pause_every
-                            yield PAUSE
-                        record = None
-                        elements = []
+                    if not key:
+                        break
+                    if pause_every and pause_in <= 0:
+                        pause_in = pause_every
+                        yield PAUSE
+                    record = None
+                    elements = []
                     row_end = clustering_end(key, size)
                     row_prefix = key[:row_end]
                     clustering_key = key[size:row_end]
@@ -763,59 +775,10 @@ class TableRows:
                         pause_in = pause_every
                         yield PAUSE
                 pause_in -= 1
-            if clustering_key is not None:
-                group = partition, clustering_key, record, elements, reverse, ranges, now_s
-                if pause_every and len(elements) > RESOLVED_AT_ONCE:
-                    row = yield from self._resolving_group(*group)
-                else:
-                    row = self._resolve_group(*group)
-                if row is not None:
-                    yield row
             pause_in -= 1
             if pause_every and pause_in <= 0:
                 pause_in = pause_every
                 yield PAUSE
-
-    def _resolve_group(
-        self,
-        partition: LivePartition,
-        clustering_key: bytes,
-        record: bytes | None,
-        elements: list[StoredElement],
-        reverse: bool,
-        ranges: RangeCursor | None,
-        now_s: int,
-    ) -> LiveRow | None:
-        if reverse:
-            elements.reverse()
-        shadowed = partition.deleted
-        if ranges is not None:
-            shadowed = max(shadowed, ranges.covering(clustering_key))
-        return resolve_group(partition, clustering_key, record, elements, shadowed, now_s, self._known)
-
-    def _resolving_group(
-        self,
-        partition: LivePartition,
-        clustering_key: bytes,
-        record: bytes | None,
-        elements: list[StoredElement],
-        reverse: bool,
-        ranges: RangeCursor | None,
-        now_s: int,
-    ) -> Generator[Pause, None, LiveRow | None]:
-        """``_resolve_group`` of a row with many elements, with pauses."""
-        if reverse:
-            elements.reverse()
-        shadowed = partition.deleted
-        if ranges is not None:
-            shadowed = max(shadowed, ranges.covering(clustering_key))
-        work = resolving_group(partition, clustering_key, record, elements, shadowed, now_s, self._known)
-        while True:
-            try:
-                next(work)
-            except StopIteration as end:
-                return end.value  # type: ignore[no-any-return]
-            yield PAUSE
 
     # Reading many partitions
 
@@ -873,6 +836,16 @@ class TableRows:
 def may_delete(header: bytes | None | Later) -> bool:
     """Whether a header, as the store gives it, isn't known to delete nothing."""
     return bool(header[1] & ~HEADER_STATIC) if isinstance(header, bytes) else header is not None
+
+
+def _with_pauses(work: SlicedWork[LiveRow | None]) -> Generator[Pause, None, LiveRow | None]:
+    """Run sliced work as part of a stream: yield PAUSE after each slice."""
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
+        yield PAUSE
 
 
 def _met(partition: LivePartition, fragments: Iterator[Fragment]) -> Iterator[Fragment]:
