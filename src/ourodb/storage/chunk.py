@@ -27,7 +27,7 @@ from typing import Final, cast
 import msgspec
 
 from ourodb import limits
-from ourodb.ports import LATER, Later, Store, get_each
+from ourodb.ports import Later, Store, get_each
 from ourodb.storage.apply import TableUse, wait_for
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import (
@@ -200,9 +200,8 @@ def read_row(rows: TableRows, position: bytes, clustering_key: bytes) -> Mutatio
     record = rows.store.get(DATA, key)
     if record is None:
         return None
-    if record is LATER:
+    if isinstance(record, Later):
         return Wait(key)
-    assert not isinstance(record, Later)
     return Mutation(rows.table.incarnation, position, [(suffix, record)])
 
 

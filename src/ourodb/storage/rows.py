@@ -19,7 +19,7 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.errors import OuroError, StoreError
-from ourodb.ports import LATER, FrozenStore, Later, ScanSlice, Store, value_of
+from ourodb.ports import FrozenStore, Later, ScanSlice, Store, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
 from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_plain
@@ -497,9 +497,8 @@ class TableRows:
         record = self._get(DATA, key)
         if record is None:
             return None
-        if record is LATER:
+        if isinstance(record, Later):
             return Wait(key)
-        assert not isinstance(record, Later)
         return resolve_record(partition, clustering_key, record, shadowed, now_s, self._known)
 
     def maybe_deleted(self, positions: list[bytes]) -> list[int]:
@@ -565,9 +564,8 @@ class TableRows:
         record = self._get(DATA, key)
         if record is None:
             return {}
-        if record is LATER:
+        if isinstance(record, Later):
             return Wait(key)
-        assert not isinstance(record, Later)
         row = decode_header(record).static if clustering_key is None else decode_row(record)
         return live_shards(row, shadowed)
 
@@ -580,27 +578,22 @@ class TableRows:
 
     # Headers
 
-    def _read_header(self, partition: LivePartition, now_s: int) -> Wait | None:
+    def _read_header(self, partition: LivePartition, now_s: int, *, blocks: bool = False) -> Wait | None:
+        """Fill in a partition from its header and its static elements.
+
+        Args:
+            blocks: wait for the disk if the header isn't in memory; for streams, which can't return ``Wait``.
+        """
         key = self._incarnation + partition.position + HEADER_BYTE
         record = self._get(DATA, key)
-        if record is LATER:
-            return Wait(key)
-        assert not isinstance(record, Later)
+        if isinstance(record, Later):
+            if not blocks:
+                return Wait(key)
+            record = value_of(self.store, DATA, key)
         if record is not None or self._static_multicell:
             elements = self._static_elements(partition.position)
             open_partition(partition, record, elements, now_s, self._known)
         return None
-
-    def _header_in_stream(self, partition: LivePartition, now_s: int) -> None:
-        """As ``_read_header``, for streams, which can't return ``Wait``."""
-        key = self._incarnation + partition.position + HEADER_BYTE
-        record = self._get(DATA, key)
-        if record is LATER:
-            record = value_of(self.store, DATA, key)
-        assert not isinstance(record, Later)
-        if record is not None or self._static_multicell:
-            elements = self._static_elements(partition.position)
-            open_partition(partition, record, elements, now_s, self._known)
 
     def _static_elements(self, position: bytes) -> list[StoredElement]:
         if not self._static_multicell:
@@ -641,7 +634,7 @@ class TableRows:
         """
         partition = LivePartition(self.keys, position, watch or self.watch())
         if self.use.has_headers:
-            self._header_in_stream(partition, now_s)
+            self._read_header(partition, now_s, blocks=True)
         any_row = False
         if self._multicell:
             stream = self._groups(partition, slices, reverse, now_s, pause_every)
