@@ -59,12 +59,11 @@ from ourodb.storage.resolve import (
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
 from ourodb.storage.runs import Copying, copied_rows, scan_plain
 from ourodb.storage.scan import ScanView, scan_partitions
-from ourodb.storage.tombstones import UNWATCHED, TombstoneBounds, TombstoneWatch
+from ourodb.storage.tombstones import NO_BOUNDS, UNWATCHED, TombstoneBounds, TombstoneWatch
 from ourodb.time_slices import SlicedWork, finish
 
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")
-NO_BOUNDS: Final = TombstoneBounds(1 << 62, 1 << 62)
 
 _END_OF_SLICE: Final = [(b"", b"")]
 """A key of no row. It follows the keys of a slice, and so ends the last row as the next row's key ends the others."""
@@ -130,7 +129,18 @@ class Rows:
         known = self._tables.get(table.incarnation)
         if known is not None and known.table is table:
             return known
-        return self._register(table, known, keys)
+        if known is None:
+            use = self._new_use(table)
+        else:
+            use = known.use
+            if table.options.gc_grace_seconds < use.gc_grace_s:
+                # The marks are void: under the old gc grace, replicas may have been sent older rows.
+                self.compared.forget_table(table.incarnation)
+            self.on_altered(known.table, table, use)
+        self._set_purge(use, table)
+        rows = self._tables[table.incarnation] = TableRows(self.store, table, use, self.tombstones, keys)
+        use.indexes = TableIndexes(table, rows.keys, self.graphs) if table.indexed_by else None
+        return rows
 
     def register_all(self, schema: Schema) -> list[Table]:
         """``register`` all tables that have rows, and return them."""
@@ -167,20 +177,6 @@ class Rows:
         known = self._tables.get(table.incarnation)
         if known is not None:
             known.use.indexes = TableIndexes(known.table, known.keys, self.graphs)
-
-    def _register(self, table: Table, known: TableRows | None, keys: TableKeys | None) -> TableRows:
-        if known is None:
-            use = self._new_use(table)
-        else:
-            use = known.use
-            if table.options.gc_grace_seconds < use.gc_grace_s:
-                # The marks are void: under the old gc grace, replicas may have been sent older rows.
-                self.compared.forget_table(table.incarnation)
-            self.on_altered(known.table, table, use)
-        self._set_purge(use, table)
-        rows = self._tables[table.incarnation] = TableRows(self.store, table, use, self.tombstones, keys)
-        use.indexes = TableIndexes(table, rows.keys, self.graphs) if table.indexed_by else None
-        return rows
 
     def registered(self) -> Iterator[tuple[Table, TableUse]]:
         """All tables, each with what is known of its keys."""
@@ -363,17 +359,18 @@ class TableRows:
     Attributes:
         keys: positions, clustering keys and bounds of the table.
         at_us: the time, or the number of the reading, as of which they are read; 0: the present.
+        is_multicell: rows may have elements, which are keys of their own after the row's.
     """
 
     __slots__ = (
         "_get",
         "_incarnation",
         "_known",
-        "_multicell",
         "_scan_slice",
         "_static_multicell",
         "_tombstones",
         "at_us",
+        "is_multicell",
         "keys",
         "store",
         "table",
@@ -397,7 +394,7 @@ class TableRows:
         self._scan_slice: ScanSlice | None = getattr(store, "scan_slice", None)
         self._incarnation = use.incarnation
         self._known = known_columns(table)
-        self._multicell = may_have_elements(table)
+        self.is_multicell = may_have_elements(table)
         self._static_multicell = table.has_static_multicell
         self.at_us = 0
 
@@ -441,11 +438,6 @@ class TableRows:
         """Return the same rows without a limit on tombstones."""
         return TableRows(self.store, self.table, self.use, NO_BOUNDS, self.keys)
 
-    @property
-    def is_multicell(self) -> bool:
-        """Whether rows may have elements, which are keys of their own after the row's."""
-        return self._multicell
-
     # Writing
 
     def apply(self, mutation: Mutation, now_s: int) -> Wait | None:
@@ -472,20 +464,17 @@ class TableRows:
 
     # Reading one row
 
-    def get_row(
-        self, position: bytes, clustering_key: bytes, now_s: int, watch: TombstoneWatch | None = None
-    ) -> LiveRow | Wait | None:
+    def get_row(self, position: bytes, clustering_key: bytes, now_s: int) -> LiveRow | Wait | None:
         """One row, None when nothing in it is live.
 
         Args:
             clustering_key: ``keys.clustering(values)``; b"" where the table has no clustering columns.
             now_s: as of when, seconds.
-            watch: who counts tombstones; it makes a difference only where the table has multicell columns.
         Raises:
             TooManyTombstones: the row has too many dead elements.
         """
-        if self._multicell:
-            return finish(self.getting_group(position, clustering_key, now_s, watch or self.watch()))
+        if self.is_multicell:
+            return finish(self.getting_group(position, clustering_key, now_s, self.watch()))
         partition = LivePartition(self.keys, position)
         shadowed = NEVER
         if self.use.has_headers:
@@ -636,7 +625,7 @@ class TableRows:
         if self.use.has_headers:
             self._read_header(partition, now_s, blocks=True)
         any_row = False
-        if self._multicell:
+        if self.is_multicell:
             stream = self._groups(partition, slices, reverse, now_s, pause_every)
         else:
             stream = self._plain_rows(partition, slices, reverse, now_s, pause_every, copying)
@@ -806,8 +795,8 @@ class TableRows:
         watch = watch or self.watch()
         key = self._incarnation + start
         stop = self.keys.end if end is None else self._incarnation + end
-        view = ScanView(self.keys, self._known, self._multicell, now_s, slices, static_alone, watch)
-        plain = tuple(slices) == ALL_ROWS and not self._multicell
+        view = ScanView(self.keys, self._known, self.is_multicell, now_s, slices, static_alone, watch)
+        plain = tuple(slices) == ALL_ROWS and not self.is_multicell
         if plain and resume_after is not None:
             if self.use.has_headers and next(self.store.scan(DATA, key, key + ROW_BYTE), None) is not None:
                 yield from scan_partitions(self.store, view, key, key + LAST, resume_after, pause_every)

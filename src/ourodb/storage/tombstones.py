@@ -165,7 +165,7 @@ class TombstoneWatch:
         return [self._bounds.warn(keys, self.worst, self.most, live_rows, query)]
 
 
-_NO_BOUND: Final = 1 << 62
+NO_BOUNDS: Final = TombstoneBounds(1 << 62, 1 << 62)
 
-UNWATCHED: Final = TombstoneWatch(TombstoneBounds(_NO_BOUND, _NO_BOUND))
+UNWATCHED: Final = TombstoneWatch(NO_BOUNDS)
 """A watch without limits, for reads that can't meet many tombstones."""
