@@ -4,7 +4,7 @@ The batch also holds the marks that reads and the purge rely on: that the table 
 (``TableUse.has_headers``), and the entries of the purge index. Each is written once and then assumed to be there, until
 the store loses a batch.
 
-Nearly all writes are rows without TTL or tombstones: a get, a merge if the row exists, a put. ``apply_plain`` handles
+Nearly all writes are rows without TTL or tombstones: a get, a merge if the row exists, a put. ``apply_over`` handles
 one of them, and ``apply_all_plain`` a bundle. ``apply_all`` takes any mutations, of any tables.
 """
 
@@ -119,16 +119,6 @@ class TableUse:
         indexed[index_entry] = None
 
 
-def apply_plain(store: Store, use: TableUse, position: bytes, suffix: bytes, record: bytes) -> Wait | None:
-    """Apply one row record that has neither TTL nor tombstones."""
-    key = use.incarnation + position + suffix
-    stored = store.get(DATA, key)
-    if isinstance(stored, Later):
-        return Wait(key)
-    apply_over(store, use, position, suffix, key, stored, record)
-    return None
-
-
 def apply_over(
     store: Store,
     use: TableUse,
@@ -138,7 +128,7 @@ def apply_over(
     stored: bytes | None,
     record: bytes,
 ) -> None:
-    """``apply_plain``, for a caller that has just read what is stored under the key."""
+    """Apply one row record that has neither TTL nor tombstones. The caller has just read what is under the key."""
     if stored is not None:
         record = merge(stored, record)
         if record is stored:

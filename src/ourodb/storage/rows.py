@@ -22,7 +22,7 @@ from ourodb.errors import OuroError, StoreError
 from ourodb.ports import FrozenStore, Later, ScanSlice, Store, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
-from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_plain
+from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_over
 from ourodb.storage.clearing import Clearing
 from ourodb.storage.compared import Compared
 from ourodb.storage.families import DATA, GIVEN, METADATA, PAXOS, TABLE_USE
@@ -455,7 +455,12 @@ class TableRows:
             suffix, record = writes[0]
             # UNIFORM with or without MARKER, and nothing else; or counters.
             if ((record[1] == 3 or record[1] == 1) and record[0] == ROW_FORMAT) or is_of_counters(record):
-                return apply_plain(self.store, self.use, mutation.position, suffix, record)
+                key = self._incarnation + mutation.position + suffix
+                stored = self.store.get(DATA, key)
+                if isinstance(stored, Later):
+                    return Wait(key)
+                apply_over(self.store, self.use, mutation.position, suffix, key, stored, record)
+                return None
         return apply_all(self.store, ((self.use, mutation),), now_s)
 
     def watch(self) -> TombstoneWatch:
