@@ -32,13 +32,13 @@ def test_what_was_written_in_time_to_come_can_be_written_over() -> None:
     keys = TableKeys(source)
     builder = MutationBuilder(keys, keys.position([ONE]), 5_000, NOW_S)
     builder.delete_partition()
-    builder.timestamp = 7_000
+    builder.stamp.timestamp = 7_000
     row = builder.row([ONE])
     row.marker()
     row.cell(source.columns["v"], ONE)
     row.overwrite(source.columns["m"])
     row.element(source.columns["m"], ONE, TWO)
-    builder.timestamp = 6
+    builder.stamp.timestamp = 6
     builder.row([TWO]).cell(source.columns["v"], ONE)
     mutation = builder.build()
     assert mutation is not None

@@ -116,8 +116,8 @@ class Changes:
         draw, t = self.draw, self.table
         builder = MutationBuilder(self.keys, draw.choice(self.positions), 0, now_s)
         for _ in range(draw.choice([1, 1, 2, 5])):
-            builder.timestamp = draw.randrange(1, 8)
-            self.timestamp_max = max(self.timestamp_max, builder.timestamp)
+            builder.stamp.timestamp = draw.randrange(1, 8)
+            self.timestamp_max = max(self.timestamp_max, builder.stamp.timestamp)
             what = draw.random()
             ttl = draw.choice([0, 0, 0, 10, 5_000, GC_GRACE_S])
             if what < 0.04:

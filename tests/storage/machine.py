@@ -160,12 +160,12 @@ class RowsMachine(RuleBasedStateMachine):
         builder = MutationBuilder(rows.keys, rows.keys.position(self.wire(key)), 0, self.now)
         timestamps = st.integers(0, 4).map(lambda offset: self.least_timestamp + offset)
         for row in product(range(3), repeat=len(t.clustering)):
-            builder.timestamp = data.draw(timestamps)
+            builder.stamp.timestamp = data.draw(timestamps)
             target = builder.row(self.wire(row))
             target.marker()
             partition.write(row, 0, None, self.written(builder, b"", 0))
         for _ in range(data.draw(st.integers(0, 3))):
-            builder.timestamp = data.draw(timestamps)
+            builder.stamp.timestamp = data.draw(timestamps)
             self.delete(t, builder, partition, "range", data)
         self.clock = max(self.clock, self.least_timestamp + 4)
         self.apply_all([builder.build()])
@@ -257,8 +257,8 @@ class RowsMachine(RuleBasedStateMachine):
         partition = model.partition(key)
         builder = MutationBuilder(rows.keys, rows.keys.position(self.wire(key)), 0, self.now)
         for _ in range(data.draw(st.integers(1, 4))):
-            builder.timestamp = self.least_timestamp + data.draw(st.integers(0, 4))
-            self.clock = max(self.clock, builder.timestamp)
+            builder.stamp.timestamp = self.least_timestamp + data.draw(st.integers(0, 4))
+            self.clock = max(self.clock, builder.stamp.timestamp)
             what = data.draw(
                 st.sampled_from(
                     ["insert", "update", "insert", "update", "range", "row", "partition"]
@@ -297,7 +297,7 @@ class RowsMachine(RuleBasedStateMachine):
             if not column.type.is_multicell:
                 if data.draw(st.integers(0, 3)) == 0:
                     target.tombstone(column)
-                    partition.write(row, column.id, None, Written(builder.timestamp, "tombstone"))
+                    partition.write(row, column.id, None, Written(builder.stamp.timestamp, "tombstone"))
                 else:
                     value = INT.encode(data.draw(small))
                     target.cell(column, value, ttl)
@@ -307,15 +307,15 @@ class RowsMachine(RuleBasedStateMachine):
             deletions = partition.complex_deletions.setdefault((row, column.id), [])
             if how == "clear":
                 target.clear(column)
-                deletions.append(builder.timestamp)
+                deletions.append(builder.stamp.timestamp)
                 continue
             if how == "overwrite":
                 target.overwrite(column)
-                deletions.append(builder.timestamp - 1)
+                deletions.append(builder.stamp.timestamp - 1)
             for path in self.draw_paths(column, data):
                 if how == "remove":
                     target.delete_element(column, path)
-                    partition.write(row, column.id, path, Written(builder.timestamp, "tombstone"))
+                    partition.write(row, column.id, path, Written(builder.stamp.timestamp, "tombstone"))
                 else:
                     value = b"" if column.name == "e" else INT.encode(data.draw(small))
                     target.element(column, path, value, ttl)
@@ -326,20 +326,20 @@ class RowsMachine(RuleBasedStateMachine):
     ) -> None:
         if what == "partition":
             builder.delete_partition()
-            partition.deletions.append(builder.timestamp)
+            partition.deletions.append(builder.stamp.timestamp)
         elif what == "row":
             row = self.draw_row(t, data)
             builder.row(self.wire(row)).delete()
-            partition.row_deletions.setdefault(row, []).append(builder.timestamp)
+            partition.row_deletions.setdefault(row, []).append(builder.stamp.timestamp)
         else:
             (start, end), covers = self.draw_slice(t, data)
             builder.delete_range(start, end)
-            partition.ranges.append((covers, builder.timestamp))
+            partition.ranges.append((covers, builder.stamp.timestamp))
 
     def written(self, builder: MutationBuilder, value: bytes, ttl: int) -> Written:
         if ttl:
-            return Written(builder.timestamp, "expiring", builder.now_s + ttl, value, ttl)
-        return Written(builder.timestamp, "live", 0, value)
+            return Written(builder.stamp.timestamp, "expiring", builder.stamp.now_s + ttl, value, ttl)
+        return Written(builder.stamp.timestamp, "live", 0, value)
 
     def apply_all(self, mutations: list[Mutation | None]) -> None:
         """Together, each as it would travel; whoever must wait asks again."""

@@ -81,7 +81,7 @@ def test_same_row_of_several_statements_is_one_record() -> None:
     """A batch: the later timestamp wins, whichever statement came first."""
     builder = wide(10)
     builder.row(ROW).cell(WIDE.columns["v"], b"new")
-    builder.timestamp = 9
+    builder.stamp.timestamp = 9
     builder.row(ROW).cell(WIDE.columns["v"], b"old")
     builder.row(ROW).cell(WIDE.columns["w"], b"w")
     (record,) = built(builder).values()
@@ -129,7 +129,7 @@ def test_statics_ranges_and_partition_deletion_meet_in_the_header() -> None:
     builder = wide(10)
     builder.delete_partition()
     builder.delete_range(*KEYS.slice([ONE]))
-    builder.timestamp = 11
+    builder.stamp.timestamp = 11
     builder.static_row().cell(WIDE.columns["s"], ONE)
     builder.static_row().element(WIDE.columns["sm"], b"k", ONE)
     found = built(builder)
@@ -144,7 +144,7 @@ def test_statics_ranges_and_partition_deletion_meet_in_the_header() -> None:
 def test_overlapping_ranges_are_fragmented_as_they_come() -> None:
     builder = wide(10)
     builder.delete_range(b"\x20", b"\x40")
-    builder.timestamp = 11
+    builder.stamp.timestamp = 11
     builder.delete_range(b"\x30", b"\x50")
     builder.delete_range(b"\x30", b"\x50")
     assert [suffix for suffix in built(builder) if suffix[0] == 0x30] == [b"\x30\x20", b"\x30\x30"]

@@ -198,7 +198,7 @@ def test_newer_deletions_outlive_an_older_one_above_them() -> None:
     scene = Scene(WIDE)
     builder = scene.builder(10)
     builder.delete_partition()
-    builder.timestamp = 11
+    builder.stamp.timestamp = 11
     builder.row([ONE, ONE]).delete()
     builder.delete_range(*scene.rows.keys.slice([TWO]))
     scene.apply(builder)

@@ -166,7 +166,7 @@ def test_what_is_overwritten_again_and_again_goes() -> None:
 
         def overwrite(builder: MutationBuilder, step: int = step) -> None:
             builder.delete_partition()
-            builder.timestamp += 1
+            builder.stamp.timestamp += 1
             row = builder.row([number(step)])
             row.marker()
             row.overwrite(TABLE.columns["tags"])

@@ -230,8 +230,13 @@ def row_suffix(clustering_key: bytes) -> bytes:
     return b"\x40" + clustering_key
 
 
-class _Stamp:
-    """The timestamp and time that the builders of one mutation share."""
+class Stamp:
+    """The timestamp and time that the builders of one mutation share.
+
+    Attributes:
+        timestamp: microseconds, of what is added from now on; may be changed between the statements of a batch.
+        now_s: what TTLs count from, and the local time of deletions, seconds.
+    """
 
     __slots__ = ("in_order", "keys", "now_s", "timestamp")
 
@@ -253,40 +258,20 @@ class MutationBuilder:
     What is set twice is reconciled as if it came from two writers, so a deletion wins over all that has its timestamp.
     *In order*, as in transactions, what is added later wins: a deletion takes out what was added before, and is one
     microsecond older than the rest, so that it removes only what is stored.
-
-    Attributes:
-        timestamp: microseconds, of what is added from now on; may be changed between the statements of a batch.
-        now_s: what TTLs count from, and the local time of deletions, seconds.
     """
 
-    __slots__ = ("_deletion", "_ranges", "_rows", "_stamp", "_static", "keys", "position")
+    __slots__ = ("_deletion", "_ranges", "_rows", "_static", "keys", "position", "stamp")
 
     def __init__(
         self, keys: TableKeys, position: bytes, timestamp: int, now_s: int, *, in_order: bool = False
     ) -> None:
         self.keys = keys
         self.position = position
-        self._stamp = _Stamp(keys, timestamp, now_s, in_order=in_order)
+        self.stamp = Stamp(keys, timestamp, now_s, in_order=in_order)
         self._deletion: Deletion | None = None
         self._ranges: list[Fragment] = []
         self._rows: dict[bytes, RowBuilder] = {}
         self._static: RowBuilder | None = None
-
-    @property
-    def timestamp(self) -> int:
-        return self._stamp.timestamp
-
-    @timestamp.setter
-    def timestamp(self, timestamp: int) -> None:
-        self._stamp.timestamp = timestamp
-
-    @property
-    def now_s(self) -> int:
-        return self._stamp.now_s
-
-    @now_s.setter
-    def now_s(self, now_s: int) -> None:
-        self._stamp.now_s = now_s
 
     def row(self, values: Sequence[bytes]) -> RowBuilder:
         """The row with these clustering values (all of them); the same object when asked again."""
@@ -295,7 +280,7 @@ class MutationBuilder:
         known = self._rows.get(clustering_key)
         if known is not None:
             return known
-        row = self._rows[clustering_key] = RowBuilder(self._stamp, clustering_key)
+        row = self._rows[clustering_key] = RowBuilder(self.stamp, clustering_key)
         if keys.normalizes and keys.canonical_clustering(clustering_key) != tuple(values):
             row.row.raw_clustering = tuple(values)
         return row
@@ -303,7 +288,7 @@ class MutationBuilder:
     def static_row(self) -> RowBuilder:
         """The static row; it takes neither marker nor deletion."""
         if self._static is None:
-            self._static = RowBuilder(self._stamp, None)
+            self._static = RowBuilder(self.stamp, None)
         return self._static
 
     def row_bytes(self, values: Sequence[bytes] | None) -> int:
@@ -313,8 +298,8 @@ class MutationBuilder:
 
     def delete_partition(self) -> None:
         """DELETE without clustering values; shadows the static row too."""
-        deletion = self._stamp.deletion
-        if self._stamp.in_order:
+        deletion = self.stamp.deletion
+        if self.stamp.in_order:
             self._rows.clear()
             self._ranges.clear()
             self._static = None
@@ -323,10 +308,10 @@ class MutationBuilder:
 
     def delete_range(self, start: bytes, end: bytes) -> None:
         """DELETE of the rows between two bounds (``TableKeys.slice``); nothing if start >= end."""
-        if self._stamp.in_order:
+        if self.stamp.in_order:
             for clustering_key in [key for key in self._rows if start <= key < end]:
                 del self._rows[clustering_key]
-        add(self._ranges, start, end, self._stamp.deletion)
+        add(self._ranges, start, end, self.stamp.deletion)
 
     def build(self) -> Mutation | None:
         """The mutation; None when nothing was added."""
@@ -358,7 +343,7 @@ class MutationBuilder:
                 yield from builder.adding_elements_to(writes)
         if not writes:
             return None
-        return Mutation(self.keys.table.incarnation, self.position, writes, self.now_s)
+        return Mutation(self.keys.table.incarnation, self.position, writes, self.stamp.now_s)
 
 
 class RowBuilder:
@@ -366,7 +351,7 @@ class RowBuilder:
 
     __slots__ = ("_elements", "_many", "clustering_key", "row", "stamp")
 
-    def __init__(self, stamp: _Stamp, clustering_key: bytes | None) -> None:
+    def __init__(self, stamp: Stamp, clustering_key: bytes | None) -> None:
         self.stamp = stamp
         self.clustering_key = clustering_key
         self.row = Row()

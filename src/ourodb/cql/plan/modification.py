@@ -117,8 +117,8 @@ class Changes:
             in_order = self._in_order or keys.incarnation in self._ordered
             builder = MutationBuilder(keys, position, timestamp, now_s, in_order=in_order)
             self._builders[keys.incarnation, position] = builder
-        builder.timestamp = timestamp
-        builder.now_s = now_s
+        builder.stamp.timestamp = timestamp
+        builder.stamp.now_s = now_s
         return builder
 
     def add(self, keys: TableKeys, mutation: Mutation) -> None:
