@@ -6,6 +6,7 @@ If this fails, increments that were acknowledged vanish when a node is restored 
 from __future__ import annotations
 
 import pytest
+from tests.storage.stores import store_of
 
 from ourodb.cluster.identity import load_identity, mark_clean_stop, renew_counter_incarnation
 from ourodb.storage.counter import increment, merge_shards, total
@@ -24,7 +25,7 @@ class Draws:
 
 
 def copy_of(store: MemoryStore) -> MemoryStore:
-    return MemoryStore.of(METADATA, store.scan(METADATA, b"", b"\xff" * 40))
+    return store_of(METADATA, store.scan(METADATA, b"", b"\xff" * 40))
 
 
 @pytest.mark.parametrize("renews", [False, True])

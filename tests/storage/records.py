@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import struct
+
 from hypothesis import strategies as st
 
 from ourodb.storage.counter import increment, merge_shards
@@ -9,6 +11,7 @@ from ourodb.storage.record import (
     COMPLEX_DELETION,
     COUNTER,
     EXPIRING,
+    EXPIRING_ALL,
     LIVE,
     TOMBSTONE,
     Cell,
@@ -93,6 +96,12 @@ def rows(*, with_deletion: bool = True, with_marker: bool = True) -> st.SearchSt
     )
 
 
+def expiring_record(shape: UniformShape, timestamp: int, ttl: int, expires_at: int, values: bytes) -> bytes:
+    """A UNIFORM row with a TTL, spelled out."""
+    times = struct.pack(">qqiq", timestamp, timestamp, ttl, expires_at)
+    return bytes((shape.head[0], shape.head[1] | EXPIRING_ALL)) + times + shape.ids + values
+
+
 def uniform_records() -> st.SearchStrategy[bytes]:
     """As the fast path of INSERT and UPDATE makes them."""
 
@@ -100,7 +109,7 @@ def uniform_records() -> st.SearchStrategy[bytes]:
         shape = UniformShape(sorted(ids), marker)
         joined = (len(value).to_bytes(4, "big") + value) * len(ids)
         if ttl:
-            return shape.expiring_record(timestamp, ttl, 100 + ttl, joined)
+            return expiring_record(shape, timestamp, ttl, 100 + ttl, joined)
         return shape.record(timestamp, joined)
 
     return st.builds(

@@ -9,6 +9,7 @@ from dataclasses import replace
 from itertools import pairwise
 
 import pytest
+from tests.storage.stores import store_of
 from tests.storage.tables import PLAIN
 
 from ourodb import limits
@@ -32,7 +33,7 @@ def store_with(keys: TableKeys, partitions: int, rows: int) -> MemoryStore:
     for partition in range(partitions):
         position = keys.position([partition.to_bytes(4, "big")])
         pairs += [(keys.row_key(position, row.to_bytes(4, "big")), VALUE) for row in range(rows)]
-    return MemoryStore.of(DATA, sorted(pairs))
+    return store_of(DATA, sorted(pairs))
 
 
 @pytest.fixture

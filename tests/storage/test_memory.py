@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.storage.stores import store_of
 
 from ourodb.storage.families import DATA, LOG
 from ourodb.storage.memory import MemoryStore
@@ -51,7 +52,7 @@ def test_a_frozen_store_stays_as_it_was(
 
 
 def test_scan_sees_the_store_as_it_was() -> None:
-    store = MemoryStore.of(DATA, [(b"a", b"1"), (b"b", b"2")])
+    store = store_of(DATA, [(b"a", b"1"), (b"b", b"2")])
     scan = store.scan(DATA, b"", b"z")
     store.apply([(DATA, b"b", None), (DATA, b"c", b"3"), (LOG, b"a", b"x")])
     assert list(scan) == [(b"a", b"1"), (b"b", b"2")]

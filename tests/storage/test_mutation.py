@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.storage.records import expiring_record
 from tests.storage.tables import NORMALIZING, PLAIN, WIDE
 
 from ourodb.cql.types.native import DECIMAL, INT
@@ -65,7 +66,7 @@ def test_insert_by_builder_is_the_uniform_record() -> None:
     row.cell(PLAIN.columns["w"], b"bb", 30)
     row.cell(PLAIN.columns["v"], b"a", 30)
     values = b"\x00\x00\x00\x01a\x00\x00\x00\x02bb"
-    expected = UniformShape([1, 2]).expiring_record(10, 30, 130, values)
+    expected = expiring_record(UniformShape([1, 2]), 10, 30, 130, values)
     assert built(builder) == {row_suffix(keys.clustering([ONE])): expected}
 
 

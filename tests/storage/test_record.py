@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.storage.records import cells, deletions, rows, uniform_records
+from tests.storage.records import cells, deletions, expiring_record, rows, uniform_records
 
 from ourodb.storage.record import (
     COMPLEX_DELETION,
@@ -106,7 +106,7 @@ def test_layout_of_a_row_with_everything() -> None:
 def test_plain_is_what_never_comes_due() -> None:
     shape = UniformShape([1])
     assert is_plain(shape.record(7, joined(b"a")))
-    assert not is_plain(shape.expiring_record(7, 5, 50, joined(b"a")))
+    assert not is_plain(expiring_record(shape, 7, 5, 50, joined(b"a")))
     assert not is_plain(encode_row(Row(None, (3, 40), {})))
     assert not is_plain(encode_element((7, LIVE, 0, b"a", 0)))
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.storage.refusing import on_disk
+from tests.storage.stores import store_of
 
 from ourodb import limits
 from ourodb.errors import Overloaded
@@ -63,7 +64,7 @@ def test_slices_follow_every_kind_of_write_and_keep_their_moment(
                 case "lost":
                     refuse(True)
                     store.apply(writes)
-                    meanwhile = MemoryStore.of(DATA, model.scan(DATA, b"", b"\xff"))
+                    meanwhile = store_of(DATA, model.scan(DATA, b"", b"\xff"))
                     meanwhile.apply(writes)
                     read(meanwhile)
                     with pytest.raises(Overloaded):

@@ -131,15 +131,6 @@ class MemoryStore:
         self._frozen: WeakSet[_Frozen] | None = None
         """The snapshots that need the old values of changing keys; None before the first."""
 
-    @classmethod
-    def of(cls, family: int, pairs: Iterable[tuple[bytes, bytes]]) -> MemoryStore:
-        """A store that begins with these keys and values, given in order of key."""
-        store = cls()
-        chosen = store._families[family]
-        chosen.values.update(pairs)
-        chosen.keys.extend(chosen.values)
-        return store
-
     def get(self, family: int, key: bytes) -> bytes | None | Later:
         return self._families[family].values.get(key)
 

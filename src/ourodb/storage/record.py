@@ -395,17 +395,16 @@ class UniformShape:
 
     Attributes:
         ids: ``u16 n | n x u16 column id``.
-        head, head_expiring: format and flags.
+        head: format and flags.
         values_offset: where the values begin in a row without TTL.
     """
 
-    __slots__ = ("head", "head_expiring", "ids", "values_offset")
+    __slots__ = ("head", "ids", "values_offset")
 
     def __init__(self, column_ids: Sequence[int], marker: bool = True) -> None:
         assert list(column_ids) == sorted(set(column_ids))
         flags = UNIFORM | MARKER if marker else UNIFORM
         self.head = bytes((ROW_FORMAT, flags))
-        self.head_expiring = bytes((ROW_FORMAT, flags | EXPIRING_ALL))
         self.ids = struct.pack(f">{len(column_ids) + 1}H", len(column_ids), *column_ids)
         self.values_offset = 18 + len(self.ids)
 
@@ -421,16 +420,6 @@ class UniformShape:
         """The row, which isn't UNIFORM, in which each column is a counter of one shard."""
         metas = _META.pack(COUNTER, timestamp, 0, 0) * len(shards)
         return _ONE_SHARD.join([_HEAD.pack(ROW_FORMAT, 0, timestamp, timestamp) + self.ids + metas, *shards])
-
-    def expiring_record(self, timestamp: int, ttl: int, expires_at: int, values: bytes) -> bytes:
-        """The row with a TTL."""
-        return b"%b%b%b%b%b" % (
-            self.head_expiring,
-            _TIMESTAMPS.pack(timestamp, timestamp),
-            _TTL.pack(ttl, expires_at),
-            self.ids,
-            values,
-        )
 
 
 def encode_element(cell: Cell, raw_path: bytes | None = None) -> bytes:
