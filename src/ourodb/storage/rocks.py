@@ -144,7 +144,6 @@ class RocksStore:
         damaged: reads that met damage, counted.
         puts, syncs, laters: counted since it was opened.
         always_cold: take the data files to be out of the page cache, however small they are; for tests.
-        on_synced: called on the flusher thread after each fsync; for tests.
     """
 
     __deletable__ = ("_db",)
@@ -175,7 +174,6 @@ class RocksStore:
         self.puts = 0
         self.syncs = 0
         self.always_cold = False
-        self.on_synced: Callable[[], None] | None = None
         self._scheduler = scheduler
         self._sync_period_ms = sync_period_ms
         self._sync_timer: Timer | None = None
@@ -429,7 +427,7 @@ class RocksStore:
     def write_batch(self, batch: WriteBatch, keys: Mapping[tuple[int, bytes], None]) -> None:
         """Write what was gathered over several passes; for ``RocksBatch``."""
         if self.read_only is not None:
-            raise StoreReadOnly(f"this node is read-only: {self.read_only}")
+            raise self._refusal()
         if self._dirty:
             self._write_pending()
         try:
@@ -580,8 +578,6 @@ class RocksStore:
         sequence = self._db.latest_sequence_number()
         self._db.flush_wal(True)
         write_synced(self._synced_file, sequence)
-        if self.on_synced is not None:
-            self.on_synced()
 
     def _flushed(self, waiting: list[Callable[[Exception | None], None]], failure: Exception | None) -> None:
         """Finish an fsync on the loop, and run its callbacks."""

@@ -47,7 +47,6 @@ class Walk:
         gap_sequence: the sequence number missing there.
         end: offset behind the last whole record.
         size: bytes in the file.
-        torn: what is behind ``end`` looks like a write that a crash cut short.
         broken: why the walk could not go on although it doesn't look like a torn tail; empty when it could.
     """
 
@@ -58,7 +57,6 @@ class Walk:
     gap_sequence: int
     end: int
     size: int
-    torn: bool
     broken: str
 
 
@@ -74,7 +72,7 @@ def inspect(path: Path) -> Walk:
     with path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         if size == 0:
-            return Walk(path, 0, 0, -1, 0, 0, 0, False, "")
+            return Walk(path, 0, 0, -1, 0, 0, 0, "")
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             return _walk(path, content, size)
 
@@ -84,7 +82,7 @@ def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
     header_bytes = HEADER.size
     first = following = end = at = gap_sequence = 0
     gap = -1
-    torn, broken = False, ""
+    broken = ""
     head = b""
     start = 0
     inside = False
@@ -94,12 +92,12 @@ def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
             at += left
             continue
         if at + header_bytes > size:
-            torn = True
+            # A torn tail, within a header.
             break
         _, length, kind = unpack(content, at)
         if kind == 0 and length == 0:
-            torn = not any(content[at:size])
-            broken = "" if torn else "a header of zeros"
+            # Nothing but zeros up to the end is a torn tail.
+            broken = "a header of zeros" if any(content[at:size]) else ""
             break
         if not FULL <= kind <= LAST:
             broken = f"a record of unknown type {kind}"
@@ -109,7 +107,7 @@ def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
             break
         body = at + header_bytes
         if body + length > size and size // BLOCK_BYTES == at // BLOCK_BYTES:
-            torn = True
+            # A torn tail, within a record.
             break
         if header_bytes + length > left:
             broken = "a record longer than its block"
@@ -134,9 +132,7 @@ def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
             break
         following = sequence + count
         end = at
-    else:
-        torn = inside
-    return Walk(path, first, following, gap, gap_sequence, end, size, torn, broken)
+    return Walk(path, first, following, gap, gap_sequence, end, size, broken)
 
 
 def check(walks: list[Walk], synced: int) -> str:
