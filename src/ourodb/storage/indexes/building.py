@@ -16,16 +16,17 @@ from typing import Any, Final
 import structlog
 
 from ourodb import limits
+from ourodb.cluster.topology.tokens import PositionRange
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import OuroError
-from ourodb.ports import Aside, Clock, Store, Write
+from ourodb.ports import Aside, Clock, Store, Write, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.families import DATA, METADATA
 from ourodb.storage.indexes.entries import NOTHING, is_of_vectors
 from ourodb.storage.indexes.texts import words_of
 from ourodb.storage.indexes.vectors import VectorGraph, is_installed, similarity_of
-from ourodb.storage.indexes.verifying import Drift, PositionRange, completing, sweeping
+from ourodb.storage.indexes.verifying import Drift, completing, sweeping
 from ourodb.storage.rows import Rows
 from ourodb.time_slices import SlicedWork, Slicer
 
@@ -54,12 +55,10 @@ def _numbers(table: Table) -> Iterator[tuple[str, int]]:
 
 def is_built(store: Store, incarnation: int, at_us: int = 0) -> bool:
     """Whether an index has the entries of all rows, as they were at a moment; 0: as they are."""
-    key = _key(incarnation)
-    # A scan, because it never answers LATER.
-    found = next(store.scan(METADATA, key, key + b"\x00"), None)
-    if found is None:
+    mark = value_of(store, METADATA, _key(incarnation))
+    if mark is None:
         return False
-    return not at_us or len(found[1]) < _SINCE.size or _SINCE.unpack(found[1])[1] < at_us
+    return not at_us or len(mark) < _SINCE.size or _SINCE.unpack(mark)[1] < at_us
 
 
 class IndexBuilds:
@@ -121,8 +120,8 @@ class IndexBuilds:
         if index is None or words_of(index) is None:
             return
         key = _key(incarnation)
-        found = next(self._store.scan(METADATA, key, key + b"\x00"), None)
-        if found is not None and found[1][0] < WORDS:
+        mark = value_of(self._store, METADATA, key)
+        if mark is not None and mark[0] < WORDS:
             self._store.apply(((METADATA, key, None),))
 
     def report(self, schema: Schema) -> list[dict[str, Any]]:

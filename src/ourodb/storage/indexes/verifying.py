@@ -11,14 +11,12 @@ from dataclasses import dataclass
 from itertools import islice
 
 from ourodb import limits
-from ourodb.ports import Store, Write
+from ourodb.cluster.topology.tokens import PositionRange
+from ourodb.ports import Store, Write, value_of
 from ourodb.storage.families import DATA
 from ourodb.storage.indexes.entries import NOTHING
 from ourodb.storage.rows import TableRows
 from ourodb.time_slices import SlicedWork
-
-PositionRange = tuple[bytes, bytes | None]
-"""Positions from the first on, up to but without the second; None: to the end."""
 
 _INCARNATION_BYTES = 4
 
@@ -56,7 +54,7 @@ def completing(store: Store, rows: TableRows, built: Sequence[int], drift: Drift
         for key, record in found:
             at = rows.keys.position_end(key)
             for entry in indexes.all_of(key[_INCARNATION_BYTES:at], key[at:], record):
-                if entry.startswith(prefixes) and not _is_there(store, entry):
+                if entry.startswith(prefixes) and value_of(store, DATA, entry) is None:
                     # The keys of a row may share it.
                     missing[entry] = None
         if missing:
@@ -109,8 +107,3 @@ def _entries_at(store: Store, rows: TableRows, rest: bytes) -> Iterator[list[byt
 def _is_in(positions: PositionRange, rest: bytes) -> bool:
     start, end = positions
     return rest >= start and (end is None or rest < end)
-
-
-def _is_there(store: Store, key: bytes) -> bool:
-    # A scan, because it never answers LATER.
-    return next(store.scan(DATA, key, key + b"\x00"), None) is not None
