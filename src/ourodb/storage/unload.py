@@ -63,7 +63,6 @@ Record = tuple[bytes, bytes | None, int, int]
 
 _OWNER = struct.Struct(">16sI")
 _COLUMN = struct.Struct(">H")
-_SUFFIX_AT = 10
 _VERSION_AT: Final = 6
 """The index of the byte that holds a UUID's version. Host ids have version 4."""
 _RESTORED_VERSION: Final = 8
@@ -134,14 +133,8 @@ def unshadowed(records: Iterable[Record], keys: TableKeys) -> Iterator[Record]:
         yield key, over.filtered(key, record), copies, size
 
 
-def _position_in(key: bytes, keys: TableKeys | None) -> bytes:
-    """Return the position at the start of a key without its incarnation.
-
-    Args:
-        keys: None for a table that isn't ordered.
-    """
-    if keys is None or not keys.table.is_ordered:
-        return key[: _SUFFIX_AT + (key[8] << 8 | key[9])]
+def _position_in(key: bytes, keys: TableKeys) -> bytes:
+    """Return the position at the start of a key without its incarnation."""
     return key[: keys.position_end(keys.incarnation + key) - len(keys.incarnation)]
 
 
@@ -237,7 +230,7 @@ def pieces(
     incarnation: int,
     *,
     counted_in: int | None,
-    keys: TableKeys | None = None,
+    keys: TableKeys,
     records_max: int = RESTORE_MUTATION_RECORDS,
     bytes_max: int = RESTORE_MUTATION_BYTES,
     record_bytes_max: int = RESTORE_RECORD_BYTES,
@@ -251,7 +244,7 @@ def pieces(
         records: of one table, as ``merged`` and ``unshadowed`` give them.
         incarnation: of the target table.
         counted_in: the source table's incarnation, if its counters go to another table. None: shards stay as they are.
-        keys: of the source table; None if it isn't ordered.
+        keys: of the source table.
         record_bytes_max: longer records are split.
     """
     position = b""
