@@ -140,10 +140,15 @@ class PartitionScan:
             self._open()
         if self.partition.done:
             return None
-        if len(self._elements) > RESOLVED_AT_ONCE:
-            row = yield from self._completing_row()
-        else:
-            row = self._complete_row()
+        row = None
+        last, view = self._clustering_key, self._view
+        if last is not None:
+            shadowed = self._shadowed(last)
+            group = self.partition, last, self._record, self._elements, shadowed, view.now_s, view.known
+            if len(self._elements) > RESOLVED_AT_ONCE:
+                row = yield from resolving_group(*group)
+            else:
+                row = resolve_group(*group)
         if row is None and self._static_alone and not self._any_row and self.partition.static is not None:
             return LiveRow(self.partition, None, None, {})
         return row
@@ -155,19 +160,29 @@ class PartitionScan:
         if self.partition.done or not self._is_wanted(place):
             return None
         self.skip_to = None
-        view = self._view
+        view, partition = self._view, self.partition
         if not view.multicell:
-            self._clustering_key = place
-            self._record = value
-            return self._complete_row()
+            row = resolve_record(partition, place, value, self._shadowed(place), view.now_s, view.known)
+            if row is not None:
+                self._any_row = True
+            return row
         row = None
-        at = len(self._row_prefix)
-        if (
-            self._clustering_key is None
-            or not key.startswith(self._row_prefix)
-            or key[at : at + 1] > ELEMENT_MARK_BYTE
-        ):
-            row = self._complete_row()
+        last, at = self._clustering_key, len(self._row_prefix)
+        if last is None or not key.startswith(self._row_prefix) or key[at : at + 1] > ELEMENT_MARK_BYTE:
+            if last is not None:
+                row = resolve_group(
+                    partition,
+                    last,
+                    self._record,
+                    self._elements,
+                    self._shadowed(last),
+                    view.now_s,
+                    view.known,
+                )
+                if row is not None:
+                    self._any_row = True
+                self._record = None
+                self._elements = []
             end = view.keys.clustering_end(key, self._size + 1)
             self._row_prefix = key[:end]
             self._clustering_key = key[self._size + 1 : end]
@@ -194,42 +209,10 @@ class PartitionScan:
         self.skip_to = self.prefix + LAST
         return False
 
-    def _complete_row(self) -> LiveRow | None:
-        clustering_key = self._clustering_key
-        if clustering_key is None:
-            return None
-        view = self._view
-        partition = self.partition
-        shadowed = partition.deleted
-        if self._ranges is not None:
-            shadowed = max(shadowed, self._ranges.covering(clustering_key))
-        if view.multicell:
-            row = resolve_group(
-                partition, clustering_key, self._record, self._elements, shadowed, view.now_s, view.known
-            )
-            self._record = None
-            self._elements = []
-        else:
-            assert self._record is not None
-            row = resolve_record(partition, clustering_key, self._record, shadowed, view.now_s, view.known)
-        self._clustering_key = None
-        if row is not None:
-            self._any_row = True
-        return row
-
-    def _completing_row(self) -> SlicedWork[LiveRow | None]:
-        """``_complete_row`` of one that has many elements."""
-        clustering_key, view, partition = self._clustering_key, self._view, self.partition
-        assert clustering_key is not None
-        shadowed = partition.deleted
-        if self._ranges is not None:
-            shadowed = max(shadowed, self._ranges.covering(clustering_key))
-        row = yield from resolving_group(
-            partition, clustering_key, self._record, self._elements, shadowed, view.now_s, view.known
-        )
-        self._clustering_key = None
-        self._any_row = self._any_row or row is not None
-        return row
+    def _shadowed(self, clustering_key: bytes) -> int:
+        """Return the timestamp of the newest deletion above a row. Rows must be asked for in order."""
+        deleted = self.partition.deleted
+        return deleted if self._ranges is None else max(deleted, self._ranges.covering(clustering_key))
 
     def _open(self) -> None:
         self._opened = True
