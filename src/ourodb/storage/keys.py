@@ -27,12 +27,12 @@ from operator import itemgetter
 from typing import Final
 
 from ourodb.cql.types.base import CqlType
-from ourodb.cql.types.collection import ListType, MapType, SetType
-from ourodb.cql.types.composite import UserType
+from ourodb.cql.types.collection import ListType
 from ourodb.cql.types.murmur3 import token
 from ourodb.cql.types.native import TIMEUUID
 from ourodb.cql.types.ordered import NULL, NULL_BYTES
 from ourodb.schema.model import Column, Table
+from ourodb.schema.types import type_of_paths
 from ourodb.storage.key_types import key_codec, key_type
 
 HEADER: Final = 0x10
@@ -145,7 +145,7 @@ class TableKeys:
         self.clustering = _clustering_encoder(self._clustering_encoders, self.has_short_rows)
         self.normalizes = any(column.type.normalizes for column in columns)
         self._paths = {
-            column.id: _path_codec(column, table.key_fields)
+            column.id: _path_type(column, table.key_fields)
             for column in table.by_id.values()
             if column.type.is_multicell
         }
@@ -322,7 +322,9 @@ class TableKeys:
             clustering_key: None for a static column.
             path: wire form: a set's element, a map's key, a list's 16-byte timeuuid, a field's index (u16).
         """
-        return self.elements_prefix(clustering_key, column_id) + self._paths[column_id].encode(path)
+        type_ = self._paths[column_id]
+        encoded = path if type_ is None else type_.encode_ordered(path)
+        return self.elements_prefix(clustering_key, column_id) + encoded
 
     def elements_prefix(self, clustering_key: bytes | None, column_id: int) -> bytes:
         """Return the prefix that ``element_suffix`` has for all elements of a column."""
@@ -332,50 +334,26 @@ class TableKeys:
 
     def element_path(self, column_id: int, encoded: bytes) -> bytes:
         """The (canonical) wire form of a path."""
-        codec = self._paths.get(column_id)
-        return encoded if codec is None else codec.decode(encoded)
+        type_ = self._paths.get(column_id)
+        return encoded if type_ is None else type_.decode_ordered(encoded, 0)[0]
 
     def encoded_path(self, column_id: int, path: bytes) -> bytes:
         """Inverse of ``element_path``."""
-        return self._paths[column_id].encode(path)
+        type_ = self._paths[column_id]
+        return path if type_ is None else type_.encode_ordered(path)
 
-    def canonical_path(self, column_id: int, path: bytes) -> bytes:
-        codec = self._paths[column_id]
-        return codec.decode(codec.encode(path))
-
-    def path_normalizes(self, column_id: int) -> bool:
-        """Whether equal paths may differ in bytes; elements then keep the bytes written."""
-        return self._paths[column_id].normalizes
-
-
-class PathCodec:
-    """The ordered form of the paths of one multicell column."""
-
-    __slots__ = ("decode", "encode", "normalizes")
-
-    def __init__(
-        self, encode: Callable[[bytes], bytes], decode: Callable[[bytes], bytes], normalizes: bool
-    ) -> None:
-        self.encode = encode
-        self.decode = decode
-        self.normalizes = normalizes
+    def is_canonical_path(self, column_id: int, path: bytes) -> bool:
+        """Whether a key gives this path back with the same bytes; if not, the element keeps the bytes written."""
+        type_ = self._paths[column_id]
+        if type_ is None or not type_.normalizes:
+            return True
+        return type_.decode_ordered(type_.encode_ordered(path), 0)[0] == path
 
 
-def _path_codec(column: Column, key_fields: Mapping[str, int]) -> PathCodec:
-    kind = column.type
-    if isinstance(kind, UserType):
-        return PathCodec(bytes, bytes, False)
-    path: CqlType
-    if isinstance(kind, ListType):
-        path = TIMEUUID
-    elif isinstance(kind, SetType):
-        path = kind.element
-    else:
-        assert isinstance(kind, MapType)
-        path = kind.key
-    path = key_type(path, key_fields)
-    decode = path.decode_ordered
-    return PathCodec(path.encode_ordered, lambda encoded: decode(encoded, 0)[0], path.normalizes)
+def _path_type(column: Column, key_fields: Mapping[str, int]) -> CqlType | None:
+    """Return the type by which a multicell column's paths are ordered; None: they are indexes of fields."""
+    path = TIMEUUID if isinstance(column.type, ListType) else type_of_paths(column.type)
+    return None if path is None else key_type(path, key_fields)
 
 
 def _clustering_encoder(

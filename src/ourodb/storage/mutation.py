@@ -479,9 +479,7 @@ class RowBuilder:
     def _set_element(self, column_id: int, path: bytes, cell: Cell) -> None:
         keys = self.stamp.keys
         suffix = keys.element_suffix(self.clustering_key, column_id, path)
-        raw_path = None
-        if keys.path_normalizes(column_id) and keys.canonical_path(column_id, path) != path:
-            raw_path = path
+        raw_path = None if keys.is_canonical_path(column_id, path) else path
         known = self._elements.get(suffix)
         if known is None or self.stamp.in_order or (known[0], known[1] or b"") < (cell, raw_path or b""):
             self._elements[suffix] = (cell, raw_path)
