@@ -9,8 +9,8 @@ from types import ModuleType
 
 import pytest
 
+from ourodb.cluster.topology.tokens import token_of
 from ourodb.cql.types.murmur3 import token
-from ourodb.storage.keys import token_of
 
 pytestmark = pytest.mark.slow
 

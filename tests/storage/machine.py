@@ -19,12 +19,13 @@ from tests.storage.model import Clustering, Covers, Model, Written
 from tests.storage.tables import COUNTERS, GC_GRACE_S, PLAIN, WIDE
 
 from ourodb import limits
+from ourodb.cluster.topology.tokens import token_of
 from ourodb.cql.types.native import INT
 from ourodb.ports import LATER, Later, Store, get_each
 from ourodb.schema.model import Column, Table
 from ourodb.storage import counter
 from ourodb.storage.families import DATA
-from ourodb.storage.keys import Slice, next_position, token_of, union
+from ourodb.storage.keys import Slice, next_position, union
 from ourodb.storage.memory import MemoryStore
 from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder, decode_mutation
 from ourodb.storage.purge import purge

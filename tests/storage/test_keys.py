@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.storage.tables import KEY_VALUE, NORMALIZING, PLAIN, WIDE, table
 
+from ourodb.cluster.topology.tokens import token_of
 from ourodb.cql.types.native import BIGINT, DECIMAL, INT, TEXT, VARINT
 from ourodb.storage.keys import (
     FIRST,
@@ -20,7 +21,6 @@ from ourodb.storage.keys import (
     next_position,
     position_end,
     token_end,
-    token_of,
     token_start,
     union,
 )

@@ -18,6 +18,7 @@ from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import HEAL, JOIN, REPLACE
 from ourodb.cluster.topology.placement import Placement, TokenRange
+from ourodb.cluster.topology.tokens import token_of
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.limits import CLOCK_SKEW_WARNING_MS
 from ourodb.node import Node
@@ -27,7 +28,6 @@ from ourodb.ring.streaming.copying import Progress
 from ourodb.schema.keyspaces import LOCAL, SIMPLE
 from ourodb.schema.model import Keyspace, Replication, Table
 from ourodb.schema.names import is_system_keyspace
-from ourodb.storage.keys import token_of
 
 PRIMARY = Replication(SIMPLE, {"replication_factor": "1"})
 

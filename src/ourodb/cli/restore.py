@@ -52,6 +52,7 @@ from ourodb.cli.local.layout import LayoutError
 from ourodb.cli.restart import how_to_restart
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
+from ourodb.cluster.topology.tokens import token_of
 from ourodb.config import expanded
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
@@ -61,7 +62,7 @@ from ourodb.ports import NodeId
 from ourodb.schema.model import Keyspace, Schema, Table
 from ourodb.schema.names import is_system_keyspace, qualified
 from ourodb.schema.restoration import definition_of, keyspace_of, only_tables
-from ourodb.storage.keys import TableKeys, token_of, token_start
+from ourodb.storage.keys import TableKeys, token_start
 from ourodb.storage.resolve import EVER
 from ourodb.storage.unload import Piece, merged, pieces, unshadowed
 

@@ -408,12 +408,6 @@ def composite_values(buf: bytes, offset: int) -> tuple[bytes, ...]:
     return tuple(values)
 
 
-def token_of(position: bytes) -> int:
-    """The token of a position."""
-    shifted: int = _TOKEN.unpack_from(position)[0]
-    return shifted - _TOKEN_SHIFT
-
-
 def token_start(token: int) -> bytes:
     """The least position bound with this token: sorts before every partition of the token and after all lesser."""
     return _TOKEN.pack(token + _TOKEN_SHIFT)

@@ -31,7 +31,7 @@ def test_a_bound_parts_the_token_from_the_next(token: int, key: bytes, other: in
 def test_bounds_are_those_of_storage(token: int) -> None:
     """Placement and storage each make their own, since neither may import the other."""
     assert bound_of(token) == keys.token_end(token)
-    assert token_of(position(token)) == keys.token_of(position(token)) == token
+    assert token_of(position(token)) == token
 
 
 @given(tokens, tokens, tokens, some_keys)
