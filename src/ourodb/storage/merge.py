@@ -28,7 +28,6 @@ from ourodb.storage.record import (
     UNIFORM,
     Cell,
     CorruptRecord,
-    Header,
     Row,
     counted_row,
     decode_element,
@@ -163,12 +162,7 @@ def merge_elements(stored: bytes, incoming: bytes) -> bytes:
 def merge_headers(stored: bytes, incoming: bytes) -> bytes:
     if incoming == stored:
         return stored
-    header = decode_header(stored)
-    merge_header_into(header, decode_header(incoming))
-    return encode_header(header)
-
-
-def merge_header_into(left: Header, right: Header) -> None:
+    left, right = decode_header(stored), decode_header(incoming)
     left.deletion = _later(left.deletion, right.deletion)
     left.has_ranges |= right.has_ranges
     if left.static is None:
@@ -177,6 +171,7 @@ def merge_header_into(left: Header, right: Header) -> None:
         merge_row_into(left.static, right.static)
     if left.static is not None and left.deletion is not None:
         shadow(left.static, left.deletion[0])
+    return encode_header(left)
 
 
 def _later(left: _T | None, right: _T | None) -> _T | None:

@@ -54,7 +54,7 @@ from ourodb.storage.keys import (
     ROW_END_BYTE,
     STATIC_ELEMENT_BYTE,
 )
-from ourodb.storage.merge import counted_after
+from ourodb.storage.merge import complex_deletions_of, counted_after
 from ourodb.storage.ranges import RangeCursor, overlapping
 from ourodb.storage.record import (
     COMPLEX_DELETION,
@@ -332,7 +332,7 @@ class _Visit:
             if expired or marker[0] <= shadowed:
                 row.marker = None
 
-        complex_deletions = {id: cell[0] for id, cell in then.cells.items() if cell[1] == COMPLEX_DELETION}
+        complex_deletions = complex_deletions_of(then)
         cells: dict[int, Cell] = {}
         for column_id, cell in row.cells.items():
             if cell[1] == COMPLEX_DELETION:
