@@ -12,6 +12,7 @@ from tests.coordinator.test_replicated_read_model import small_chunks
 from tests.cql.plan.random_rows import random_columns, random_partition, random_table, random_writes
 from tests.cql.plan.selecting import NOW_S, SEAL, Bench, int_bytes, options
 from tests.harness.read_path import Net
+from tests.storage.chunks import read_range
 from tests.storage.tables import PLAIN
 from tests.storage.test_chunk_room import CountingStore
 
@@ -22,7 +23,6 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure
 from ourodb.ports import NodeId
 from ourodb.schema.model import Table
-from ourodb.storage.chunk import read_range
 from ourodb.storage.meaning import Dropped, digest
 from ourodb.storage.rows import Rows
 from ourodb.storage.tombstones import TombstoneBounds

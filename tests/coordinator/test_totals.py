@@ -13,6 +13,7 @@ from tests.cql.plan.random_rows import KEY_TYPES, random_partition, random_table
 from tests.cql.plan.selecting import Bench, int_bytes, options
 from tests.harness.read_path import Net
 from tests.harness.virtual_ring import Ring, as_int
+from tests.storage.chunks import read_range
 from tests.storage.tables import PLAIN
 
 from ourodb.coordinator import totals
@@ -25,7 +26,6 @@ from ourodb.ports import NodeId
 from ourodb.replication.messages import Totals
 from ourodb.replication.replica.totals import reduced, take_subtotals, totals_of
 from ourodb.schema.model import Table
-from ourodb.storage.chunk import read_range
 from ourodb.storage.rows import Rows
 from ourodb.storage.tombstones import TombstoneBounds
 

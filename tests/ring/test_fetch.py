@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.harness.mutations import TABLES, Changes, changes_of
 from tests.harness.read_path import Message, Net, Watched, with_options
+from tests.storage.chunks import read_slices
 from tests.storage.tables import GC_GRACE_S, PLAIN
 
 from ourodb import limits
@@ -30,7 +31,7 @@ from ourodb.replication.replica.reads import (
     SlicesCommand,
 )
 from ourodb.schema.model import Table
-from ourodb.storage.chunk import Chunk, live_row, merge_partitions, read_slices
+from ourodb.storage.chunk import Chunk, live_row, merge_partitions
 from ourodb.storage.keys import ALL_ROWS, HEADER_BYTE, RANGE_TOMBSTONE_BYTE
 from ourodb.storage.meaning import DIGEST_BYTES, lacking
 from ourodb.storage.mutation import Mutation, MutationBuilder

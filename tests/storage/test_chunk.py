@@ -15,6 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.harness.mutations import TABLES, Changes, Copy, changes_of, scattered
+from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import COUNTERS, KEY_VALUE, PLAIN, WIDE
 
 from ourodb.storage.chunk import (
@@ -25,9 +26,7 @@ from ourodb.storage.chunk import (
     decode_chunk,
     live_row,
     merge_partitions,
-    read_range,
     read_row,
-    read_slices,
     rows_of,
     shortest,
 )

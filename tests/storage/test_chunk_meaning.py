@@ -12,10 +12,11 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.harness.mutations import START_S, TABLES, Changes, Copy, changes_of, scattered, without
+from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import GC_GRACE_S, PLAIN, WIDE
 from tests.storage.test_chunk import contents, merged, room, world
 
-from ourodb.storage.chunk import Chunk, cut, read_range, read_slices, rows_of
+from ourodb.storage.chunk import Chunk, cut, rows_of
 from ourodb.storage.keys import ALL_ROWS
 from ourodb.storage.meaning import Dropped, digest, dropped_from, lacking
 from ourodb.storage.mutation import Mutation, MutationBuilder

@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import PLAIN, WIDE
 
 from ourodb import limits
 from ourodb.cql.types.native import INT
 from ourodb.schema.model import Table
-from ourodb.storage.chunk import Chunk, beyond, read_range, read_slices
+from ourodb.storage.chunk import Chunk, beyond
 from ourodb.storage.keys import ALL_ROWS, Slice, TableKeys, next_position, union
 from ourodb.storage.memory import MemoryStore
 from ourodb.storage.mutation import MutationBuilder

@@ -11,6 +11,7 @@ from types import MappingProxyType
 
 import pytest
 from tests.schema.script import SIMPLE, Script
+from tests.storage.chunks import read_range
 from tests.storage.tables import GC_GRACE_S, table
 from tests.storage.test_purge import NOW, Scene
 
@@ -19,7 +20,6 @@ from ourodb.cql.types.collection import MapType
 from ourodb.cql.types.native import INT
 from ourodb.schema.model import DroppedColumn, Table
 from ourodb.schema.snapshot import decode_schema, encode_schema
-from ourodb.storage.chunk import read_range
 from ourodb.storage.meaning import digest, dropped_from
 from ourodb.storage.row import LiveRow
 from ourodb.storage.rows import TableRows

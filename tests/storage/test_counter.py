@@ -9,10 +9,11 @@ from random import Random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.storage.chunks import read_slices
 from tests.storage.tables import COUNTERS, GC_GRACE_S
 
 from ourodb.cql.types.native import INT
-from ourodb.storage.chunk import Chunk, read_slices
+from ourodb.storage.chunk import Chunk
 from ourodb.storage.counter import SHARD_BYTES, increment, merge_shards, total
 from ourodb.storage.keys import ALL_ROWS
 from ourodb.storage.meaning import digest

@@ -9,9 +9,9 @@ from random import Random
 
 import pytest
 from tests.harness.mutations import TABLES, Changes, Copy
+from tests.storage.chunks import read_range
 from tests.storage.test_chunk import ENDLESS, contents
 
-from ourodb.storage.chunk import read_range
 from ourodb.storage.fresh import written_between
 from ourodb.storage.mutation import MutationBuilder
 

@@ -18,6 +18,7 @@ from ourodb.storage.mutation import MutationBuilder
 from ourodb.storage.row import LiveRow, Pause
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TombstoneBounds, TombstoneWatch, TooManyTombstones
+from ourodb.time_slices import finish
 
 NOW = 1_700_000_000
 ONE, TWO = INT.encode(1), INT.encode(2)
@@ -184,7 +185,7 @@ def test_elements_of_one_row() -> None:
     insert(rows, 1, 1)
     at, key = position(rows, 1), rows.keys.clustering(clustering(rows, 1))
     watch = rows.watch()
-    assert isinstance(rows.get_row(at, key, NOW, watch), LiveRow)
+    assert isinstance(finish(rows.getting_group(at, key, NOW, watch)), LiveRow)
     assert watch.most == FAIL
     change(rows, 1, 10, remove(FAIL))
     with pytest.raises(TooManyTombstones):

@@ -41,8 +41,10 @@ from ourodb.sim.program import Program
 from ourodb.sim.tasks import S
 from ourodb.sim.workloads.stage import KEYSPACE, SPARE, Script, Stage, read_all
 from ourodb.sim.world import World
-from ourodb.storage.chunk import read_range
+from ourodb.storage.chunk import Room, reading_range
+from ourodb.storage.keys import ALL_ROWS
 from ourodb.storage.meaning import digest, dropped_from
+from ourodb.time_slices import finish
 
 CLUSTER_NAME: Final = "simulated"
 SECRET: Final = b"of the simulated cluster"
@@ -406,7 +408,7 @@ def copies(world: World, table: Table) -> dict[str, dict[bytes, bytes]]:
     for me, node in everybody.items():
         rows = node.rows.of(table)
         dropped = dropped_from(rows.keys)
-        chunk = read_range(rows, b"", None, rows_max=EVERYTHING, bytes_max=EVERYTHING, keys_max=EVERYTHING)
+        chunk = finish(reading_range(rows, b"", None, ALL_ROWS, Room(EVERYTHING, EVERYTHING, EVERYTHING)))
         found[me] = {
             partition.position: digest([partition], None, now_s, gc_grace_s, dropped)
             for partition in chunk.partitions

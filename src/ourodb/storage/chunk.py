@@ -186,6 +186,59 @@ def beyond(slices: Sequence[Slice], bound: bytes | None, *, reverse: bool = Fals
 # Reading
 
 
+class Room:
+    """The remaining budget of a chunk; one read uses it up.
+
+    The chunk ends after the row with which its rows, bytes or keys run out. Range tombstones, and slices without a row,
+    count as keys.
+
+    A partition's header, static elements and range tombstones are repeated in each of its chunks. They count for at
+    most half of the budget, so that many rows still fit.
+
+    Attributes:
+        rows, bytes, keys: what remains for rows.
+        bytes_above, keys_above: how much of that headers, static elements and range tombstones may take.
+        wanted: for ``TableRows.pairs_in``; only the first chunk of one slice has it.
+    """
+
+    __slots__ = ("_keys_max", "bytes", "bytes_above", "keys", "keys_above", "rows", "wanted")
+
+    def __init__(self, rows: int, bytes: int, keys: int) -> None:
+        self.rows = rows
+        self.bytes = bytes
+        self.bytes_above = bytes // 2
+        self.keys = keys
+        self.keys_above = keys // 2
+        self._keys_max = keys
+        self.wanted = 0
+
+    def take_above(self, keys: int, size: int) -> None:
+        """Charge the keys and bytes of headers, static elements or range tombstones."""
+        self.keys -= min(keys, max(self.keys_above, 0))
+        self.keys_above -= keys
+        self.bytes -= min(size, max(self.bytes_above, 0))
+        self.bytes_above -= size
+
+    @property
+    def is_used_up(self) -> bool:
+        return self.rows <= 0 or self.bytes <= 0 or self.keys <= 0
+
+    @property
+    def is_used_up_above(self) -> bool:
+        """Whether the budget for headers, static elements and range tombstones is exceeded."""
+        return self.bytes_above < 0 or self.keys_above < 0
+
+    @property
+    def ranges_max(self) -> int:
+        """Range tombstones that one partition may give to the chunk."""
+        return max(self._keys_max // 2, 1)
+
+    @property
+    def visited(self) -> int:
+        """The number of keys charged so far."""
+        return self._keys_max - self.keys - min(self.keys_above, 0)
+
+
 def read_row(rows: TableRows, position: bytes, clustering_key: bytes) -> Mutation | Wait | None:
     """Return all records of one row, with the deletions above it; None if there are none.
 
@@ -214,120 +267,58 @@ def reading_row(
     chunk = _get_named(rows, ((position, (clustering_key,)),), _ENDLESS)
     if chunk is None:
         slices = ((clustering_key, clustering_key + LAST),)
-        chunk = yield from reading_slices(rows, position, slices, rows_max=1, bytes_max=1, keys_max=_ENDLESS)
+        chunk = yield from reading_slices(rows, position, slices, Room(1, 1, _ENDLESS))
     if isinstance(chunk, Wait):
         return chunk
     return chunk.partitions[0] if chunk.partitions else None
-
-
-def read_slices(
-    rows: TableRows,
-    position: bytes,
-    slices: Sequence[Slice],
-    *,
-    reverse: bool = False,
-    now_s: int = 0,
-    rows_max: int,
-    bytes_max: int,
-    keys_max: int,
-) -> Chunk:
-    """The rows of some slices of one partition, its static row and the deletions above them.
-
-    Args:
-        slices: in storage order and without overlaps; what is ``beyond`` the end for the next chunk.
-        now_s: as of when, seconds: what has expired by then counts as a tombstone.
-        rows_max, bytes_max, keys_max: the chunk ends after the row that reaches one of them. Range tombstones, and
-            slices without a row, count as keys.
-    Raises:
-        TooManyTombstones: one row alone has too many.
-    """
-    return finish(
-        reading_slices(
-            rows,
-            position,
-            slices,
-            reverse=reverse,
-            now_s=now_s,
-            rows_max=rows_max,
-            bytes_max=bytes_max,
-            keys_max=keys_max,
-        )
-    )
 
 
 def reading_slices(
     rows: TableRows,
     position: bytes,
     slices: Sequence[Slice],
+    room: Room,
     *,
     reverse: bool = False,
     now_s: int = 0,
-    rows_max: int,
-    bytes_max: int,
-    keys_max: int,
 ) -> SlicedWork[Chunk]:
-    """``read_slices``, in slices of work."""
-    room = _Room(rows_max, bytes_max, keys_max)
-    if len(slices) == 1 and bytes_max <= limits.FIRST_CHUNK_BYTES and not rows.is_multicell:
+    """Read the rows of some slices of one partition, its static row and the deletions above them.
+
+    Args:
+        slices: in storage order and without overlaps; what is ``beyond`` the end for the next chunk.
+        now_s: as of when, seconds: what has expired by then counts as a tombstone.
+    Raises:
+        TooManyTombstones: one row alone has too many.
+    """
+    if len(slices) == 1 and room.bytes <= limits.FIRST_CHUNK_BYTES and not rows.is_multicell:
         # One more shows whether the chunk ends early.
-        room.wanted = rows_max + 1
+        room.wanted = room.rows + 1
     writes, bound = yield from _reading_partition(rows, position, slices, reverse, now_s, room)
     partitions = [Mutation(rows.table.incarnation, position, writes)] if writes else []
     return Chunk(partitions, None if bound is None else (position, bound), room.visited)
-
-
-def read_range(
-    rows: TableRows,
-    start: bytes,
-    end: bytes | None,
-    slices: Sequence[Slice] = ALL_ROWS,
-    *,
-    resume_after: bytes | None = None,
-    now_s: int = 0,
-    rows_max: int,
-    bytes_max: int,
-    keys_max: int,
-) -> Chunk:
-    """``reading_range``, at once."""
-    return finish(
-        reading_range(
-            rows,
-            start,
-            end,
-            slices,
-            resume_after=resume_after,
-            now_s=now_s,
-            rows_max=rows_max,
-            bytes_max=bytes_max,
-            keys_max=keys_max,
-        )
-    )
 
 
 def reading_range(
     rows: TableRows,
     start: bytes,
     end: bytes | None,
-    slices: Sequence[Slice] = ALL_ROWS,
+    slices: Sequence[Slice],
+    room: Room,
     *,
     resume_after: bytes | None = None,
     now_s: int = 0,
-    rows_max: int,
-    bytes_max: int,
-    keys_max: int,
 ) -> SlicedWork[Chunk]:
     """Read the same slices of every partition in [start, end), in time slices if a row has many elements.
 
     Args:
+        room: each partition counts as a key, too.
         resume_after: continue after this row in the partition whose position is ``start``.
-        rows_max, bytes_max, keys_max: as for ``read_slices``; each partition counts as a key, too.
     Raises:
         TooManyTombstones: one row alone has too many.
     """
     store = rows.store
     incarnation = rows.use.incarnation
     stop = rows.keys.end if end is None else incarnation + end
-    room = _Room(rows_max, bytes_max, keys_max)
     is_whole = tuple(slices) == ALL_ROWS and not rows.is_multicell
     if is_whole and resume_after is None and not rows.use.has_headers:
         return _read_plain_range(rows, incarnation + start, stop, room)
@@ -356,7 +347,7 @@ def reading_range(
 
 
 def _bare_rows(
-    first: tuple[bytes, bytes], pairs: Iterator[tuple[bytes, bytes]], size: int, room: _Room
+    first: tuple[bytes, bytes], pairs: Iterator[tuple[bytes, bytes]], size: int, room: Room
 ) -> tuple[list[KeyedRecord], bytes | None, tuple[bytes, bytes] | None]:
     """As ``_reading_partition`` of one that has nothing but rows, from a scan that is at it; also the next pair.
 
@@ -388,7 +379,7 @@ def reading_named(
         and (chunk := _get_named(rows, named, bytes_max)) is not None
     ):
         return chunk
-    room = _Room(rows_max, bytes_max, _ENDLESS)
+    room = Room(rows_max, bytes_max, _ENDLESS)
     partitions: list[Mutation] = []
     is_plain = not rows.use.has_headers and not rows.is_multicell
     for position, keys in named:
@@ -445,7 +436,7 @@ def _get_named(rows: TableRows, named: Sequence[Named], bytes_max: int) -> Chunk
 
 
 def _plain_rows(
-    rows: TableRows, position: bytes, keys: Sequence[bytes], room: _Room
+    rows: TableRows, position: bytes, keys: Sequence[bytes], room: Room
 ) -> list[KeyedRecord] | None:
     """Read rows of a table without headers or elements; return None if one isn't in memory, or they don't fit."""
     if len(keys) > limits.STEP_UNITS:
@@ -467,58 +458,8 @@ def _plain_rows(
     return writes
 
 
-class _Room:
-    """The remaining budget of a chunk.
-
-    A partition's header, static elements and range tombstones are repeated in each of its chunks. They count for at
-    most half of the budget, so that many rows still fit.
-
-    Attributes:
-        rows, bytes, keys: what remains for rows.
-        bytes_above, keys_above: how much of that headers, static elements and range tombstones may take.
-        wanted: for ``TableRows.pairs_in``; only the first chunk of one slice has it.
-    """
-
-    __slots__ = ("_keys_max", "bytes", "bytes_above", "keys", "keys_above", "rows", "wanted")
-
-    def __init__(self, rows: int, bytes: int, keys: int) -> None:
-        self.rows = rows
-        self.bytes = bytes
-        self.bytes_above = bytes // 2
-        self.keys = keys
-        self.keys_above = keys // 2
-        self._keys_max = keys
-        self.wanted = 0
-
-    def take_above(self, keys: int, size: int) -> None:
-        """Charge the keys and bytes of headers, static elements or range tombstones."""
-        self.keys -= min(keys, max(self.keys_above, 0))
-        self.keys_above -= keys
-        self.bytes -= min(size, max(self.bytes_above, 0))
-        self.bytes_above -= size
-
-    @property
-    def is_used_up(self) -> bool:
-        return self.rows <= 0 or self.bytes <= 0 or self.keys <= 0
-
-    @property
-    def is_used_up_above(self) -> bool:
-        """Whether the budget for headers, static elements and range tombstones is exceeded."""
-        return self.bytes_above < 0 or self.keys_above < 0
-
-    @property
-    def ranges_max(self) -> int:
-        """Range tombstones that one partition may give to the chunk."""
-        return max(self._keys_max // 2, 1)
-
-    @property
-    def visited(self) -> int:
-        """The number of keys charged so far."""
-        return self._keys_max - self.keys - min(self.keys_above, 0)
-
-
-def _read_plain_range(rows: TableRows, start: bytes, stop: bytes, room: _Room) -> Chunk:
-    """As ``read_range``, where each key is a row and all are wanted."""
+def _read_plain_range(rows: TableRows, start: bytes, stop: bytes, room: Room) -> Chunk:
+    """As ``reading_range``, where each key is a row and all are wanted."""
     partitions: list[Mutation] = []
     writes: list[KeyedRecord] = []
     left = begun_with = min(room.rows, room.keys)
@@ -547,7 +488,7 @@ def _reading_partition(
     slices: Sequence[Slice],
     reverse: bool,
     now_s: int,
-    room: _Room,
+    room: Room,
 ) -> SlicedWork[tuple[list[KeyedRecord], bytes | None]]:
     """(records in order of key, the bound up to where they cover the slices; None: to their end)."""
     above: list[KeyedRecord] = []
@@ -605,7 +546,7 @@ def _reading_rows(
     slices: Sequence[Slice],
     reverse: bool,
     now_s: int,
-    room: _Room,
+    room: Room,
 ) -> SlicedWork[tuple[list[KeyedRecord], bytes | None]]:
     """(records in order of key, the bound where the chunk ends, if that is before there are no more)."""
     base = rows.use.incarnation + position + ROW_BYTE
@@ -662,9 +603,7 @@ def _reading_rows(
     return found, bound
 
 
-def _take_rows(
-    pairs: Iterator[tuple[bytes, bytes]], size: int, room: _Room, found: list[KeyedRecord]
-) -> bool:
+def _take_rows(pairs: Iterator[tuple[bytes, bytes]], size: int, room: Room, found: list[KeyedRecord]) -> bool:
     """Take rows without elements while there is room, and at least one; return whether another follows.
 
     Args:

@@ -7,6 +7,7 @@ from typing import Final
 import pytest
 from tests.harness.hours import WINDOW_S
 from tests.sim.planted.test_repair import where_nodes_are_away_for_long
+from tests.storage.chunks import read_range
 
 from ourodb import limits
 from ourodb.ring.repair import missed
@@ -17,7 +18,6 @@ from ourodb.sim.tasks import Promise
 from ourodb.sim.workloads import stage
 from ourodb.sim.world import World
 from ourodb.storage import upkeep
-from ourodb.storage.chunk import read_range
 from ourodb.storage.record import HEADER_FORMAT, decode_header
 
 MARGIN_S: Final = 2

@@ -24,18 +24,19 @@ from ourodb.sim.workloads.batch import BatchWorkload
 from ourodb.sim.workloads.stage import Stage
 from ourodb.storage import expiry, purge, upkeep
 from ourodb.storage.chunk import Chunk
+from ourodb.time_slices import SlicedWork
 
 # --- Scans -----------------------------------------------------------------------------------------------------
 
 
 def last_key_of_a_range_skipped(patch: pytest.MonkeyPatch) -> None:
-    read_range = reads.read_range
+    reading_range = reads.reading_range
 
-    def without_the_last(*arguments: Any, **options: Any) -> Chunk:
-        chunk = read_range(*arguments, **options)
+    def without_the_last(*arguments: Any, **options: Any) -> SlicedWork[Chunk]:
+        chunk = yield from reading_range(*arguments, **options)
         return Chunk(chunk.partitions[:-1], chunk.end)
 
-    patch.setattr(reads, "read_range", without_the_last)
+    patch.setattr(reads, "reading_range", without_the_last)
 
 
 def test_a_scan_that_skips_a_ranges_last_key() -> None:

@@ -34,9 +34,10 @@ from ourodb.storage.bare import read_keys
 from ourodb.storage.chunk import (
     Chunk,
     Named,
-    read_range,
+    Room,
     read_row,
     reading_named,
+    reading_range,
     reading_row,
     reading_slices,
 )
@@ -202,15 +203,9 @@ class SlicesCommand:
         return finish(self.running())
 
     def running(self) -> SlicedWork[Chunk | Wait]:
+        room = _room(self.rows_max, self.bytes_max)
         chunk = yield from reading_slices(
-            self.rows,
-            self.position,
-            self.slices,
-            reverse=self.reverse,
-            now_s=self.now_s,
-            rows_max=min(self.rows_max, limits.CHUNK_ROWS_MAX),
-            bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
-            keys_max=limits.CHUNK_KEYS_PER_PASS,
+            self.rows, self.position, self.slices, room, reverse=self.reverse, now_s=self.now_s
         )
         return reduced(chunk, self.totals, self.rows, self.now_s)
 
@@ -374,18 +369,27 @@ class RangeCommand:
             incarnation = self.rows.table.incarnation
             last = last_positions(self.rows, self.start, self.end, self.rows_max)
             return Chunk([Mutation(incarnation, position, []) for position in last])
-        chunk = read_range(
+        room = _room(self.rows_max, self.bytes_max)
+        reading = reading_range(
             self.rows,
             self.start,
             self.end,
             self.slices,
+            room,
             resume_after=self.resume_after,
             now_s=self.now_s,
-            rows_max=min(self.rows_max, limits.CHUNK_ROWS_MAX),
-            bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
-            keys_max=limits.CHUNK_KEYS_PER_PASS,
         )
+        chunk = finish(reading)
         return reduced(chunk, self.totals, self.rows, self.now_s)
+
+
+def _room(rows_max: int, bytes_max: int) -> Room:
+    """Return the budget for a chunk: what a command asks for, within this node's limits."""
+    return Room(
+        min(rows_max, limits.CHUNK_ROWS_MAX),
+        min(bytes_max, limits.CHUNK_BYTES_MAX),
+        limits.CHUNK_KEYS_PER_PASS,
+    )
 
 
 def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:

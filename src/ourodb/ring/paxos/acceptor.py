@@ -37,13 +37,14 @@ from ourodb.ring.paxos.ballots import (
     settled_before,
     with_origin,
 )
-from ourodb.storage.chunk import Chunk, read_row, read_slices
+from ourodb.storage.chunk import Chunk, Room, read_row, reading_slices
 from ourodb.storage.clearing import Clearing
 from ourodb.storage.families import METADATA, PAXOS
 from ourodb.storage.keys import LAST
 from ourodb.storage.mutation import Mutation, decode_mutation
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows
+from ourodb.time_slices import finish
 
 Answer = Callable[[bytes | RequestError], None]
 """Called with the reply's body, or with an error."""
@@ -280,16 +281,11 @@ def _read(request: Prepare, rows: Rows) -> Chunk | Wait:
                 return Chunk([] if row is None else [row])
     if not request.is_whole:
         return command.run()
-    return read_slices(
-        command.rows,
-        command.position,
-        command.slices,
-        reverse=command.reverse,
-        now_s=command.now_s,
-        rows_max=command.rows_max,
-        bytes_max=limits.CAS_READ_BYTES_MAX,
-        keys_max=limits.CAS_READ_KEYS_MAX,
+    room = Room(command.rows_max, limits.CAS_READ_BYTES_MAX, limits.CAS_READ_KEYS_MAX)
+    reading = reading_slices(
+        command.rows, command.position, command.slices, room, reverse=command.reverse, now_s=command.now_s
     )
+    return finish(reading)
 
 
 def _mark(state: PaxosState, commit: Commit) -> None:

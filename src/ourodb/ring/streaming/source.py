@@ -23,7 +23,7 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.replica import Handler
 from ourodb.ring.paxos.acceptor import Acceptor
-from ourodb.storage.chunk import Chunk, End, beyond, reading_range, reading_slices
+from ourodb.storage.chunk import Chunk, End, Room, beyond, reading_range, reading_slices
 from ourodb.storage.keys import ALL_ROWS, Slice, next_position
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.time_slices import SlicedWork, finish
@@ -137,14 +137,9 @@ def reading_chunk(
         slices: of the partition at ``start`` alone, whose other rows were read before; None: everything.
         room: the chunk's most rows, bytes and keys.
     """
-    rows_max, bytes_max, keys_max = room
     if slices is None:
-        return reading_range(
-            rows, start, end, now_s=now_s, rows_max=rows_max, bytes_max=bytes_max, keys_max=keys_max
-        )
-    return reading_slices(
-        rows, start, slices, now_s=now_s, rows_max=rows_max, bytes_max=bytes_max, keys_max=keys_max
-    )
+        return reading_range(rows, start, end, ALL_ROWS, Room(*room), now_s=now_s)
+    return reading_slices(rows, start, slices, Room(*room), now_s=now_s)
 
 
 def following(
