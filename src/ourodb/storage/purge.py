@@ -229,7 +229,7 @@ class _Visit:
                     shadowed = deleted if ranges is None else max(deleted, ranges.covering(clustering_key))
                     if len(elements) > limits.PURGE_ELEMENTS_AT_ONCE:
                         break
-                    self._purge_group(row_prefix, record, elements, shadowed)
+                    yield from self._purging_group(row_prefix, record, elements, shadowed)
                     if self.keys >= keys_max:
                         self._cursor = clustering_key + LAST
                         self._write()
@@ -253,8 +253,8 @@ class _Visit:
                 elements.append((_COLUMN.unpack_from(key, at + 1)[0], key, value))
         if clustering_key is not None:
             shadowed = deleted if ranges is None else max(deleted, ranges.covering(clustering_key))
+            yield from self._purging_group(row_prefix, record, elements, shadowed)
             if len(elements) > limits.PURGE_ELEMENTS_AT_ONCE:
-                yield from self._purging_group(row_prefix, record, elements, shadowed)
                 row_suffix = row_prefix[len(self.prefix) :]
                 if any(suffix[0] != ROW or suffix.startswith(row_suffix) for suffix in touched):
                     self.writes.clear()
@@ -263,7 +263,6 @@ class _Visit:
                 self._cursor = clustering_key + LAST
                 self._write()
                 return False
-            self._purge_group(row_prefix, record, elements, shadowed)
         self._finish(header, deleted)
         return True
 
@@ -278,28 +277,19 @@ class _Visit:
         record = value_of(self.then, DATA, key)
         return Row() if record is None else decode_row(record)
 
-    def _purge_group(self, key: bytes, record: bytes | None, elements: StoredKeys, shadowed: int) -> None:
-        """Purge one row: its record and its elements."""
-        if not elements and record is not None and is_plain(record) and shadowed < greatest_timestamp(record):
-            return
-        row = decode_row(record) if record is not None else Row()
-        left = self._purge_elements(elements, *self._purge_row(key, row, self._row_then(key, row), shadowed))
-        self._keep_row(key, record, row, left)
-
     def _purging_group(
         self, key: bytes, record: bytes | None, elements: StoredKeys, shadowed: int
     ) -> Iterator[Pause]:
-        """``_purge_group`` where there are many elements."""
+        """Purge one row: its record and its elements. Pause only if it has many."""
+        if not elements and record is not None and is_plain(record) and shadowed < greatest_timestamp(record):
+            return
         row = decode_row(record) if record is not None else Row()
         above = self._purge_row(key, row, self._row_then(key, row), shadowed)
-        left = 0
-        for start in range(0, len(elements), limits.PURGE_ELEMENTS_AT_ONCE):
-            yield PAUSE
-            left += self._purge_elements(elements[start : start + limits.PURGE_ELEMENTS_AT_ONCE], *above)
-        self._keep_row(key, record, row, left)
-
-    def _keep_row(self, key: bytes, record: bytes | None, row: Row, left: int) -> None:
-        """Store what is left of a row's record; ``left`` of its elements remain."""
+        left, at_once = 0, limits.PURGE_ELEMENTS_AT_ONCE
+        for start in range(0, len(elements), at_once):
+            if len(elements) > at_once:
+                yield PAUSE
+            left += self._purge_elements(elements[start : start + at_once], *above)
         if record is None:
             return
         if row.is_empty() and not (left and row.raw_clustering is not None):
