@@ -135,7 +135,7 @@ def following(
         ]
         entries = (key for scan in scans for key, _ in scan)
     else:
-        entries = iter((yield from _made(rows, bounds, names_max, runs)))
+        entries = iter((yield from _made(rows, bounds, names_max, runs, start, end)))
     partitions: list[Mutation] = []
     writes: list[KeyedRecord] = []
     term = b""
@@ -166,13 +166,19 @@ def cut_name(name: bytes) -> tuple[bytes, bytes]:
 
 
 def _made(
-    rows: TableRows, bounds: Sequence[tuple[bytes, bytes]], names_max: int, runs: Runs
+    rows: TableRows,
+    bounds: Sequence[tuple[bytes, bytes]],
+    names_max: int,
+    runs: Runs,
+    start: bytes,
+    end: bytes | None,
 ) -> SlicedWork[list[bytes]]:
-    """The first entries of a view that isn't built yet, from the records themselves."""
+    """The first entries of a view that isn't built yet, from the records of the base rows in [start, end)."""
     indexes, size = rows.use.indexes, _INCARNATION_BYTES
     assert indexes is not None
     found: set[bytes] = set()
-    for looked, (key, record) in enumerate(rows.store.scan(DATA, rows.use.incarnation, rows.keys.end), 1):
+    stop = rows.keys.end if end is None else rows.keys.prefix(end)
+    for looked, (key, record) in enumerate(rows.store.scan(DATA, rows.keys.prefix(start), stop), 1):
         at = rows.keys.position_end(key)
         for entry in indexes.all_of(key[size:at], key[at:], record):
             if any(low <= entry < high for low, high in bounds):
