@@ -137,9 +137,10 @@ def reading_chunk(
         slices: of the partition at ``start`` alone, whose other rows were read before; None: everything.
         room: the chunk's most rows, bytes and keys.
     """
+    rows_max, bytes_max, keys_max = room
     if slices is None:
-        return reading_range(rows, start, end, ALL_ROWS, Room(*room), now_s=now_s)
-    return reading_slices(rows, start, slices, Room(*room), now_s=now_s)
+        return reading_range(rows, start, end, ALL_ROWS, Room(rows_max, bytes_max, keys_max), now_s=now_s)
+    return reading_slices(rows, start, slices, Room(rows_max, bytes_max, keys_max), now_s=now_s)
 
 
 def following(
