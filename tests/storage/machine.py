@@ -27,7 +27,7 @@ from ourodb.storage import counter
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import Slice, next_position, union
 from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder, decode_mutation
+from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder, Stamp, decode_mutation
 from ourodb.storage.purge import purge
 from ourodb.storage.row import LiveRow, Wait
 from ourodb.storage.rows import Rows
@@ -164,7 +164,7 @@ class RowsMachine(RuleBasedStateMachine):
             builder.stamp.timestamp = data.draw(timestamps)
             target = builder.row(self.wire(row))
             target.marker()
-            partition.write(row, 0, None, self.written(builder, b"", 0))
+            partition.write(row, 0, None, self.written(builder.stamp, b"", 0))
         for _ in range(data.draw(st.integers(0, 3))):
             builder.stamp.timestamp = data.draw(timestamps)
             self.delete(t, builder, partition, "range", data)
@@ -277,7 +277,7 @@ class RowsMachine(RuleBasedStateMachine):
             target = builder.row(self.wire(row))
             if what == "insert":
                 target.marker(ttl)
-                partition.write(row, 0, None, self.written(builder, b"", ttl))
+                partition.write(row, 0, None, self.written(builder.stamp, b"", ttl))
             self.set_columns(t.regulars, target, partition, row, ttl, data)
         return builder.build()
 
@@ -290,7 +290,7 @@ class RowsMachine(RuleBasedStateMachine):
         ttl: int,
         data: st.DataObject,
     ) -> None:
-        builder = target.stamp
+        stamp = target.stamp
         chosen = data.draw(
             st.lists(st.sampled_from(columns), min_size=1, max_size=4, unique_by=lambda column: column.id)
         )
@@ -298,29 +298,29 @@ class RowsMachine(RuleBasedStateMachine):
             if not column.type.is_multicell:
                 if data.draw(st.integers(0, 3)) == 0:
                     target.tombstone(column)
-                    partition.write(row, column.id, None, Written(builder.stamp.timestamp, "tombstone"))
+                    partition.write(row, column.id, None, Written(stamp.timestamp, "tombstone"))
                 else:
                     value = INT.encode(data.draw(small))
                     target.cell(column, value, ttl)
-                    partition.write(row, column.id, None, self.written(builder, value, ttl))
+                    partition.write(row, column.id, None, self.written(stamp, value, ttl))
                 continue
             how = data.draw(st.sampled_from(["overwrite", "clear", "add", "add", "remove"]))
             deletions = partition.complex_deletions.setdefault((row, column.id), [])
             if how == "clear":
                 target.clear(column)
-                deletions.append(builder.stamp.timestamp)
+                deletions.append(stamp.timestamp)
                 continue
             if how == "overwrite":
                 target.overwrite(column)
-                deletions.append(builder.stamp.timestamp - 1)
+                deletions.append(stamp.timestamp - 1)
             for path in self.draw_paths(column, data):
                 if how == "remove":
                     target.delete_element(column, path)
-                    partition.write(row, column.id, path, Written(builder.stamp.timestamp, "tombstone"))
+                    partition.write(row, column.id, path, Written(stamp.timestamp, "tombstone"))
                 else:
                     value = b"" if column.name == "e" else INT.encode(data.draw(small))
                     target.element(column, path, value, ttl)
-                    partition.write(row, column.id, path, self.written(builder, value, ttl))
+                    partition.write(row, column.id, path, self.written(stamp, value, ttl))
 
     def delete(
         self, t: Table, builder: MutationBuilder, partition: Any, what: str, data: st.DataObject
@@ -337,10 +337,10 @@ class RowsMachine(RuleBasedStateMachine):
             builder.delete_range(start, end)
             partition.ranges.append((covers, builder.stamp.timestamp))
 
-    def written(self, builder: MutationBuilder, value: bytes, ttl: int) -> Written:
+    def written(self, stamp: Stamp, value: bytes, ttl: int) -> Written:
         if ttl:
-            return Written(builder.stamp.timestamp, "expiring", builder.stamp.now_s + ttl, value, ttl)
-        return Written(builder.stamp.timestamp, "live", 0, value)
+            return Written(stamp.timestamp, "expiring", stamp.now_s + ttl, value, ttl)
+        return Written(stamp.timestamp, "live", 0, value)
 
     def apply_all(self, mutations: list[Mutation | None]) -> None:
         """Together, each as it would travel; whoever must wait asks again."""
