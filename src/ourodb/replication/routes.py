@@ -76,13 +76,18 @@ class Need:
 
     def is_met(self, acked: Sequence[NodeId], data_centers: Mapping[NodeId, str]) -> bool:
         """Whether acknowledgements of these nodes are enough."""
-        counted = [node for node in acked if self.counts(node)]
+        if self.both is not None:
+            return self.both[0].is_met(acked, data_centers) and self.both[1].is_met(acked, data_centers)
+        return self.received(acked, data_centers) >= self.required
+
+    def received(self, acked: Sequence[NodeId], data_centers: Mapping[NodeId, str]) -> int:
+        """How many of these acknowledgements count; of a data centre no more than its quorum."""
+        if self.counted is not None:
+            acked = [node for node in acked if node in self.counted]
         if self.each is None:
-            return len(counted) >= self.required
-        return all(
-            sum(data_centers[node] == name for node in counted) >= wanted
-            for name, wanted in self.each.items()
-        )
+            return len(acked)
+        places = [data_centers[node] for node in acked]
+        return sum([min(places.count(name), wanted) for name, wanted in self.each.items()])
 
 
 @dataclass(frozen=True, slots=True)

@@ -74,11 +74,8 @@ class WriteOperation:
 
     __slots__ = (
         "_acked",
-        "_acks",
         "_context",
         "_done",
-        "_each",
-        "_epoch",
         "_failures",
         "_is_behind",
         "_is_complete",
@@ -127,15 +124,12 @@ class WriteOperation:
         self._done = done
         self._over = over
         self._written_at_us = written_at_us
-        self._acks = 0
         self._sent_as: tuple[Verb, bytes, Callable[[OnWritten], None]] | None = None
         self._is_behind = False
         """A replica said that its range has moved; it is sent again."""
-        self._acked: tuple[NodeId, ...] = ()
-        """The replicas that have acknowledged; tracked only while the range moves."""
+        self._acked: list[NodeId] = []
         self._pending: dict[NodeId, None] = {}
         self._failures: dict[NodeId, int] | None = None
-        self._each = None if need.each is None else dict(need.each)
         self._is_hinted = False
         """Some replica has a hint of every mutation."""
         self._is_complete = True
@@ -143,8 +137,6 @@ class WriteOperation:
         self._is_given_up = False
         """All replicas refused, and the client has that error."""
         self._request = 0
-        self._epoch = 0
-        """The route's epoch."""
 
     def start(self, now_s: int) -> None:
         """Send it.
@@ -186,7 +178,6 @@ class WriteOperation:
         self._sent_as = verb, body, write_here
         peers = self._context.peers
         route = self._route
-        self._epoch = route.epoch
         pending = self._pending
         unsent: list[NodeId] | None = None
         if route.down:
@@ -199,7 +190,7 @@ class WriteOperation:
         is_large = len(self._mutation.writes) > limits.LARGE_WRITE_RECORDS
         self._request = peers.begin(RequestClass.COUNTER if is_large else RequestClass.WRITE, self)
         if route.remote:
-            message = peers.message(verb, body, self._request, epoch=self._epoch)
+            message = peers.message(verb, body, self._request, epoch=route.epoch)
             for node, link in route.remote:
                 pending[node] = None
                 if not link.send(DATA, message):
@@ -258,7 +249,7 @@ class WriteOperation:
         del pending[me]
         if error is None:
             context = self._context
-            moved = context.peers.epoch != self._epoch
+            moved = context.peers.epoch != self._route.epoch
             if moved and any(
                 context.routing.has_moved(self._route, mutation.position) for mutation in self._mutations
             ):
@@ -276,39 +267,10 @@ class WriteOperation:
             self._end()
 
     def _acknowledged(self, node: NodeId) -> None:
-        need = self._need
-        if need.both is not None:
-            self._acknowledged_in_both(node, need.both)
-            return
-        if need.counted is None or node in need.counted:
-            self._acks += 1
-            if self.is_answered:
-                return
-            each = self._each
-            if each is None:
-                if self._acks == need.required:
-                    self._answer(None)
-                    return
-            else:
-                data_center = self._route.data_centers[node]
-                left = each.get(data_center, 0) - 1
-                if left > 0:
-                    each[data_center] = left
-                else:
-                    each.pop(data_center, None)
-                    if not each:
-                        self._answer(None)
-                        return
-        if self._failures is not None:
-            self._judge()
-
-    def _acknowledged_in_both(self, node: NodeId, both: tuple[Need, Need]) -> None:
-        """Count an acknowledgement for a moving range, whose two replica sets must each meet the level."""
-        self._acked = (*self._acked, node)
-        self._acks = min(sum(one.counts(acked) for acked in self._acked) for one in both)
         if self.is_answered:
             return
-        if all(one.is_met(self._acked, self._route.data_centers) for one in both):
+        self._acked.append(node)
+        if self._need.is_met(self._acked, self._route.data_centers):
             self._answer(None)
         elif self._failures is not None:
             self._judge()
@@ -320,7 +282,7 @@ class WriteOperation:
         if reason == Reason.COORDINATOR_BEHIND and self.tries < limits.BEHIND_TRIES_MAX:
             if not self._is_behind:
                 self._is_behind = True
-                self._context.peers.when_caught_up(self._epoch, self._send_again)
+                self._context.peers.when_caught_up(self._route.epoch, self._send_again)
             return
         if node == self._context.peers.me:
             self._is_complete = False
@@ -403,7 +365,7 @@ class WriteOperation:
             and self._need.level != Consistency.ANY
             and self._write_type in _BEGUN_ANEW
             and any(
-                self._context.writes.rows.is_altered(mutation.incarnation, self._epoch)
+                self._context.writes.rows.is_altered(mutation.incarnation, self._route.epoch)
                 for mutation in self._mutations
             )
         )
@@ -424,25 +386,14 @@ class WriteOperation:
         )
 
     def _is_possible(self) -> bool:
-        need = self._need
-        if need.both is not None:
-            possible = (*self._acked, *self._pending)
-            return all(one.is_met(possible, self._route.data_centers) for one in need.both)
-        counted = need.counted
-        if self._each is not None:
-            centers = self._route.data_centers
-            return all(
-                sum(centers[node] == name for node in self._pending) >= left
-                for name, left in self._each.items()
-            )
-        waiting = len(self._pending)
-        if counted is not None:
-            waiting = sum(node in counted for node in self._pending)
-        return self._acks + waiting >= need.required
+        return self._need.is_met([*self._acked, *self._pending], self._route.data_centers)
 
     def _received(self) -> int:
-        """Acknowledgements that count."""
-        return self._acks if self._each is None else self._need.required - sum(self._each.values())
+        """Acknowledgements that count; while the range moves, in the set that has fewer."""
+        need, acked = self._need, self._acked
+        if need.both is None:
+            return need.received(acked, self._route.data_centers)
+        return min([sum([one.counts(node) for node in acked]) for one in need.both])
 
     def _timeout(self) -> WriteTimeout:
         need = self._need
