@@ -26,9 +26,8 @@ from ourodb.errors import OuroError, Overloaded, RequestError
 from ourodb.peer.messages import Verb
 from ourodb.ports import BULK, MICROS, Link, NodeId
 from ourodb.replication.asking import Heard, Silence, ask
-from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers, RequestClass
-from ourodb.replication.replica.replica import Handler
+from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.replica.writes import OnWritten, as_request_error
 from ourodb.ring.hints import Hints
 from ourodb.ring.streaming.salvage import present_table, salvaged
@@ -190,13 +189,7 @@ class Taker:
         """Handle HAND_OVER from a node that is leaving, or that was removed and so has no node number any more."""
         given = _decode(body)
         view, host_id = self._coordinator.cluster, UUID(bytes=given.host_id)
-
-        def done(error: Exception | None) -> None:
-            if error is None:
-                self._peers.reply(link, Verb.HAND_OVER, request, lane=BULK)
-            else:
-                self._peers.fail(link, Verb.HAND_OVER, request, encode_failure(error), BULK)
-
+        done = Acknowledgement(self._peers, link, Verb.HAND_OVER, request, BULK)
         is_known = host_id in view.removed if given.is_removed else view.member_of_host(host_id) is not None
         if epoch > self._peers.epoch or not is_known:
             done(Overloaded("it is behind in the metadata log"))

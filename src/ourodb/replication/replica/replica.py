@@ -51,21 +51,22 @@ Handler = Callable[[Link, NodeId, int, int, bytes], None]
 
 
 class Acknowledgement:
-    """Answers a write once it is durable."""
+    """Answers a peer's request with its outcome: None for a write that is durable, a reply's body, or an error."""
 
-    __slots__ = ("_link", "_peers", "_request", "_verb")
+    __slots__ = ("_lane", "_link", "_peers", "_request", "_verb")
 
-    def __init__(self, peers: Peers, link: Link, verb: int, request: int) -> None:
+    def __init__(self, peers: Peers, link: Link, verb: int, request: int, lane: int = DATA_LANE) -> None:
         self._peers = peers
         self._link = link
         self._verb = verb
         self._request = request
+        self._lane = lane
 
-    def __call__(self, error: Exception | None) -> None:
-        if error is None:
-            self._peers.reply(self._link, self._verb, self._request)
+    def __call__(self, outcome: bytes | Exception | None) -> None:
+        if isinstance(outcome, Exception):
+            self._peers.fail(self._link, self._verb, self._request, encode_failure(outcome), self._lane)
         else:
-            self._peers.fail(self._link, self._verb, self._request, encode_failure(error))
+            self._peers.reply(self._link, self._verb, self._request, outcome or b"", self._lane)
 
 
 class ReadResults(Protocol):

@@ -15,10 +15,9 @@ from ourodb import limits
 from ourodb.errors import RequestError
 from ourodb.peer.messages import Verb
 from ourodb.ports import MICROS, Clock, Later, Link, NodeId, Store, Write
-from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.reads import SlicesCommand, decode_command
-from ourodb.replication.replica.replica import Handler, Replica
+from ourodb.replication.replica.replica import Acknowledgement, Handler, Replica
 from ourodb.replication.replica.writes import Writes
 from ourodb.ring.paxos.ballots import (
     Accepted,
@@ -235,33 +234,24 @@ class Acceptor:
 
     def _on_prepare(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         prepare = decode_prepare(body)
-        answer = self._answer(link, Verb.PAXOS_PREPARE, request)
+        answer = Acknowledgement(self._peers, link, Verb.PAXOS_PREPARE, request)
         again = lambda: self._on_prepare(link, node, request, epoch, body)  # noqa: E731
         if self._replica.knows(prepare.incarnation, epoch, again, answer, prepare.position):
             self.prepare(prepare, answer)
 
     def _on_propose(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         propose = decode_propose(body)
-        answer = self._answer(link, Verb.PAXOS_PROPOSE, request)
+        answer = Acknowledgement(self._peers, link, Verb.PAXOS_PROPOSE, request)
         again = lambda: self._on_propose(link, node, request, epoch, body)  # noqa: E731
         if self._replica.knows(propose.incarnation, epoch, again, answer, propose.position):
             self.propose(propose, answer)
 
     def _on_commit(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         commit = decode_commit(body)
-        answer = self._answer(link, Verb.PAXOS_COMMIT, request)
+        answer = Acknowledgement(self._peers, link, Verb.PAXOS_COMMIT, request)
         again = lambda: self._on_commit(link, node, request, epoch, body)  # noqa: E731
         if self._replica.knows(commit.incarnation, epoch, again, answer, commit.position, is_compiled=False):
             self.commit(commit, answer, again)
-
-    def _answer(self, link: Link, verb: Verb, request: int) -> Callable[[bytes | Exception | None], None]:
-        def answer(outcome: bytes | Exception | None) -> None:
-            if isinstance(outcome, bytes):
-                self._peers.reply(link, verb, request, outcome)
-            elif outcome is not None:
-                self._peers.fail(link, verb, request, encode_failure(outcome))
-
-        return answer
 
 
 def _read(request: Prepare, rows: Rows) -> Chunk | Wait:

@@ -10,10 +10,9 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
 from ourodb.peer.messages import Verb
 from ourodb.ports import BULK, MICROS, Clock, Link, NodeId
-from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
-from ourodb.replication.replica.replica import Handler, encode_mutations
+from ourodb.replication.replica.replica import Acknowledgement, Handler, encode_mutations
 from ourodb.replication.replica.writes import Writes
 from ourodb.ring.repair.messages import (
     Begin,
@@ -75,15 +74,12 @@ class Answers:
 
     def _on_question(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         question = decode_question(body)
-
-        def failed(error: Exception) -> None:
-            self._peers.fail(link, Verb.COMPARE, request, encode_failure(error), BULK)
+        answer = Acknowledgement(self._peers, link, Verb.COMPARE, request, BULK)
 
         def work() -> SlicedWork[None]:
-            reply = yield from self.answering(question)
-            self._peers.reply(link, Verb.COMPARE, request, reply, BULK)
+            answer((yield from self.answering(question)))
 
-        self._pace.add(lambda: self._writes.slicer.add(work(), failed))
+        self._pace.add(lambda: self._writes.slicer.add(work(), answer))
 
     def answering(self, question: Question) -> SlicedWork[bytes]:
         """Return the reply to a request from a peer, or from this node.

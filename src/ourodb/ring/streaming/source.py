@@ -18,19 +18,14 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
 from ourodb.peer.messages import Verb
 from ourodb.ports import BULK, MICROS, Clock, Link, NodeId
-from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
-from ourodb.replication.replica.replica import Handler
+from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.ring.paxos.acceptor import Acceptor
 from ourodb.storage.chunk import Chunk, End, beyond, reading_range, reading_slices
 from ourodb.storage.keys import ALL_ROWS, Slice, next_position
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.time_slices import SlicedWork, finish
-
-
-class StreamClosed(OuroError):
-    """The request's move isn't running on this node."""
 
 
 class StreamRows(msgspec.Struct, array_like=True, tag=1):
@@ -90,22 +85,20 @@ class StreamSource:
 
     def _on_question(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         question = _decode_question(body)
-        self._pace.add(lambda: self._answer(link, request, question))
+        answer = Acknowledgement(self._peers, link, Verb.STREAM, request, BULK)
+        self._pace.add(lambda: answer(self._reply_to(question)))
 
-    def _answer(self, link: Link, request: int, question: Question) -> None:
+    def _reply_to(self, question: Question) -> bytes | OuroError:
+        move = self._view().move
+        if move is None or move.id != question.move:
+            return OuroError(f"move {question.move} isn't under way here")
         try:
-            move = self._view().move
-            if move is None or move.id != question.move:
-                raise StreamClosed(f"move {question.move} isn't under way here")
-            if isinstance(question, StreamStates):
-                states = self._acceptor.states(question.incarnation, question.start, question.end)
-                reply = encode(list(islice(states, limits.STREAM_STATES_MAX)))
-            else:
-                reply = self._read(question).encode()
+            if isinstance(question, StreamRows):
+                return self._read(question).encode()
+            states = self._acceptor.states(question.incarnation, question.start, question.end)
+            return encode(list(islice(states, limits.STREAM_STATES_MAX)))
         except OuroError as error:
-            self._peers.fail(link, Verb.STREAM, request, encode_failure(error), BULK)
-        else:
-            self._peers.reply(link, Verb.STREAM, request, reply, BULK)
+            return error
 
     def _read(self, question: StreamRows) -> Chunk:
         if not self._rows.has(question.incarnation):
