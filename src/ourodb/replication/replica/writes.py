@@ -237,18 +237,15 @@ class Writes:
                 effect.
             again: as in ``write``.
         """
-        is_applied = False
-
-        def noted() -> Wait | None:
-            nonlocal is_applied
+        try:
             wait = step()
-            is_applied = wait is None
-            return wait
-
-        def noted_done(error: RequestError | None) -> None:
-            done(error if error is None or not is_applied else unknown)
-
-        self.run(noted, noted_done, sync=True, again=again)
+        except OuroError as error:
+            done(as_request_error(error))
+            return
+        if wait is None:
+            self.when_synced(done, unknown)
+        else:
+            self._when_ready(wait.key, again, done)
 
     def when_synced(self, done: OnWritten, unknown: RequestError) -> None:
         """As ``run_once``, for steps that the caller has just applied."""
