@@ -57,6 +57,11 @@ DIGEST_WORTH_BYTES: Final = 512
 SMALL_RECORDS_MAX: Final = 4
 """Records that such a chunk may have at most."""
 
+_ROW = struct.Struct(">BqII")
+"""READ_ROW, by far the most frequent read: u8 flags | i64 now (s) | u32 incarnation | u32 length, position | clustering
+key.
+"""
+
 
 class ReadCommand(Protocol):
     """A read of records.
@@ -129,13 +134,8 @@ class RowCommand:
         return self.rows.is_multicell
 
     def body(self, *, digest: bool) -> bytes:
-        return encode_row_read(
-            DIGEST if digest else 0,
-            self.now_s,
-            self.rows.table.incarnation,
-            self.position,
-            self.clustering_key,
-        )
+        head = _ROW.pack(DIGEST if digest else 0, self.now_s, self.rows.table.incarnation, len(self.position))
+        return b"%b%b%b" % (head, self.position, self.clustering_key)
 
     def run(self) -> Chunk | Wait:
         return _chunk_of(read_row(self.rows, self.position, self.clustering_key))
@@ -450,12 +450,16 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
         UnknownIncarnation: this node has no such table.
     """
     command: ReadCommand
+    length: int
     if verb == Verb.READ_KEYS:
         now_s, incarnation, keys = decode_keys_read(body)
         return KeysCommand(rows.known(incarnation), keys, now_s), False
     if verb == Verb.READ_ROW:
-        flags, now_s, incarnation, position, clustering_key = decode_row_read(body)
-        command = RowCommand(rows.known(incarnation), position, clustering_key, now_s)
+        if len(body) < _ROW.size:
+            raise CorruptRecord("a read ends too early")
+        flags, now_s, incarnation, length = _ROW.unpack_from(body)
+        at = _ROW.size + length
+        command = RowCommand(rows.known(incarnation), body[_ROW.size : at], body[at:], now_s)
     elif verb == Verb.READ_SLICES:
         slices = decode_slices_read(body)
         flags = slices.flags
@@ -493,40 +497,15 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
 
 def digesting_of(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
     """Return the reply to a request for a digest: the digest, or the encoded chunk if that is small."""
-    return _short_form(chunk) or (yield from true_digesting(command, chunk, is_fast))
-
-
-def _short_form(chunk: Chunk) -> bytes | None:
-    """Return the encoded chunk if it is too small to be worth hashing, else None."""
     partitions = chunk.partitions
-    if partitions and (len(partitions) > 1 or len(partitions[0].writes) > SMALL_RECORDS_MAX):
-        return None
-    encoded = chunk.encode()
-    return encoded if len(encoded) <= DIGEST_WORTH_BYTES else None
+    if not partitions or (len(partitions) == 1 and len(partitions[0].writes) <= SMALL_RECORDS_MAX):
+        encoded = chunk.encode()
+        if len(encoded) <= DIGEST_WORTH_BYTES:
+            return encoded
+    return (yield from true_digesting(command, chunk, is_fast))
 
 
 def true_digesting(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
     """The digest of a chunk; ``is_fast`` is ``Peers.has_fast_digests``."""
     gc_grace_s, dropped = comparable_s(command.rows.table.options), dropped_from(command.rows.keys)
     return digesting(chunk.partitions, chunk.end, command.now_s, gc_grace_s, dropped, is_fast)
-
-
-# READ_ROW: u8 flags | i64 now (s) | u32 incarnation | u32 length, position | clustering key
-_ROW = struct.Struct(">BqII")
-
-
-def encode_row_read(
-    flags: int, now_s: int, incarnation: int, position: bytes, clustering_key: bytes
-) -> bytes:
-    """Encode READ_ROW, the request for one row and by far the most frequent read."""
-    return b"%b%b%b" % (_ROW.pack(flags, now_s, incarnation, len(position)), position, clustering_key)
-
-
-def decode_row_read(body: bytes) -> tuple[int, int, int, bytes, bytes]:
-    """Return (flags, now_s, incarnation, position, clustering key). Raises CorruptRecord."""
-    try:
-        flags, now_s, incarnation, length = _ROW.unpack_from(body)
-    except struct.error as error:
-        raise CorruptRecord("a read ends too early") from error
-    at = _ROW.size + length
-    return flags, now_s, incarnation, body[_ROW.size : at], body[at:]
