@@ -257,8 +257,7 @@ class Acceptor:
 def _read(request: Prepare, rows: Rows) -> Chunk | Wait:
     """Read the rows that a prepare asks for."""
     command, _ = decode_command(Verb.READ_SLICES, request.read, rows)
-    if not isinstance(command, SlicesCommand):
-        return command.run()
+    assert isinstance(command, SlicesCommand)
     if len(command.slices) == 1:
         start, end = command.slices[0]
         # A get costs less than a scan. A serial read may name a prefix of the clustering key; a condition can't.

@@ -328,15 +328,13 @@ class Proposer:
         self._waiting = dict.fromkeys(nodes)
         request = self._request = peers.begin(RequestClass.PAXOS, self)
         message = peers.message(verb, encode(asked), request, epoch=self._route.epoch)
-        here = False
         for node in nodes:
             if node == peers.me:
-                here = True
                 continue
             link = peers.links.get(node)
             if link is None or not link.send(DATA, message):
                 peers.later(partial(self._lost, node, request))
-        if here:
+        if peers.me in nodes:
             ask_here(asked, lambda outcome: self._answered_here(request, outcome))
 
     def _has_moved(self) -> bool:
@@ -368,11 +366,16 @@ class Proposer:
         del self._waiting[node]
         try:
             if self._phase is Phase.PREPARING:
-                self._on_promise(node, decode_promise(body))
+                promise = decode_promise(body)
+                if promise.promised == self._ballot:
+                    self._promises[node] = promise
+                if self._count_vote(node, promise.promised):
+                    self._promised()
             elif self._phase is Phase.REFRESHING:
-                self._on_refreshed()
-            else:
-                self._on_accepted(node, decode_accepted(body).promised)
+                if not self._waiting:
+                    self._decide_now()
+            elif self._count_vote(node, decode_accepted(body).promised):
+                self._chosen()
         except (msgspec.DecodeError, CorruptRecord):
             self._check_possible()
         return False
@@ -410,22 +413,20 @@ class Proposer:
         elif not self._is_quorum(self._answered) and not self._is_quorum([*self._answered, *self._waiting]):
             self._lost_ballot()
 
-    # Prepare
-
-    def _on_promise(self, node: NodeId, promise: Promise) -> None:
-        if promise.promised != self._ballot:
-            self._refused(promise.promised)
-            return
-        self._promises[node] = promise
+    def _count_vote(self, node: NodeId, promised: Ballot) -> bool:
+        """Count a promise, an acceptance or a refusal; return whether the ballot has its quorum with it."""
+        if promised != self._ballot:
+            self._refused_by = max(self._refused_by, promised)
+            self._refusals += 1
+            self._check_possible()
+            return False
         self._answered.append(node)
-        if self._is_quorum(self._answered):
-            self._waiting = {}
-            self._promised()
+        if not self._is_quorum(self._answered):
+            return False
+        self._waiting = {}
+        return True
 
-    def _refused(self, promised: Ballot) -> None:
-        self._refused_by = max(self._refused_by, promised)
-        self._refusals += 1
-        self._check_possible()
+    # Prepare
 
     def _promised(self) -> None:
         promises = self._promises
@@ -479,10 +480,6 @@ class Proposer:
         else:
             self._decide_now()
 
-    def _on_refreshed(self) -> None:
-        if not self._waiting:
-            self._decide_now()
-
     def _decide_now(self) -> None:
         assert self._chunk is not None
         try:
@@ -513,15 +510,6 @@ class Proposer:
 
     # Propose
 
-    def _on_accepted(self, node: NodeId, promised: Ballot) -> None:
-        if promised != self._ballot:
-            self._refused(promised)
-            return
-        self._answered.append(node)
-        if self._is_quorum(self._answered):
-            self._waiting = {}
-            self._chosen()
-
     def _chosen(self) -> None:
         decision = self._decision
         if self._phase is Phase.FINISHING:
@@ -548,20 +536,14 @@ class Proposer:
         if error is None and not self._is_late:
             self.prepare()
         else:
-            self._phase = Phase.FINISHING
             self._give_up()
 
     def _chosen_elsewhere(self, proposal: bytes, decision: Decision) -> None:
         """Write our proposal at our level: another proposer committed it, but perhaps to fewer replicas."""
         self._decision = decision
-        self._stop_asking()
-        self._phase = Phase.COMMITTING
-        try:
-            operation = self._operation(proposal, self._level, self._committed)
-        except OuroError as error:
-            self._committed(as_request_error(error))
-            return
-        operation.start(self._context.clock.wall_us() // MICROS)
+        operation = self._committing(proposal, self._level, self._committed)
+        if operation is not None:
+            operation.start(self._context.clock.wall_us() // MICROS)
 
     # Commit
 
@@ -571,14 +553,9 @@ class Proposer:
         Args:
             level: the level to meet before ``then`` is called.
         """
-        context = self._context
-        self._stop_asking()
-        self._phase = Phase.COMMITTING
-        proposal = self._proposal
-        try:
-            operation = self._operation(proposal, level, then)
-        except OuroError as error:
-            then(as_request_error(error))
+        context, proposal = self._context, self._proposal
+        operation = self._committing(proposal, level, then)
+        if operation is None:
             return
         history = with_origin(self._history, self._origin)
         incarnation = self._command.rows.table.incarnation
@@ -591,22 +568,29 @@ class Proposer:
             ),
         )
 
-    def _operation(
+    def _committing(
         self, proposal: bytes, level: int, then: Callable[[RequestError | None], None]
-    ) -> WriteOperation:
-        """Build the write of a chosen proposal. It is sent, or hinted, even if the level can't be met.
+    ) -> WriteOperation | None:
+        """Enter the last phase, and build the write of a chosen proposal. It is sent, or hinted, even if the level
+        can't be met.
 
-        Raises:
-            OuroError: it can't start.
+        Returns:
+            None if it can't start; ``then`` has got the reason.
         """
+        self._stop_asking()
+        self._phase = Phase.COMMITTING
         writing = self._context.writing
-        mutation, _ = decode_mutation(proposal)
-        route = writing.routing.present(self._route, self._position)
         try:
-            need, done = route.write_need(level), then
-        except Unavailable as too_few:
-            unmet = WriteTimeout(level, 0, too_few.required, "CAS")
-            need, done = route.write_need(Consistency.ANY), lambda error: then(unmet)
+            mutation, _ = decode_mutation(proposal)
+            route = writing.routing.present(self._route, self._position)
+            try:
+                need, done = route.write_need(level), then
+            except Unavailable as too_few:
+                unmet = WriteTimeout(level, 0, too_few.required, "CAS")
+                need, done = route.write_need(Consistency.ANY), lambda error: then(unmet)
+        except OuroError as refusal:
+            then(as_request_error(refusal))
+            return None
         return WriteOperation(writing, mutation, route, need, "CAS", done, written_at_us=self._origin[0])
 
     # Failures
