@@ -28,10 +28,10 @@ from ourodb.ports import BULK, MICROS, Link, NodeId
 from ourodb.replication.asking import Heard, Silence, ask
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Acknowledgement, Handler
-from ourodb.replication.replica.writes import OnWritten, as_request_error
+from ourodb.replication.replica.writes import OnWritten, attempt
 from ourodb.ring.hints import Hints
 from ourodb.ring.streaming.salvage import present_table, salvaged
-from ourodb.ring.writer import Writer
+from ourodb.ring.writer import Writer, writing_each
 from ourodb.storage.fresh import fresh
 from ourodb.storage.mutation import Mutation, decode_mutation
 from ourodb.storage.rows import Rows
@@ -201,44 +201,26 @@ class Taker:
             command = HandedOver(given.former)
             self._submit(command, lambda outcome: done(outcome if isinstance(outcome, OuroError) else None))
 
-    def _taking(self, parts: Sequence[Part], done: Callable[[Exception | None], None]) -> SlicedWork[None]:
-        # One extra count for this loop, so that it can't reach zero before all writes have started.
-        waiting = 1
-        failure: Exception | None = None
-
-        def over(error: Exception | None) -> None:
-            nonlocal waiting, failure
-            waiting -= 1
-            failure = failure or error
-            if waiting:
-                return
+    def _taking(self, parts: Sequence[Part], done: OnWritten) -> SlicedWork[None]:
+        def written(failure: RequestError | None) -> None:
             if failure is not None:
                 done(failure)
             else:
                 # Hints are on disk before those that they were made from are deleted.
                 self._writes.run(lambda: None, done, sync=any(written_at_us for _, written_at_us, _ in parts))
 
-        for table_id, written_at_us, encoded in parts:
-            waiting += 1
-            try:
-                self._write(UUID(bytes=table_id), decode_mutation(encoded)[0], written_at_us, over)
-            except OuroError as error:
-                over(as_request_error(error))
-            yield 1
-        over(None)
+        return writing_each(
+            parts, lambda part, over: attempt(partial(self._write, part, over), over), written
+        )
 
-    def _write(
-        self,
-        table_id: UUID,
-        mutation: Mutation,
-        written_at_us: int,
-        done: Callable[[Exception | None], None],
-    ) -> None:
+    def _write(self, part: Part, done: OnWritten) -> None:
         """Write one mutation, unless it is obsolete.
 
         Raises:
             OuroError: it can't be written now.
         """
+        id_bytes, written_at_us, encoded = part
+        table_id, mutation = UUID(bytes=id_bytes), decode_mutation(encoded)[0]
         now_us = self._clock.wall_us()
         known = self._writes.rows
         table = known.known(mutation.incarnation).table if known.has(mutation.incarnation) else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import RequestError
@@ -11,6 +11,9 @@ from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.ring.write import Over, WriteContext
 from ourodb.storage.mutation import Mutation
+from ourodb.time_slices import SlicedWork, finish
+
+T = TypeVar("T")
 
 
 class Writer(Protocol):
@@ -34,6 +37,13 @@ def write_each(
     mutations: Iterable[Mutation], write: Callable[[Mutation, OnWritten], None], done: OnWritten
 ) -> None:
     """Start all writes, and call ``done`` when all have ended, with the first error; ``write`` may raise one."""
+    finish(writing_each(mutations, write, done))
+
+
+def writing_each(
+    parts: Iterable[T], write: Callable[[T, OnWritten], None], done: OnWritten
+) -> SlicedWork[None]:
+    """``write_each``, in slices."""
     # One extra count for the loop, so that it can't reach zero before all writes have started.
     waiting = 1
     failure: RequestError | None = None
@@ -45,10 +55,11 @@ def write_each(
         if not waiting:
             done(failure)
 
-    for mutation in mutations:
+    for part in parts:
         waiting += 1
         try:
-            write(mutation, written)
+            write(part, written)
         except RequestError as error:
             written(error)
+        yield 1
     written(None)
