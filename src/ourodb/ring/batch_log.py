@@ -379,7 +379,6 @@ class _Keeping:
         "_candidates",
         "_context",
         "_full",
-        "_is_done",
         "_keep_here",
         "_kept",
         "_level",
@@ -402,7 +401,6 @@ class _Keeping:
         self._waiting: dict[NodeId, None] = {}
         self._kept = 0
         self._full = 0
-        self._is_done = False
         self._request = 0
 
     def start(
@@ -421,14 +419,14 @@ class _Keeping:
             self._refused(node, decode_failure(body)[0] in (Reason.OVERLOADED, Reason.READ_ONLY))
         else:
             self._kept_by(node)
-        return self._is_done
+        return self._stored is None
 
     def on_expired(self) -> None:
         self._end(WriteTimeout(self._level, self._kept, self._wanted, "BATCH_LOG"))
 
     def on_lost(self, node: NodeId) -> bool:
         self._failed(node)
-        return self._is_done
+        return self._stored is None
 
     def on_tick(self, waited_ms: int) -> bool:
         if waited_ms < self._context.peers.congestion.patience_ms(limits.BATCH_KEEPER_LATE_MS):
@@ -491,9 +489,7 @@ class _Keeping:
             self.on_expired()
 
     def _end(self, error: RequestError | None) -> None:
-        if not self._is_done:
-            self._is_done = True
+        stored, self._stored = self._stored, None
+        if stored is not None:
             self._context.peers.end(self._request)
-            stored, self._stored = self._stored, None
-            if stored is not None:
-                stored(error)
+            stored(error)

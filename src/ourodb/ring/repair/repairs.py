@@ -117,7 +117,7 @@ class Repairs:
         self._every_s = every_s
         self._counted_ms = 0
         self._mended_before = 0
-        self._is_stopped = self._is_behind = False
+        self._is_stopped = False
         self._is_wish_over = True
         """All nodes report the operator's last request as done."""
         self._behind: tuple[NodeId, ...] = ()
@@ -158,7 +158,7 @@ class Repairs:
     def ask(self, wish: Wish) -> None:
         """Adopt a request if it is newer than the current one, which it replaces."""
         # A request from far in the future comes from a node with a wrong clock.
-        if wish.order > self.progress.wish.order and wish.since_s <= self._now_s() + limits.COMPARED_SKEW_S:
+        if wish > self.progress.wish and wish.since_s <= self._now_s() + limits.COMPARED_SKEW_S:
             self.progress = Progress(wish)
             self._is_wish_over = False
             self._mended_before = self.tally.mended
@@ -186,13 +186,13 @@ class Repairs:
         gossip.update(**{COMPARED: self.compared_s})
 
     def _tell_whether_behind(self, is_behind: bool) -> None:
-        if is_behind and not self._is_behind:
+        was_behind = self._peers.me in self._behind
+        if is_behind and not was_behind:
             log.warning(
                 "this node was away for longer than hints last: its copies are compared with the others' first"
             )
-        elif self._is_behind and not is_behind:
+        elif was_behind and not is_behind:
             log.info("this node has all again that it had missed")
-        self._is_behind = is_behind
 
     def _call(self) -> None:
         """Start the next round at once, for something urgent."""

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from ourodb.schema.model import Table
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, order=True)
 class Wish:
-    """An operator's request for a repair.
+    """An operator's request for a repair. On all nodes the greater of two requests wins.
 
     Attributes:
         since_s: compare whatever was last compared before this time; 0: no request.
@@ -26,11 +26,6 @@ class Wish:
         if self.keyspace != other.keyspace:
             return Wish(since_s)
         return Wish(since_s, self.keyspace, self.table if self.table == other.table else "")
-
-    @property
-    def order(self) -> tuple[int, str, str]:
-        """The sort key; on all nodes the greater of two requests wins."""
-        return self.since_s, self.keyspace, self.table
 
     def names(self, table: Table) -> bool:
         """Whether it is about this table."""
