@@ -121,7 +121,7 @@ class Hints:
         self.dropped = 0
         self.delivered = 0
         self.bytes = 0
-        self.hand_on: HandOn | None = None
+        self.hand_on: HandOn = lambda mutation, written_at_us, over: over(False)
         self.is_leaving = False
         self.is_for: Callable[[NodeId, Mutation], bool] | None = None
         self.renewed: Callable[[Mutation], Mutation | None] = lambda mutation: None
@@ -133,7 +133,7 @@ class Hints:
         self._arm = arm
         self._writes: Writes | None = None
         self._kept: dict[NodeId, Tally] = {}
-        self._runs: dict[NodeId, _Delivery | _HandingOn] = {}
+        self._runs: dict[NodeId, _Delivery] = {}
         self._sequence = 0
         self._unkept: list[tuple[NodeId, bytes]] = []
         """The hints that the store refused, as (node, value)."""
@@ -196,12 +196,10 @@ class Hints:
         for node in sorted(self._kept):
             if node in self._runs:
                 continue
-            if node not in peers.links:
-                self._runs[node] = _HandingOn(self, node)
-            elif peers.up.get(node):
-                self._runs[node] = _Delivery(self, node)
-            elif self.is_leaving:
-                self._runs[node] = _HandingOn(self, node)
+            if node in peers.links and peers.up.get(node):
+                self._runs[node] = _Delivery(self, node, hands_all_on=False)
+            elif node not in peers.links or self.is_leaving:
+                self._runs[node] = _Delivery(self, node, hands_all_on=True)
             else:
                 self._drop_outdated(node)
                 continue
@@ -210,7 +208,7 @@ class Hints:
     def forget(self, node: NodeId) -> None:
         """Stop delivery to a node that left the cluster; its hints are handed on once none is in flight."""
         run = self._runs.get(node)
-        if isinstance(run, _Delivery):
+        if run is not None and not run.hands_all_on:
             run.stop()
 
     # Keeping
@@ -405,16 +403,21 @@ class Hints:
         if copies is not None and node in copies:
             copies[node] = False
 
-    def ended(self, node: NodeId, run: _Delivery | _HandingOn) -> None:
+    def ended(self, node: NodeId, run: _Delivery) -> None:
         if self._runs.get(node) is run:
             del self._runs[node]
 
 
 class _Delivery:
-    """A run through the hints of one node that is up."""
+    """A run through the hints of one node.
 
-    def __init__(self, hints: Hints, node: NodeId) -> None:
+    Attributes:
+        hands_all_on: the node isn't sent any, because it has left, or because it is down and this one is leaving.
+    """
+
+    def __init__(self, hints: Hints, node: NodeId, *, hands_all_on: bool) -> None:
         self.node = node
+        self.hands_all_on = hands_all_on
         self._hints = hints
         self._after = 0
         self._last = hints.last
@@ -438,7 +441,9 @@ class _Delivery:
                 self._is_complete = True
                 break
             self._after = last
-            found = self._still_for_it(found)
+            found, others = self._divide(found)
+            if others:
+                self._hand_on(others)
             if not found:
                 if not self._is_handing_on:
                     # All were too old; yield to the loop before the next batch.
@@ -472,11 +477,13 @@ class _Delivery:
         if is_idle and (self._is_complete or self._failed):
             self._hints.ended(self.node, self)
 
-    def _still_for_it(self, found: list[Hint]) -> list[Hint]:
-        """Return the hints for partitions of which the node stays a replica; hand on the others."""
+    def _divide(self, found: list[Hint]) -> tuple[list[Hint], list[Hint]]:
+        """Return the hints for partitions of which the node stays a replica, and the others."""
         hints = self._hints
-        if hints.is_for is None or hints.hand_on is None:
-            return found
+        if self.hands_all_on:
+            return [], found
+        if hints.is_for is None:
+            return found, []
         kept: list[Hint] = []
         others: list[Hint] = []
         for hint in found:
@@ -488,10 +495,33 @@ class _Delivery:
                 (others if hints.renewed(decode_mutation(hint.mutation)[0]) else kept).append(hint)
             except OuroError as error:
                 log.warning("a hint can't be handed on", node=self.node, reason=str(error))
-        if others:
-            self._is_handing_on = True
-            _hand_on(hints, hints.hand_on, self.node, others, self._handed_on)
-        return kept
+        return kept, others
+
+    def _hand_on(self, batch: Sequence[Hint]) -> None:
+        """Write hints to the current replicas of their partitions, and go on in a pass after all writes have ended."""
+        hints, node = self._hints, self.node
+        self._is_handing_on = True
+        waiting = len(batch)
+
+        def over(hint: Hint, is_over: bool) -> None:
+            nonlocal waiting
+            hints.handed_on(node, hint, is_over)
+            waiting -= 1
+            if not waiting:
+                hints.peers.later(self._handed_on)
+
+        for hint in batch:
+            hints.handing_on(node, hint)
+            try:
+                mutation, _ = decode_mutation(hint.mutation)
+                hints.hand_on(hints.renewed(mutation) or mutation, hint.written_at_us, partial(over, hint))
+            except UnknownIncarnation:
+                # Its table is gone.
+                hints.delete(node, [hint])
+                over(hint, False)
+            except OuroError as error:
+                log.warning("a hint can't be handed on", node=node, reason=str(error))
+                over(hint, False)
 
     def _handed_on(self) -> None:
         self._is_handing_on = False
@@ -513,62 +543,6 @@ class _Delivery:
             # After a failure or under overload the run ends, and the next round continues.
             self._failed = True
         self.go_on()
-
-
-class _HandingOn:
-    """A run that writes a node's hints to the current replicas, because that node has left or this one is leaving."""
-
-    __slots__ = ("_after", "_hints", "_last", "node")
-
-    def __init__(self, hints: Hints, node: NodeId) -> None:
-        self.node = node
-        self._hints = hints
-        self._after = 0
-        self._last = hints.last
-
-    def go_on(self) -> None:
-        """Write the next batch of hints, and continue when all of it is written."""
-        hints = self._hints
-        following = hints.next(self.node, self._after, self._last)
-        if following is None or following[1] == self._after or hints.hand_on is None:
-            hints.ended(self.node, self)
-            return
-        found, self._after = following
-        _hand_on(hints, hints.hand_on, self.node, found, self.go_on)
-
-
-def _hand_on(
-    hints: Hints, write: HandOn, node: NodeId, batch: Sequence[Hint], done: Callable[[], None]
-) -> None:
-    """Write a node's hints to the current replicas of their partitions.
-
-    Args:
-        done: called in a later loop pass, when all writes have ended.
-    """
-    waiting = len(batch)
-    if not waiting:
-        # All were too old.
-        hints.peers.later(done)
-
-    def over(hint: Hint, is_over: bool) -> None:
-        nonlocal waiting
-        hints.handed_on(node, hint, is_over)
-        waiting -= 1
-        if not waiting:
-            hints.peers.later(done)
-
-    for hint in batch:
-        hints.handing_on(node, hint)
-        try:
-            mutation, _ = decode_mutation(hint.mutation)
-            write(hints.renewed(mutation) or mutation, hint.written_at_us, partial(over, hint))
-        except UnknownIncarnation:
-            # Its table is gone.
-            hints.delete(node, [hint])
-            over(hint, False)
-        except OuroError as error:
-            log.warning("a hint can't be handed on", node=node, reason=str(error))
-            over(hint, False)
 
 
 def _digest(value: bytes) -> bytes:
