@@ -344,7 +344,7 @@ class Replica:
         epoch: int,
         again: Callable[[], None],
         refuse: Callable[[Exception], None],
-        position: bytes | None = None,
+        position: bytes,
         *,
         is_compiled: bool = True,
     ) -> bool:
@@ -355,19 +355,18 @@ class Replica:
         Args:
             epoch: the sender's.
             again: runs the request once this node has caught up.
-            position: of its partition; None: skip the check of the replicas.
+            position: of its partition.
             is_compiled: see ``Fence.check``.
         """
         try:
             rows = self._rows.known(incarnation)
             fence = self.fence
-            if position is not None:
-                if fence is not None and epoch < fence.epoch:
-                    fence.check(epoch, rows.table.keyspace, position, is_compiled=is_compiled)
-                elif epoch > self._peers.epoch and not self.holds(rows.table.keyspace, position):
-                    # This node is about to gain the range, and has to empty it first.
-                    self.park(epoch, again, refuse)
-                    return False
+            if fence is not None and epoch < fence.epoch:
+                fence.check(epoch, rows.table.keyspace, position, is_compiled=is_compiled)
+            elif epoch > self._peers.epoch and not self.holds(rows.table.keyspace, position):
+                # This node is about to gain the range, and has to empty it first.
+                self.park(epoch, again, refuse)
+                return False
         except CoordinatorBehind as error:
             refuse(error)
             return False
