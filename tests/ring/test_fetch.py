@@ -112,7 +112,7 @@ BIG_NEW = mutation(PLAIN, 2, b"new" + BIG)
 def test_nodes_change_their_hash_one_by_one(fast: tuple[NodeId, ...], own: Mutation) -> None:
     story = Story(held=[own, BIG_NEW, BIG_NEW])
     for node in fast:
-        story.net.nodes[node].peers.has_fast_digests = True
+        story.net.nodes[node].peers.has_release_3 = True
     watched = story.read()
     story.net.deliver_all()
     assert story.value(watched.fetch.chunk) == story.held(ONE) == b"new" + BIG

@@ -47,7 +47,6 @@ class Coordinator:
         range_writes: sends their writes.
         fetches, writing: what all reads and all writes share.
         slicer: runs large requests in time slices.
-        reads_frozen: all members know what several questions of one read are to see.
     """
 
     def __init__(
@@ -68,7 +67,6 @@ class Coordinator:
         )
         self.range_client: RangeClient
         self.range_writes: RangeWrites
-        self.reads_frozen = self._has_bundles = False
         self.slicer = writes.slicer
         peers.caught_up(view.epoch)
         self._follow_steps(view)
@@ -103,8 +101,7 @@ class Coordinator:
     def _follow_steps(self, view: ClusterView) -> None:
         """Enable the messages that all members now understand."""
         self.fetches.reads_named = view.feature_level >= RELEASE_2
-        self.fetches.reads_ranges = view.feature_level >= RELEASE_3
-        self.reads_frozen = self._has_bundles = self.peers.has_fast_digests = view.feature_level >= RELEASE_3
+        self.peers.has_release_3 = view.feature_level >= RELEASE_3
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""
@@ -152,7 +149,7 @@ class Coordinator:
 
         An older release may stall on many rows that aren't in memory, and its leaders know no bundles.
         """
-        return self._has_bundles
+        return self.peers.has_release_3
 
     # Writes
 

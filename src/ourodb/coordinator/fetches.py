@@ -27,7 +27,7 @@ class Fetches(FetchContext):
 
     def may_ask_for_totals(self, route: Route, level: int) -> bool:
         """Whether one replica's reply decides, even if the fetch starts over with more replicas."""
-        return self.reads_ranges and (route.range is not None or level in AT_ONE)
+        return self.peers.has_release_3 and (route.range is not None or level in AT_ONE)
 
     def begin(self, command: ReadCommand, route: Route, level: int) -> AnyFetch:
         """Ask the nodes that the level calls for.

@@ -149,7 +149,7 @@ class RowSources:
         """
         if is_here:
             return rows.frozen(self._store.frozen())
-        if not self._coordinator.reads_frozen:
+        if not self._coordinator.peers.has_release_3:
             return rows
         number = FIRST_READING + self._random.below(FIRST_READING)
         return rows.frozen(self._rows.readings.of(number), number)

@@ -107,8 +107,9 @@ class Peers:
         verb: the verb of that reply.
         witness: of the traced request that is running now, if any.
         gathers_ms: how long writes and reads wait to share a message to their leader; 0: to the end of the loop pass.
-        has_fast_digests: all members know the fast hash for reads. While some have yet to hear that, digests differ,
-            and a read compares the records instead.
+        has_release_3: all members have that feature level, so they know bundles, RANGE_READ, totals, numbered readings
+            and the fast hash for reads. While some have yet to hear that, digests differ, and a read compares the
+            records instead.
     """
 
     def __init__(self, ports: Ports, timestamps: Timestamps) -> None:
@@ -126,7 +127,7 @@ class Peers:
         self.verb = 0
         self.witness: Witness | None = None
         self.gathers_ms = 0
-        self.has_fast_digests = False
+        self.has_release_3 = False
         self._clock = ports.clock
         self._scheduler = ports.scheduler
         self._tables: tuple[dict[int, Operation], ...] = tuple({} for _ in range(STEP))

@@ -297,7 +297,7 @@ class Fetch:
         is_large = len(partitions) == 1 and len(partitions[0].writes) > ELEMENTS_AT_ONCE
         if not is_large and not self._reads_side_by_side():
             return None
-        return (yield from true_digesting(self.command, chunk, self._context.peers.has_fast_digests))
+        return (yield from true_digesting(self.command, chunk, self._context.peers.has_release_3))
 
     def _is_wanted(self, node: NodeId, tries: int) -> bool:
         """Whether the fetch still waits for a reply that took several time slices."""
@@ -507,7 +507,7 @@ class Fetch:
             chunk = self._chunk_of(node)
             if chunk is None:
                 return None
-            digests.append(finish(true_digesting(self.command, chunk, self._context.peers.has_fast_digests)))
+            digests.append(finish(true_digesting(self.command, chunk, self._context.peers.has_release_3)))
         return all(found == digests[0] for found in digests)
 
     def _are_equal(self) -> bool:

@@ -26,7 +26,6 @@ class FetchContext:
         mismatches: fetches whose replicas differed, counted.
         speculations: replicas asked because others were slow, counted.
         reads_named: all members can read rows of several partitions by name.
-        reads_ranges: all members know RANGE_READ, and reads with totals.
     """
 
     def __init__(
@@ -53,7 +52,6 @@ class FetchContext:
         self.observe_us = observe_us
         self.places = ReadPermits(limits.LARGE_READS_MAX, peers.later)
         self.reads_named = False
-        self.reads_ranges = False
         self.repairs = 0
         self.mismatches = 0
         self.speculations = 0

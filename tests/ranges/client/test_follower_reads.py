@@ -89,7 +89,7 @@ class Spread:
 def test_the_nearest_copy_answers(verb: Verb) -> None:
     spread = Spread()
     node = spread.node(spread.asked)
-    node.coordinator.fetches.reads_ranges = verb == Verb.RANGE_READ
+    node.coordinator.peers.has_release_3 = verb == Verb.RANGE_READ
     links = node.peers.links
     for each in list(links):
         links[each] = Noting(links[each])

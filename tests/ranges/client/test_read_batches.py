@@ -95,7 +95,7 @@ def test_they_go_in_one_message() -> None:
 
 def test_until_all_members_know_the_message_each_goes_alone() -> None:
     readers = Readers()
-    readers.node.coordinator.fetches.reads_ranges = False
+    readers.node.coordinator.peers.has_release_3 = False
     readers.read()
     assert readers.led.world.run_until(readers.are_done, 1)
     assert readers.found() == ALL

@@ -75,7 +75,7 @@ class Baselines:
     def _ask(self, number: int) -> None:
         client = self._client
         replica = client.range_store.replicas[number]
-        if not client.reaches(replica.leader) or not client.fetches.reads_ranges:
+        if not client.reaches(replica.leader) or not client.peers.has_release_3:
             return
         route = client.fetches.routing.find(replica.range.keyspace, replica.range.start)
         assert isinstance(route, RangeRoute)

@@ -73,7 +73,7 @@ class ReadRequest:
         self._source: int = LEADER
         self._shown = 0
         self._spans: Sequence[Span] = ()
-        self._dialect = None if client.fetches.reads_ranges else client.older_reads
+        self._dialect = None if client.peers.has_release_3 else client.older_reads
         self._verb: int = Verb.RANGE_READ
         self._request = 0
         """0: the request has ended."""

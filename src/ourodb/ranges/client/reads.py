@@ -60,7 +60,7 @@ class RangeReads(Gathering[RangeFetch]):
             PastRequest(client, route, fetch, False).start()
         elif (
             (is_short or fetch.bundled)
-            and client.fetches.reads_ranges
+            and client.peers.has_release_3
             and (replica is None or not replica.leads)
         ):
             self.add(route, fetch)

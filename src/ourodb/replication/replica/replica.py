@@ -269,7 +269,7 @@ class Replica:
             self._read_failed(verb, body, epoch, results, number, error)
             return
         if isinstance(chunk, Chunk):
-            is_fast = self._peers.has_fast_digests
+            is_fast = self._peers.has_release_3
             _give(
                 results, number, finish(digesting_of(command, chunk, is_fast)) if digest else chunk.encode()
             )
@@ -298,7 +298,7 @@ class Replica:
             return
         yield 1
         digest = digest and not command.is_of_names
-        is_fast = self._peers.has_fast_digests
+        is_fast = self._peers.has_release_3
         reply = yield from digesting_of(command, chunk, is_fast) if digest else chunk.encoding()
         _give(results, number, reply)
 
