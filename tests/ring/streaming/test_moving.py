@@ -21,11 +21,12 @@ from ourodb.errors import StoreReadOnly, WriteTimeout
 from ourodb.peer.messages import Verb
 from ourodb.ports import NodeId
 from ourodb.ring.streaming.emptying import Emptying
-from ourodb.ring.streaming.source import Question, StreamRows
+from ourodb.ring.streaming.source import Question, StreamRows, read_chunk
 from ourodb.schema.changes import AlterKeyspace
 from ourodb.session.changes import put_off
 from ourodb.sim.ouro import build_unwatched
 from ourodb.storage.scan import SKIP_KEYS_MAX
+from ourodb.storage.tombstones import TombstoneBounds
 
 T = "CREATE TABLE ks.t (k int PRIMARY KEY, v int)"
 KEYS = range(100)
@@ -872,3 +873,16 @@ def test_while_copies_are_made_a_level_is_met_among_the_old_and_among_the_new(ri
     assert need.both is not None
     assert [one.required for one in need.both] == [2, 1]
     assert len(route.read_nodes(Consistency.QUORUM)) == 2
+
+
+def test_a_row_with_too_many_tombstones_to_be_read_moves(ring: Ring) -> None:
+    for index in range(4):
+        ring.node(index).rows.tombstones = TombstoneBounds(2, 4)
+    ring.done(0, "CREATE TABLE ks.s (k int PRIMARY KEY, s set<int>)")
+    ring.world.run_for(1)
+    for key in range(12):
+        ring.done(0, f"UPDATE ks.s SET s = s - {set(range(10))} WHERE k = {key}", Consistency.ALL)
+    begin_to_leave(ring, 3, Stage.SWITCHED)
+    for index in range(3):
+        rows = ring.node(index).rows.of(view(ring).schema.keyspaces["ks"].tables["s"])
+        assert [len(one.writes) for one in read_chunk(rows, b"", None, None, 0).partitions] == [10] * 12

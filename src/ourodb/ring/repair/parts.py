@@ -17,8 +17,6 @@ def reading_part(rows: TableRows, part: Part, room: int = 1) -> SlicedWork[Chunk
     Args:
         room: multiplies the limits of a part.
     """
-    # However many tombstones there are: they can only go once they were compared.
-    rows = rows.without_limits()
     bounds = limits.COMPARED_ROWS_MAX, limits.COMPARED_BYTES_MAX, limits.CHUNK_KEYS_PER_PASS
     end = part.end if part.up_to is None else next_position(part.up_to[0])
     chunk = yield from reading_chunk(

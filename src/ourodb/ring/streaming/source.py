@@ -130,6 +130,8 @@ def reading_chunk(
         slices: of the partition at ``start`` alone, whose other rows were read before; None: everything.
         room: the chunk's most rows, bytes and keys.
     """
+    # However many tombstones there are: they have to move with their range, and can only go once they were compared.
+    rows = rows.without_limits()
     rows_max, bytes_max, keys_max = room
     if slices is None:
         return reading_range(
