@@ -78,6 +78,8 @@ class Need:
         """Whether acknowledgements of these nodes are enough."""
         if self.both is not None:
             return self.both[0].is_met(acked, data_centers) and self.both[1].is_met(acked, data_centers)
+        if self.counted is None and self.each is None:
+            return len(acked) >= self.required
         return self.received(acked, data_centers) >= self.required
 
     def received(self, acked: Sequence[NodeId], data_centers: Mapping[NodeId, str]) -> int:

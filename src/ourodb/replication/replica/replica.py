@@ -63,10 +63,12 @@ class Acknowledgement:
         self._lane = lane
 
     def __call__(self, outcome: bytes | Exception | None) -> None:
-        if isinstance(outcome, Exception):
-            self._peers.fail(self._link, self._verb, self._request, encode_failure(outcome), self._lane)
+        if outcome is None:
+            self._peers.reply(self._link, self._verb, self._request, b"", self._lane)
+        elif isinstance(outcome, bytes):
+            self._peers.reply(self._link, self._verb, self._request, outcome, self._lane)
         else:
-            self._peers.reply(self._link, self._verb, self._request, outcome or b"", self._lane)
+            self._peers.fail(self._link, self._verb, self._request, encode_failure(outcome), self._lane)
 
 
 class ReadResults(Protocol):
