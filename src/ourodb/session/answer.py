@@ -30,7 +30,7 @@ def _nothing() -> None:
 
 
 class Answer:
-    """The one response to the request on ``stream``.
+    """The one response to a request.
 
     Attributes:
         trace: set if the client asked for tracing.
@@ -42,6 +42,7 @@ class Answer:
         calls: calls of user-defined functions. While results are missing, ``again`` runs instead of the response.
         noted_ns: the audit log hears of the request if it takes longer than this.
         request: kept so that it can run again if the schema changes meanwhile.
+        may_catch_up: if the request doesn't fit the schema, the session catches up with that, and retries once.
         doubt: the error to report if an earlier attempt may have been applied in part; see ``Outdated``.
         may_repeat: the request is safe to run again even then.
         keyspace: the session's keyspace when the request arrived. An EXECUTE doesn't need it, and leaves it unset.
@@ -62,6 +63,7 @@ class Answer:
         "has_changed",
         "has_new_metadata",
         "keyspace",
+        "may_catch_up",
         "may_repeat",
         "noted_ns",
         "payload",
@@ -73,13 +75,13 @@ class Answer:
         "warnings",
     )  # fmt: skip
 
-    def __init__(self, session: Session, stream: int, request: Request | None = None) -> None:
+    def __init__(self, session: Session, request: Request) -> None:
         self._session = session
-        self._stream = stream
+        self._stream = request[0]
         self.keyspace: str | None
         self.request = request
         self.doubt: RequestError | None = None
-        self.may_repeat = True
+        self.may_repeat = self.may_catch_up = True
         self.skips_metadata = self.has_new_metadata = False
         self.has_changed: Callable[[], bool] | None = None
         self.since_ns = session.begun_ns

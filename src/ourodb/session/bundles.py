@@ -160,7 +160,7 @@ class Bundle:
 
     def answer_to(self, request: Request) -> Answer:
         """Return the ``Answer`` of a request that leaves the bundle."""
-        answer = Answer(self.session, request[0], request)
+        answer = Answer(self.session, request)
         answer.since_ns, answer.tally, answer.about = self.since_ns, self.tally, self._about(request)
         answer.keyspace = self.keyspace
         return answer

@@ -112,7 +112,7 @@ class ServedSession(Session):
 
     def carry_out(self, answer: Any) -> None:
         answer.tally = self.tally
-        self._carry_out_again(answer.request, answer, is_new=True)
+        self._carry_out_again(answer)
 
     def text_of(self, request: Request) -> str:
         version, body = self.connection.version, request[3]
@@ -123,54 +123,53 @@ class ServedSession(Session):
     def handle(self, request: Request) -> None:
         """Run one request; its answer goes to ``connection``, now or later."""
         self.requests += 1
-        answer = Answer(self, request[0], request)
+        answer = Answer(self, request)
         if self.begun_ns > self._processor.vigil.until_ns:
             answer.will_come()
-            self._processor.vigil.wake(partial(self._carry_out, request, answer, is_new=True))
+            self._processor.vigil.wake(partial(self._carry_out, answer))
         else:
-            self._carry_out(request, answer, is_new=True)
+            self._carry_out(answer)
 
     def begin_anew(self, answer: Answer, outdated: Outdated) -> bool:
         """Restart a request that a schema change has outdated. Returns False if that is unsafe, or has gone on for too
         long.
         """
-        request, processor = answer.request, self._processor
+        processor = self._processor
         answer.doubt = answer.doubt or outdated.doubt
         if outdated.doubt is not None and not answer.may_repeat:
             return False
-        if request is None or processor.clock.monotonic_ns() - answer.since_ns > ANEW_NS_MAX:
+        if processor.clock.monotonic_ns() - answer.since_ns > ANEW_NS_MAX:
             return False
         answer.calls = answer.has_changed = None
         answer.warnings, answer.payload = (), None
+        answer.may_catch_up = True
         answer.will_come()
-        processor.scheduler.soon(partial(self._carry_out_again, request, answer, is_new=True))
+        processor.scheduler.soon(partial(self._carry_out_again, answer))
         return True
 
-    def _carry_out_again(self, request: Request, answer: Answer, *, is_new: bool) -> None:
+    def _carry_out_again(self, answer: Answer) -> None:
         """Like ``_carry_out``, in the request's original keyspace: a USE may have come since."""
-        if request[1] == codes.EXECUTE:
-            self._carry_out(request, answer, is_new=is_new)
+        if answer.request[1] == codes.EXECUTE:
+            self._carry_out(answer)
             return
         then, now = answer.keyspace, self.keyspace
         self.keyspace = then
-        self._carry_out(request, answer, is_new=is_new)
+        self._carry_out(answer)
         if self.keyspace == then:
             # Else it was a USE itself.
             self.keyspace = now
 
-    def _carry_out(self, request: Request, answer: Answer, *, is_new: bool) -> None:
-        """Args:
-        is_new: after a schema mismatch the session may catch up with the schema, and retry once.
-        """
+    def _carry_out(self, answer: Answer) -> None:
+        request = answer.request
         if request[2] & codes.FLAG_TRACING:
             answer.trace = Trace(self._processor.traces, codes.OPCODE_NAMES[request[1]], self.peer[0])
             with answer.tracing():
-                self._dispatch(request, answer, is_new=is_new)
+                self._dispatch(answer)
         else:
-            self._dispatch(request, answer, is_new=is_new)
+            self._dispatch(answer)
 
-    def _dispatch(self, request: Request, answer: Answer, *, is_new: bool) -> None:
-        _, opcode, _, body, _ = request
+    def _dispatch(self, answer: Answer) -> None:
+        _, opcode, _, body, _ = answer.request
         try:
             if opcode == codes.EXECUTE:
                 self._processor.execute_prepared(self, decode_execute(self.connection.version, body), answer)
@@ -179,31 +178,29 @@ class ServedSession(Session):
             if len(body) > limits.LARGE_REQUEST_BYTES and opcode in _WORKS:
                 answer.will_come()
                 work = answer.traced(_WORKS[opcode](self._processor, self, body, answer))
-                self._processor.slicer.add(work, partial(self._fail, request, answer, is_new=is_new))
+                self._processor.slicer.add(work, partial(self._fail, answer))
             else:
                 _HANDLERS[opcode](self, body, answer)
         except Exception as error:
-            self._fail(request, answer, error, is_new=is_new)
+            self._fail(answer, error)
 
-    def _fail(self, request: Request, answer: Answer, error: Exception, *, is_new: bool) -> None:
-        """Retry a request that has raised, pass it to SQL, or send its error. ``is_new`` is as in ``_carry_out``."""
+    def _fail(self, answer: Answer, error: Exception) -> None:
+        """Retry a request that has raised, pass it to SQL, or send its error."""
         if isinstance(error, SchemaMismatch):
-            if is_new and self._processor.inquire(
-                lambda: self._carry_out_again(request, answer, is_new=False)
-            ):
+            may_catch_up, answer.may_catch_up = answer.may_catch_up, False
+            if may_catch_up and self._processor.inquire(partial(self._carry_out_again, answer)):
                 answer.will_come()
-            elif not self._take_over(request, answer, error.error):
+            elif not self._take_over(answer, error.error):
                 answer.error(error.error)
-        elif isinstance(error, CqlSyntaxError | NotSupported) and self._take_over(request, answer, error):
+        elif isinstance(error, CqlSyntaxError | NotSupported) and self._take_over(answer, error):
             pass
         elif isinstance(error, MayBeBehind):
             answer.will_come()
-            if not self._processor.inquire(partial(self._prepare_for_sure, request, answer)):
-                self._prepare_for_sure(request, answer)
+            if not self._processor.inquire(partial(self._prepare_for_sure, answer)):
+                self._prepare_for_sure(answer)
         elif isinstance(error, AsksForAnother):
             answer.will_come()
-            again = partial(self._carry_out_again, request, answer, is_new=is_new)
-            self._processor.scheduler.after(ANOTHER_MS, again)
+            self._processor.scheduler.after(ANOTHER_MS, partial(self._carry_out_again, answer))
         elif isinstance(error, RequestError):
             answer.error(error)
         elif isinstance(error, OuroError):
@@ -212,19 +209,20 @@ class ServedSession(Session):
         elif isinstance(error, RecursionError):
             answer.error(ServerError("The statement is nested too deeply"))
         else:
-            opcode = codes.OPCODE_NAMES.get(request[1])
+            opcode = codes.OPCODE_NAMES.get(answer.request[1])
             log.error(
                 "internal error", opcode=opcode, client=self.peer, request=self.request_id, exc_info=error
             )
             answer.error(internal_error(error))
 
-    def _prepare_for_sure(self, request: Request, answer: Answer) -> None:
+    def _prepare_for_sure(self, answer: Answer) -> None:
         self._processor.preparing.made_sure()
-        self._carry_out_again(request, answer, is_new=False)
+        answer.may_catch_up = False
+        self._carry_out_again(answer)
 
-    def _take_over(self, request: Request, answer: Answer, refusal: RequestError) -> bool:
+    def _take_over(self, answer: Answer, refusal: RequestError) -> bool:
         """Offer a request that CQL refuses to the SQL process. Returns whether that takes it."""
-        _, opcode, _, body, _ = request
+        _, opcode, _, body, _ = answer.request
         try:
             return self._processor.sql.take_over(self, opcode, body, answer, refusal)
         except RequestError as error:
