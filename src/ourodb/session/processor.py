@@ -61,7 +61,6 @@ from ourodb.session.events import Listeners
 from ourodb.session.long_statements import LongStatements
 from ourodb.session.modifications import Modifications
 from ourodb.session.plans import (
-    MISCOUNTED,
     MISCOUNTED_IN_BATCH,
     MISCOUNTED_IN_EXECUTE,
     DdlPlan,
@@ -212,8 +211,7 @@ class QueryProcessor:
         if answer.trace is not None:
             answer.trace.about(request.statement, parameters)
         plan = self._shapes.plan_of(request.statement, keyspace, parameters)
-        answer.warnings = plan.warnings
-        self._execute(session, plan, parameters, answer, None, prepared=False)
+        self._run_unprepared(session, plan, parameters, answer)
 
     def compiling(self, text: str, keyspace: str | None) -> SlicedWork[Plan]:
         """As ``Compiler.compile``, while other requests have their turns."""
@@ -236,14 +234,7 @@ class QueryProcessor:
         if answer.trace is not None:
             answer.trace.about(text, parameters)
         plan = yield from self._long.compile(text, keyspace)
-        answer.warnings = plan.warnings
-        if isinstance(plan, BatchPlan):
-            if session.user is not None:
-                session.user.check_plan(plan, self.schema)
-            parameters.values = positional(plan, parameters.values, parameters.names)
-            yield from self._running_batch(session, plan, parameters, answer)
-        else:
-            self._execute(session, plan, parameters, answer, None, prepared=False)
+        self._run_unprepared(session, plan, parameters, answer)
 
     def large_prepare(self, session: Session, body: bytes, answer: Answer) -> SlicedWork[None]:
         """Handle PREPARE of a long text, in slices."""
@@ -254,14 +245,9 @@ class QueryProcessor:
 
     def execute_prepared(self, session: Session, request: Execute, answer: Answer) -> None:
         """Run an EXECUTE."""
-        statement = self.prepared.get(request.statement_id)
-        if statement is None or statement.epoch != self.compiler.epoch or statement.turn:
-            statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
-        else:  # As nearly always, and quicker without a call.
-            self.prepared.touch(request.statement_id)
-        plan = statement.plan
+        statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
+        plan, parameters, version = statement.plan, request.parameters, session.connection.version
         answer.about = statement
-        parameters = request.parameters
         if session.user is not None:
             session.user.check_plan(plan, self.schema)
         if session.connection.follows_leaders and parameters.names is None:
@@ -271,15 +257,16 @@ class QueryProcessor:
         answer.warnings = plan.warnings
         if answer.trace is not None:
             answer.trace.about(statement.text, parameters)
-        self._execute(
-            session,
-            plan,
-            parameters,
-            answer,
-            request.result_metadata_id,
-            prepared=True,
-            has_changed=statement.turn > 0,
-        )
+        parameters.values = positional(plan, parameters.values, parameters.names, MISCOUNTED_IN_EXECUTE)
+        is_outdated = outdated(plan, version, request.result_metadata_id)
+        if isinstance(plan, SqlPlan):
+            parameters.skip_metadata = parameters.skip_metadata and not is_outdated
+            self.sql.run(session, plan.text, plan.keyspace, parameters, answer, plan)
+            return
+        answer.has_new_metadata = is_outdated
+        if version < 5 and statement.turn:
+            parameters.skip_metadata = False
+        self._execute(session, plan, parameters, answer)
 
     def batch(self, session: Session, body: bytes, answer: Answer) -> SlicedWork[None]:
         """Run a BATCH message: statements that the driver has put together."""
@@ -346,33 +333,24 @@ class QueryProcessor:
 
     # Running
 
-    def _execute(
-        self,
-        session: Session,
-        plan: Any,
-        parameters: QueryParameters,
-        answer: Answer,
-        metadata_id: bytes | None,
-        *,
-        prepared: bool,
-        has_changed: bool = False,
+    def _run_unprepared(
+        self, session: Session, plan: Any, parameters: QueryParameters, answer: Answer
     ) -> None:
-        if session.user is not None and not prepared:
+        answer.warnings = plan.warnings
+        if session.user is not None:
             session.user.check_plan(plan, self.schema)
-        miscounted = MISCOUNTED_IN_EXECUTE if prepared else MISCOUNTED
-        parameters.values = positional(plan, parameters.values, parameters.names, miscounted)
+        parameters.values = positional(plan, parameters.values, parameters.names)
+        self._execute(session, plan, parameters, answer)
+
+    def _execute(self, session: Session, plan: Any, parameters: QueryParameters, answer: Answer) -> None:
         if isinstance(plan, SelectPlan):
-            self._run_select(session, plan, parameters, answer, metadata_id, has_changed)
+            self._run_select(session, plan, parameters, answer)
         elif isinstance(plan, ModificationPlan):
             self._run_modification(session, plan, parameters, answer)
         elif isinstance(plan, BatchPlan):
             self._begin(self._running_batch(session, plan, parameters, answer), answer)
         elif isinstance(plan, TransactionPlan):
-            self._run_transaction(session, plan, parameters, answer, metadata_id, has_changed)
-        elif isinstance(plan, SqlPlan):
-            if outdated(plan, session.connection.version, metadata_id):
-                parameters.skip_metadata = False
-            self.sql.run(session, plan.text, plan.keyspace, parameters, answer, plan)
+            self._run_transaction(session, plan, parameters, answer)
         elif isinstance(plan, RolePlan):
             answer.about, answer.noted_ns = Deed("rights", plan.text), ALWAYS
             self.roles.run(session.user, plan.statement, plan.keyspace, session.connection.version, answer)
@@ -402,17 +380,10 @@ class QueryProcessor:
         )
 
     def _run_select(
-        self,
-        session: Session,
-        plan: SelectPlan,
-        parameters: QueryParameters,
-        answer: Answer,
-        metadata_id: bytes | None,
-        has_changed: bool,
+        self, session: Session, plan: SelectPlan, parameters: QueryParameters, answer: Answer
     ) -> None:
         if plan.called and answer.calls is None:
-            again = partial(self._run_select, session, plan, parameters, answer, metadata_id, has_changed)
-            self.functions.run(answer, again)
+            self.functions.run(answer, partial(self._run_select, session, plan, parameters, answer))
             return
         answer.tally = plan.tally
         if plan.called and not is_current(plan, self.schema):
@@ -420,24 +391,15 @@ class QueryProcessor:
             raise Outdated
         options = self._options(session, parameters, session.keyspace)
         options.calls = answer.calls
-        answer.has_new_metadata = outdated(plan, options.version, metadata_id)
-        may_be_stale = options.version < 5 and (has_changed or plan.may_change)
-        answer.skips_metadata = parameters.skip_metadata and not may_be_stale
+        answer.skips_metadata = parameters.skip_metadata and not (options.version < 5 and plan.may_change)
         self._reads.run(plan, parameters.values, options, answer)
 
     def _run_transaction(
-        self,
-        session: Session,
-        plan: TransactionPlan,
-        parameters: QueryParameters,
-        answer: Answer,
-        metadata_id: bytes | None,
-        has_changed: bool,
+        self, session: Session, plan: TransactionPlan, parameters: QueryParameters, answer: Answer
     ) -> None:
         answer.tally = self.tallies.transaction
         options = self._options(session, parameters, session.keyspace)
-        answer.has_new_metadata = outdated(plan, options.version, metadata_id)
-        answer.skips_metadata = parameters.skip_metadata and not (options.version < 5 and has_changed)
+        answer.skips_metadata = parameters.skip_metadata
         self.transactions.run(plan, parameters.values, options, answer)
 
     def _run_modification(
