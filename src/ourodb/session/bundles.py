@@ -285,7 +285,7 @@ class Bundles:
         if statement is None or statement.epoch != self._compiler.epoch:
             return None
         plan = statement.plan
-        if not isinstance(plan, (SelectPlan, ModificationPlan)) or plan.warnings:
+        if not isinstance(plan, (SelectPlan, ModificationPlan)):
             return None
         self._prepared.touch(id)
         if isinstance(plan, ModificationPlan) and plan.increments is not None:

@@ -282,7 +282,6 @@ class QueryProcessor:
         if sum(map(len, texts)) > limits.STATEMENT_TOKENS_MAX:
             yield from self._long.check(texts)
         bound: list[Bound] = []
-        warnings: list[str] = []
         units = 0
         for one in request.statements:
             if one.statement_id is not None:
@@ -302,13 +301,11 @@ class QueryProcessor:
                 )
             if session.user is not None:
                 session.user.check_plan(plan, self.schema)
-            warnings.extend(plan.warnings)
             bound.append(Bound(plan, positional(plan, one.values, None, MISCOUNTED_IN_BATCH)))
             units += 1
             if units >= limits.STEP_UNITS:
                 yield units
                 units = 0
-        answer.warnings = warnings
         check_batch(request.kind, distinct_plans(bound))
         options = self._options(session, parameters, keyspace)
         options.epoch = epoch
@@ -355,7 +352,8 @@ class QueryProcessor:
             answer.about, answer.noted_ns = Deed("rights", plan.text), ALWAYS
             self.roles.run(session.user, plan.statement, plan.keyspace, session.connection.version, answer)
         elif isinstance(plan, UsePlan):
-            self._run_use(session, plan, answer)
+            session.keyspace = plan.keyspace
+            answer.result(encode_set_keyspace(plan.keyspace))
         elif isinstance(plan, DescribePlan):
             self._run_describe(session, plan, parameters, answer)
         else:
@@ -430,13 +428,6 @@ class QueryProcessor:
         bound = [Bound(one, parameters.values) for one in plan.plans]
         timestamp = plan.timestamp(parameters.values, options)
         yield from self._modifications.running(bound, options, timestamp, answer, plan.kind)
-
-    def _run_use(self, session: Session, plan: UsePlan, answer: Answer) -> None:
-        with against_schema():
-            if plan.keyspace not in self.schema.keyspaces:
-                raise InvalidRequest(f"Keyspace '{plan.keyspace}' does not exist")
-        session.keyspace = plan.keyspace
-        answer.result(encode_set_keyspace(plan.keyspace))
 
     def _run_describe(
         self, session: Session, plan: DescribePlan, parameters: QueryParameters, answer: Answer

@@ -65,7 +65,7 @@ class Shape:
         if statement is None:
             return
         plan = statement.plan
-        self.recipe = None if plan.warnings else plan.recipe
+        self.recipe = plan.recipe
         if takes_literals:
             self.conversions = tuple([conversion_of(each.type) for each in plan.variables])
 
