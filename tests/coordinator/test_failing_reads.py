@@ -15,15 +15,10 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import FunctionFailure, ServerError
 from ourodb.session import reads
 from ourodb.sim.disk import Conditions
-from ourodb.storage.row import Wait
 
 
 def fails(*arguments: Any) -> None:
     raise ZeroDivisionError("a bug")
-
-
-def fails_with_a_row(plan: Any, row: Any) -> Any:
-    return row if isinstance(row, Wait) else fails()
 
 
 def ring_of(nodes: int) -> Ring:
@@ -53,7 +48,7 @@ def test_a_bug_in_a_later_step_is_answered(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_a_bug_once_the_replicas_have_answered_is_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = ring_of(3)
-    monkeypatch.setattr(reads, "encoded_row", fails)
+    monkeypatch.setattr(reads, "check_current", fails)
     error = ring.run(0, "SELECT d FROM ks.t WHERE k = 1").error
     assert isinstance(error, ServerError)
     assert "ZeroDivisionError" in error.message
@@ -62,7 +57,7 @@ def test_a_bug_once_the_replicas_have_answered_is_answered(monkeypatch: pytest.M
 
 def test_a_bug_once_the_disk_has_answered_is_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = ring_of(1)
-    monkeypatch.setattr(reads, "encoded_row", fails_with_a_row)
+    monkeypatch.setattr(reads, "check_current", fails)
     machine = ring.machines[0]
     machine.disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=1)
     machine.program.node.ports.store._warm.clear()

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.cql.plan.selecting import NOW_S, int_bytes, options, schema_of, split_row
+from tests.cql.plan.selecting import NOW_S, int_bytes, read_row, schema_of, split_row
 from tests.storage.tables import PLAIN
 
-from ourodb.coordinator.read import read_row
 from ourodb.cql.analysis.bound import Context
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.syntax.parser import parse
@@ -55,11 +54,11 @@ def test_a_cold_row_is_waited_for() -> None:
     values = [int_bytes(1), int_bytes(2)]
     store.is_cold = True
     waits = 0
-    found = read_row(plan, values, options(), rows)
+    found = read_row(plan, values, rows)
     while isinstance(found, Wait):
         waits += 1
         store.fetch(0, found.key, lambda value: None)
-        found = read_row(plan, values, options(), rows)
+        found = read_row(plan, values, rows)
     assert waits >= 1
     assert found is not None
     assert split_row(found) == [int_bytes(3)]

@@ -1,12 +1,11 @@
 """Executes a SELECT: from a bound command to one page of result rows.
 
-``read_row`` is the fast path for one row by its full key from this node's store: one ``get`` and one encoding.
-
-Everything else is a ``Read``. Each call of its ``step`` does one slice of work and returns PAUSE, or None when the page
-is complete, so a long scan never blocks the loop. A read consumes a stream of live rows, filters and groups them, and
-stops at the page size, at LIMIT or at a limit in bytes. Pages end between result rows, so with GROUP BY between groups;
-the next page starts after the last row that went into this one. A full page carries a paging state even if no row
-follows, as in Cassandra: some programs take a full page as the sign to continue, and would start over without a state.
+A ``Read`` builds any page; only one row by its full key needs none (``session.reads``). Each call of its ``step`` does
+one slice of work and returns PAUSE, or None when the page is complete, so a long scan never blocks the loop. A read
+consumes a stream of live rows, filters and groups them, and stops at the page size, at LIMIT or at a limit in bytes.
+Pages end between result rows, so with GROUP BY between groups; the next page starts after the last row that went into
+this one. A full page carries a paging state even if no row follows, as in Cassandra: some programs take a full page as
+the sign to continue, and would start over without a state.
 
 If nothing is left to test, sort or group by, the stream copies plain rows in runs (``storage.runs``): a page takes the
 result rows as they are, and aggregates take their columns, or the subtotals of replicas (``totals``).
@@ -43,7 +42,7 @@ from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.schema.model import Table
 from ourodb.storage.keys import Slice, after_row, next_position
 from ourodb.storage.last import last_positions
-from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
+from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.rows import TableRows
 from ourodb.storage.runs import CopiedRows, Copying
 from ourodb.storage.tombstones import TooManyTombstones
@@ -73,30 +72,6 @@ def rows_wanted(command: ReadCommand) -> int:
         return limits.CHUNK_ROWS_MAX
     page = command.page_size or limits.CHUNK_ROWS_MAX
     return min(page, command.limit, limits.CHUNK_ROWS_MAX - 1) + 1
-
-
-def read_row(
-    plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, rows: TableRows
-) -> bytes | Wait | None:
-    """The result row of a plan with ``point``; None when there is no such row.
-
-    Returns:
-        Wait: fetch its key, then ask again.
-    Raises:
-        InvalidRequest: a value is missing or wrong.
-    """
-    point = plan.point
-    assert point is not None
-    position, clustering_key = point.key(values, options)
-    return encoded_row(plan, rows.get_row(position, clustering_key, options.now_s))
-
-
-def encoded_row(plan: SelectPlan, row: LiveRow | Wait | None) -> bytes | Wait | None:
-    """The result row of a plan with ``point``."""
-    assert plan.point is not None
-    if row is None or row.__class__ is Wait:
-        return row
-    return plan.point.encode(row)  # type: ignore[arg-type]
 
 
 def tombstone_failure(

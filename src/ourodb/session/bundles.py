@@ -19,7 +19,7 @@ from ourodb import limits
 from ourodb.coordinator.cas_round import Alone
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
-from ourodb.coordinator.read import encoded_row, tombstone_failure
+from ourodb.coordinator.read import tombstone_failure
 from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
@@ -56,7 +56,7 @@ from ourodb.storage.chunk import rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.mutation import Mutation, encoded_bytes
-from ourodb.storage.row import Wait
+from ourodb.storage.row import LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TooManyTombstones
 
@@ -587,8 +587,10 @@ def _resolved(
     plan: SelectPlan, rows: TableRows, position: bytes, key: bytes, now_s: int
 ) -> bytes | Wait | None:
     """The result row that isn't a plain copy of its record. ``Wait`` also stands for an error."""
+    assert plan.point is not None
     try:
-        return encoded_row(plan, rows.get_row(position, rows.keys.clustering_of(key, position), now_s))
+        row = rows.get_row(position, rows.keys.clustering_of(key, position), now_s)
+        return plan.point.encode(row) if isinstance(row, LiveRow) else row
     except Exception as error:
         log_if_bug(error)
         return Wait(key)

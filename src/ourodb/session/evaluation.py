@@ -18,7 +18,6 @@ from ourodb.coordinator.cas import Bound, ConditionalWrites, RowsOf, distinct_pl
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.paging import PagingSeal
 from ourodb.coordinator.read import Read as Select
-from ourodb.coordinator.read import read_row
 from ourodb.cql.analysis.bound import Draws
 from ourodb.cql.analysis.functions.user import Calls
 from ourodb.cql.analysis.operations import BallotCellIds
@@ -486,8 +485,9 @@ class TransactionJob:
         if not command.positions:
             return ()
         if plan.point is not None:
-            row = read_row(plan, values, options, source(plan.table))
-            return (row,) if isinstance(row, bytes) else ()
+            position, key = plan.point.key(values, options)
+            row = source(plan.table).get_row(position, key, options.now_s)
+            return (plan.point.encode(row),) if isinstance(row, LiveRow) else ()
         command.page_size, command.paging_state = 0, None
         read = Select(
             plan, values, options, lambda _: source(plan.table), self._evaluator.seal, command=command

@@ -15,7 +15,7 @@ from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
 from ourodb.coordinator.moments import ReadMoments
 from ourodb.coordinator.paging import INVALID, PagingSeal
-from ourodb.coordinator.read import Read, encoded_row, read_row, tombstone_failure
+from ourodb.coordinator.read import Read, tombstone_failure
 from ourodb.coordinator.sources import RowSource, RowSources
 from ourodb.cql.analysis.bound import ColumnSpec, Context
 from ourodb.cql.analysis.tables import find_table
@@ -31,7 +31,6 @@ from ourodb.ports import Ports
 from ourodb.replication.consistency import misuse
 from ourodb.replication.replica.reads import RowCommand
 from ourodb.replication.replica.writes import as_request_error
-from ourodb.replication.routes import Route
 from ourodb.schema.describe import Description
 from ourodb.schema.model import Table
 from ourodb.schema.virtual import Row
@@ -80,7 +79,6 @@ class Reads:
         self._seal = seal
         self.moments = ReadMoments(coordinator, seal)
         self._random = ports.random
-        self._epoch = coordinator.cluster.epoch
         self._under_way: dict[Read, int] = {}
         """The running reads of several steps, each with the epoch in which it chose its replicas."""
 
@@ -112,7 +110,6 @@ class Reads:
 
     def schema_changed(self, view: ClusterView) -> None:
         self._virtual.schema_changed(view.schema, view.access)
-        self._epoch = view.epoch
 
     def run(
         self,
@@ -155,26 +152,7 @@ class Reads:
         # One row fills a page of one, and a full page of a partition with rows carries a state.
         is_full = options.page_size == 1 and bool(table.clustering)
         if plan.point is not None and options.paging_state is None and not serial and not is_full:
-            if table.virtual:
-                row = read_row(plan, values, options, self._virtual_rows(table, options))
-            else:
-                position, clustering_key = plan.point.key(values, options)
-                rows = self._rows.of(table)
-                route = self._coordinator.route_of(table.keyspace, position)
-                if not self._coordinator.is_answered_here(route, level):
-                    command = RowCommand(rows, position, clustering_key, options.now_s)
-                    self._fetch_point(plan, values, command, route, options, answer)
-                    return
-                if rows.is_multicell:
-                    watch = rows.watch()
-                    finding = rows.getting_group(position, clustering_key, options.now_s, watch)
-                    self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
-                    return
-                row = encoded_row(plan, rows.get_row(position, clustering_key, options.now_s))
-            if isinstance(row, Wait):
-                self._fetch_and_run_again(row, plan, values, options, answer)
-                return
-            self._answer_row(plan, row, options, answer)
+            self._read_row(plan, values, options, answer)
             return
         if bound is None and (plan.is_long or is_large(values)):
             answer.will_come()
@@ -211,26 +189,29 @@ class Reads:
             raise error
         return self._virtual.rows_of(table, options.now_s)
 
-    def _fetch_point(
-        self,
-        plan: SelectPlan,
-        values: Sequence[Value],
-        command: RowCommand,
-        route: Route,
-        options: ExecuteOptions,
-        answer: Answer,
+    def _read_row(
+        self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, answer: Answer
     ) -> None:
-        """Fetch one row from its replicas. Raises as ``Coordinator.fetch``."""
-        fetch = self._coordinator.fetch(command, route, options.consistency)
-        answer.will_come()
-
-        def fetched() -> None:
-            self._answer_point(plan, values, command, fetch, options, answer)
-
-        if fetch.is_done:
-            fetched()
+        """Read one row by its key: from this node if that is enough, else from its replicas."""
+        table, coordinator, level = plan.table, self._coordinator, options.consistency
+        rows = self._virtual_rows(table, options) if table.virtual else self._rows.of(table)
+        assert plan.point is not None
+        position, key = plan.point.key(values, options)
+        route = None if table.virtual else coordinator.route_of(table.keyspace, position)
+        if route is not None and not coordinator.is_answered_here(route, level):
+            command = RowCommand(rows, position, key, options.now_s)
+            fetch = coordinator.fetch(command, route, level)
+            answer.will_come()
+            if fetch.is_done:
+                self._answer_point(plan, values, command, fetch, options, answer)
+            else:
+                fetch.wake = partial(self._answer_point, plan, values, command, fetch, options, answer)
+        elif rows.is_multicell:
+            watch = rows.watch()
+            finding = rows.getting_group(position, key, options.now_s, watch)
+            self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
         else:
-            fetch.wake = fetched
+            self._answer_row(plan, values, options, answer, rows.get_row(position, key, options.now_s))
 
     def _answer_point(
         self,
@@ -254,10 +235,8 @@ class Reads:
                 finding = finding_row(rows, chunk, command.position, options.now_s, watch)
                 self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
                 return
-            found = live_row(rows, chunk, command.position, command.clustering_key, options.now_s)
-            row = encoded_row(plan, found)
-            assert not isinstance(row, Wait)
-            self._answer_row(plan, row, options, answer)
+            row = live_row(rows, chunk, command.position, command.clustering_key, options.now_s)
+            self._answer_row(plan, values, options, answer, row)
         except Exception as error:
             answer.error(as_request_error(error))
 
@@ -275,14 +254,10 @@ class Reads:
             row = yield from finding
         except TooManyTombstones as error:
             raise tombstone_failure(plan.table, error, options.consistency, self._address) from None
-        if isinstance(row, Wait):
-            self._fetch_and_run_again(row, plan, values, options, answer)
-            return
-        yield 1
-        answer.warn(watch.warnings(plan.keys, int(row is not None), plan.text))
-        encoded = encoded_row(plan, row)
-        assert not isinstance(encoded, Wait)
-        self._answer_row(plan, encoded, options, answer)
+        if not isinstance(row, Wait):
+            yield 1
+            answer.warn(watch.warnings(plan.keys, int(row is not None), plan.text))
+        self._answer_row(plan, values, options, answer, row)
 
     def _begin(self, work: SlicedWork[None], answer: Answer) -> None:
         """Run the work that answers a request, in slices if it is large."""
@@ -290,11 +265,20 @@ class Reads:
             answer.will_come()
 
     def _answer_row(
-        self, plan: SelectPlan, row: bytes | None, options: ExecuteOptions, answer: Answer
+        self,
+        plan: SelectPlan,
+        values: Sequence[Value],
+        options: ExecuteOptions,
+        answer: Answer,
+        row: LiveRow | Wait | None,
     ) -> None:
-        if options.epoch != self._epoch:
-            check_current((plan,), options, self._coordinator.cluster)
-        found = () if row is None else (row,)
+        """Send a row, or read it again once it is in memory."""
+        if isinstance(row, Wait):
+            self._fetch_and_run_again(row, plan, values, options, answer)
+            return
+        check_current((plan,), options, self._coordinator.cluster)
+        assert plan.point is not None
+        found = () if row is None else (plan.point.encode(row),)
         metadata = plan.metadata(options.version)
         if answer.has_new_metadata:
             answer.rows(metadata, found)

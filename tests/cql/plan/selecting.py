@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ourodb.coordinator.paging import PagingSeal
-from ourodb.coordinator.read import Read, read_row
+from ourodb.coordinator.read import Read
 from ourodb.cql.analysis.bound import Context
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.select import SelectPlan
@@ -15,7 +15,8 @@ from ourodb.cql.syntax.parser import parse
 from ourodb.schema.model import Keyspace, Replication, Schema, Table
 from ourodb.storage.memory import MemoryStore
 from ourodb.storage.mutation import MutationBuilder
-from ourodb.storage.rows import Rows
+from ourodb.storage.row import LiveRow, Wait
+from ourodb.storage.rows import Rows, TableRows
 
 NOW_S = 1_000_000
 SEAL = PagingSeal(b"a key for tests".ljust(32))
@@ -57,6 +58,12 @@ def options(page_size: int = 0, paging_state: bytes | None = None) -> ExecuteOpt
     return ExecuteOptions(
         FixedClock(), CountingRandom(), 1, NOW_S, page_size=page_size, paging_state=paging_state
     )
+
+
+def read_row(plan: SelectPlan, values: Sequence[Any], rows: TableRows) -> bytes | Wait | None:
+    """The result row of a plan with ``point``."""
+    row = rows.get_row(*plan.point.key(values, options()), NOW_S)
+    return plan.point.encode(row) if isinstance(row, LiveRow) else row
 
 
 class Bench:
@@ -122,7 +129,7 @@ class Bench:
 
     def point(self, text: str, values: Sequence[Any] = ()) -> list[bytes | None] | None:
         """The row that the fast path finds."""
-        row = read_row(self.plan(text), values, options(), self.rows)
+        row = read_row(self.plan(text), values, self.rows)
         assert row is None or isinstance(row, bytes)
         return None if row is None else split_row(row)
 
