@@ -11,12 +11,11 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.cql.plan.selecting import SEAL, Bench, int_bytes, ints, options
+from tests.cql.plan.selecting import SEAL, Bench, int_bytes, ints, options, read_of
 from tests.storage.tables import PLAIN, table
 
 from ourodb import limits
 from ourodb.coordinator.paging import INVALID, PagingSeal, PagingState
-from ourodb.coordinator.read import Read
 from ourodb.cql.types.native import INT, TEXT
 from ourodb.errors import InvalidRequest, ReadFailure
 
@@ -190,7 +189,7 @@ def test_an_empty_page_follows_a_full_last_one() -> None:
 def test_a_long_scan_lets_others_go_on() -> None:
     bench = filled(limits.ROWS_PER_STEP * 3)
     plan = bench.plan("SELECT count(*) FROM t WHERE v = -1 ALLOW FILTERING")
-    read = Read(plan, [], options(), lambda command: bench.rows, SEAL)
+    read = read_of(plan, [], options(), lambda command: bench.rows)
     pauses = 0
     while read.step() is not None:
         pauses += 1

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.coordinator.test_read_model import TABLE, Data, Query, data, queries
-from tests.cql.plan.selecting import SEAL, int_bytes, ints, options, schema_of, split_row
+from tests.cql.plan.selecting import int_bytes, ints, options, read_of, schema_of, split_row
 from tests.harness.read_path import Net
 
 from ourodb import limits
@@ -141,12 +141,11 @@ class Replicated:
 
     def _page(self, plan: SelectPlan, page_size: int, state: bytes | None) -> Read:
         node = self.net.nodes[self.draw.choice(list(self.net.nodes))]
-        read = Read(
+        read = read_of(
             plan,
             [],
             options(page_size, state),
             lambda command: node.replicated(Consistency.QUORUM, rows_wanted(command)),
-            SEAL,
         )
         while read.step() is not None:
             self.pauses += 1
@@ -371,12 +370,11 @@ def check_tombstones(net: Net, text: str, *, warned: bool, fails: bool) -> None:
     statement = parse(text)
     context = Context(schema_of(TABLE), "ks", statement.markers)
     plan = SelectPlan(statement, TABLE, net.nodes[NodeId(1)].rows.keys, context, text)  # type: ignore[arg-type]
-    read = Read(
+    read = read_of(
         plan,
         [],
         options(),
         lambda command: net.nodes[NodeId(1)].replicated(Consistency.QUORUM, rows_wanted(command)),
-        SEAL,
     )
     with pytest.raises(ReadFailure, match="p = 1 AND q = 1") if fails else nullcontext():
         while read.step() is not None:

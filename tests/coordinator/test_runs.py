@@ -10,13 +10,13 @@ from random import Random
 import pytest
 from tests.coordinator.test_replicated_read_model import small_chunks
 from tests.cql.plan.random_rows import random_columns, random_partition, random_table, random_writes
-from tests.cql.plan.selecting import NOW_S, SEAL, Bench, int_bytes, options
+from tests.cql.plan.selecting import NOW_S, Bench, int_bytes, options, read_of
 from tests.harness.read_path import Net
 from tests.storage.tables import PLAIN
 from tests.storage.test_chunk_room import CountingStore
 
 from ourodb import limits
-from ourodb.coordinator.read import ChooseRows, Read, rows_wanted
+from ourodb.coordinator.read import RowSource, rows_wanted
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure
@@ -29,12 +29,16 @@ from ourodb.storage.tombstones import TombstoneBounds
 
 
 def pages(
-    plan: SelectPlan, values: list[bytes], size: int, choose: ChooseRows, paused: Callable[[], object]
+    plan: SelectPlan,
+    values: list[bytes],
+    size: int,
+    choose: Callable[..., RowSource],
+    paused: Callable[[], object],
 ) -> list[object]:
     found: list[object] = []
     state = None
     while True:
-        read = Read(plan, values, options(size, state), choose, SEAL)
+        read = read_of(plan, values, options(size, state), choose)
         pauses = 0
         try:
             while read.step() is not None:

@@ -24,7 +24,7 @@ Sources: Apache Cassandra 5, ``SelectStatement.process``, ``GroupMaker``, ``Data
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final, TypeAlias
 
@@ -37,7 +37,6 @@ from ourodb.coordinator.views import ViewRows
 from ourodb.cql.analysis.selection.selectable import GroupState
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan, encode_group
-from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.schema.model import Table
 from ourodb.storage.keys import Slice, after_row, next_position
@@ -57,7 +56,7 @@ PARTITIONS_PER_STEP: Final = 64
 """How many partitions a read opens before it pauses."""
 
 
-ChooseRows: TypeAlias = Callable[[ReadCommand], TableRows | ReplicatedRows | FoundRows | ViewRows]
+RowSource: TypeAlias = TableRows | ReplicatedRows | FoundRows | ViewRows
 
 
 def rows_wanted(command: ReadCommand) -> int:
@@ -132,28 +131,23 @@ class Read:
     def __init__(
         self,
         plan: SelectPlan,
-        values: Sequence[Value],
+        command: ReadCommand,
         options: ExecuteOptions,
-        choose_rows: ChooseRows,
+        rows: RowSource,
         seal: PagingSeal,
         address: bytes = LOOPBACK,
-        command: ReadCommand | None = None,
     ) -> None:
         """
         Args:
-            choose_rows: where the rows of the command are to be read; may refuse.
             address: this node's, packed; a failure names it.
-            command: the plan with these values and options, if they are bound already.
         Raises:
-            InvalidRequest: a value is missing or wrong, or the paging state is of another table or partition.
+            InvalidRequest: the paging state is of another table or partition.
         """
-        if command is None:
-            command = plan.bind(values, options)
         self.rows: list[bytes] = []
         self.paging_state: bytes | None = None
         self._plan = plan
         self._command = command
-        self._table_rows = rows = choose_rows(command)
+        self._table_rows = rows
         found_in = rows.replicas if isinstance(rows, (FoundRows, ViewRows)) else rows
         self._replicas = found_in if isinstance(found_in, ReplicatedRows) else None
         self._watch = self._table_rows.watch()
@@ -225,24 +219,21 @@ class Read:
         Raises:
             ReadFailure: a bound was reached.
         """
+        command = self._command
         more: Pause | None = None
         try:
-            more = self._step()
+            if command.groups is not None:
+                more = self._step_groups(command)
+            else:
+                more = self._step_plain(command) if self._is_plain else self._step_rows(command)
+        except TooManyTombstones as error:
+            raise tombstone_failure(self._plan.table, error, self._consistency, self._address) from None
         finally:
             if more is None:
                 self.close()
         if more is None:
             self.warnings += self._watch.warnings(self._table_rows.keys, self._live_rows, self._plan.text)
         return more
-
-    def _step(self) -> Pause | None:
-        command = self._command
-        try:
-            if command.groups is not None:
-                return self._step_groups(command)
-            return self._step_plain(command) if self._is_plain else self._step_rows(command)
-        except TooManyTombstones as error:
-            raise tombstone_failure(self._plan.table, error, self._consistency, self._address) from None
 
     # Streams
 

@@ -7,13 +7,13 @@ one state of each replica (``storage.frozen``). With leaders the moment of the r
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from ourodb import limits
 from ourodb.cluster.topology.tokens import FIRST_BOUND
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.found import FoundRows
-from ourodb.coordinator.read import rows_wanted
+from ourodb.coordinator.read import RowSource, rows_wanted
 from ourodb.coordinator.rows import FirstFetch, ReplicatedRows
 from ourodb.coordinator.views import ViewRows
 from ourodb.cql.analysis.restrictions.filters import RowTest
@@ -33,8 +33,6 @@ from ourodb.schema.model import Table, View
 from ourodb.storage.frozen import FIRST_READING
 from ourodb.storage.indexes.building import is_built
 from ourodb.storage.rows import TableRows
-
-RowSource: TypeAlias = TableRows | ReplicatedRows | FoundRows | ViewRows
 
 EVERYWHERE: Final = (FIRST_BOUND, None)
 """All positions."""

@@ -16,7 +16,7 @@ from ourodb.coordinator.fetches import AnyFetch
 from ourodb.coordinator.moments import ReadMoments
 from ourodb.coordinator.paging import INVALID, PagingSeal
 from ourodb.coordinator.read import Read, tombstone_failure
-from ourodb.coordinator.sources import RowSource, RowSources
+from ourodb.coordinator.sources import RowSources
 from ourodb.cql.analysis.bound import ColumnSpec, Context
 from ourodb.cql.analysis.tables import find_table
 from ourodb.cql.plan.moment import Moment
@@ -159,15 +159,13 @@ class Reads:
             self._bind_and_run(plan, values, options, answer)
             return
         answer.has_changed = partial(has_changed, plan, options, self._coordinator)
-        read = Read(
-            plan,
-            values,
-            options,
-            lambda command: self._choose_rows(plan, command, options),
-            self._seal,
-            self._address,
-            bound,
+        command = plan.bind(values, options) if bound is None else bound
+        rows = (
+            self._virtual_rows(table, options)
+            if table.virtual
+            else self._sources.choose(plan, command, options)
         )
+        read = Read(plan, command, options, rows, self._seal, self._address)
         if read.step() is None:
             self._answer_page(plan, read, options, answer)
             return
@@ -177,11 +175,6 @@ class Reads:
         answered = partial(self._answer_page, plan, read, options, answer)
         slicer, scheduler = self._coordinator.slicer, self._scheduler
         SteppedRead(read, answer, answered, self._under_way, slicer, scheduler).wait()
-
-    def _choose_rows(self, plan: SelectPlan, command: ReadCommand, options: ExecuteOptions) -> RowSource:
-        if plan.table.virtual:
-            return self._virtual_rows(plan.table, options)
-        return self._sources.choose(plan, command, options)
 
     def _virtual_rows(self, table: Table, options: ExecuteOptions) -> TableRows:
         error = misuse(options.consistency, write=False)

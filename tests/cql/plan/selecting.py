@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from ourodb.coordinator.paging import PagingSeal
-from ourodb.coordinator.read import Read
+from ourodb.coordinator.read import Read, RowSource
 from ourodb.cql.analysis.bound import Context
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.select import SelectPlan
+from ourodb.cql.plan.select import ReadCommand, SelectPlan
 from ourodb.cql.syntax.parser import parse
 from ourodb.schema.model import Keyspace, Replication, Schema, Table
 from ourodb.storage.memory import MemoryStore
@@ -66,6 +66,13 @@ def read_row(plan: SelectPlan, values: Sequence[Any], rows: TableRows) -> bytes 
     return plan.point.encode(row) if isinstance(row, LiveRow) else row
 
 
+def read_of(
+    plan: SelectPlan, values: Sequence[Any], asked: ExecuteOptions, choose: Callable[[ReadCommand], RowSource]
+) -> Read:
+    command = plan.bind(values, asked)
+    return Read(plan, command, asked, choose(command), SEAL)
+
+
 class Bench:
     """One table with its rows."""
 
@@ -111,7 +118,7 @@ class Bench:
         self, plan: SelectPlan, values: Sequence[Any], page_size: int = 0, state: bytes | None = None
     ) -> tuple[list[list[bytes | None]], bytes | None]:
         """One page: its rows and the paging state."""
-        read = Read(plan, values, options(page_size, state), lambda command: self.rows, SEAL)
+        read = read_of(plan, values, options(page_size, state), lambda command: self.rows)
         while read.step() is not None:
             pass
         return [split_row(row) for row in read.rows], read.paging_state
