@@ -14,10 +14,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator
+from functools import partial
 from typing import Any, TypeVar
 
 from ourodb import limits
-from ourodb.ports import MS_NS, Clock, Scheduler
+from ourodb.ports import MS_NS, Aside, Clock, Scheduler
 
 T = TypeVar("T")
 
@@ -135,6 +136,23 @@ def waiting(begin: Callable[[Callable[[T | Exception], None]], None]) -> SlicedW
     if isinstance(outcome, Exception):
         raise outcome
     return outcome
+
+
+def computing(aside: Aside, function: Callable[[], T]) -> SlicedWork[T]:
+    """Run the function on the worker thread, and return its result or raise its error."""
+    results: list[T] = []
+    errors: list[Exception] = []
+
+    def work() -> None:
+        try:
+            results.append(function())
+        except Exception as error:
+            errors.append(error)
+
+    yield partial(aside, work)
+    if errors:
+        raise errors.pop()
+    return results.pop()
 
 
 def let_go(objects: list[Any]) -> None:

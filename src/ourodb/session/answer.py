@@ -17,10 +17,11 @@ from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.connection import Request
 from ourodb.cql.wire.responses import encode_auth_success, encode_prepared, response_prefix
 from ourodb.errors import UNDONE, ErrorCode, Outdated, Overloaded, RequestError
+from ourodb.replication.replica.writes import as_request_error
 from ourodb.session.session import Session
 from ourodb.session.statements import PreparedStatement
 from ourodb.session.tracing import Trace
-from ourodb.time_slices import SlicedWork
+from ourodb.time_slices import SlicedWork, Slicer
 
 _UNTRACED: Final = nullcontext()
 
@@ -114,6 +115,11 @@ class Answer:
         """Wrap work for this request so that the trace, if there is one, covers all its slices."""
         return work if self.trace is None else self.trace.following(work)
 
+    def begin(self, slicer: Slicer, work: SlicedWork[None]) -> None:
+        """Run the work that sends the response, in slices if it is large. Raises as ``Slicer.begin``."""
+        if not slicer.begin(self.traced(work), self.fail):
+            self.will_come()
+
     def tracing(self) -> AbstractContextManager[None]:
         """A context for resuming this request after a wait. The trace, if any, records the messages sent in it."""
         return _UNTRACED if self.trace is None else self.trace.at_work()
@@ -200,6 +206,10 @@ class Answer:
         session.connection.send(self._stream, codes.AUTH_SUCCESS, encode_auth_success())
         session.connection.authenticated()
         self._sent()
+
+    def fail(self, error: Exception) -> None:
+        """Report an error of any kind, which was raised outside the session."""
+        self.error(as_request_error(error))
 
     def error(self, error: RequestError) -> None:
         if self.calls is not None and self.calls.wanted:

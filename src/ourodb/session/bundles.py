@@ -417,7 +417,7 @@ class Bundles:
             try:
                 self._coordinator.write(keyspace, bundle.items[at], bundle.level, bundle.now_s, answer)
             except Exception as error:
-                answer.error(as_request_error(error))
+                answer.fail(error)
 
     def _written(self, bundle: Bundle, error: RequestError | None) -> None:
         if not bundle.has_come():

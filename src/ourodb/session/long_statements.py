@@ -8,9 +8,9 @@ Besides the frame's size, the number of tokens limits a statement: a compiled to
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ourodb import limits
 from ourodb.cql.syntax.ast import Constant
@@ -23,9 +23,7 @@ from ourodb.session.knowledge import Knowledge
 from ourodb.session.plans import Plan, is_current
 from ourodb.session.preparing import Preparing
 from ourodb.session.statements import PreparedStatement
-from ourodb.time_slices import SlicedWork, let_go
-
-T = TypeVar("T")
+from ourodb.time_slices import SlicedWork, computing, let_go
 
 
 def take_apart(trees: list[Any]) -> None:
@@ -61,10 +59,10 @@ class LongStatements:
 
         Each step copies a token of megabytes without interruption, so other requests run between the steps.
         """
-        tokens = [(yield from self._result(partial(tokens_of, text)))]
-        left: list[Any] = [(yield from self._result(lambda: read(tokens.pop())))]
-        plan = yield from self._result(lambda: self._compiler.plan_long(left[0], text, keyspace))
-        yield from self._result(partial(take_apart, left))
+        tokens = [(yield from computing(self._aside, partial(tokens_of, text)))]
+        left: list[Any] = [(yield from computing(self._aside, lambda: read(tokens.pop())))]
+        plan = yield from computing(self._aside, lambda: self._compiler.plan_long(left[0], text, keyspace))
+        yield from computing(self._aside, partial(take_apart, left))
         return plan
 
     def prepare(
@@ -74,7 +72,7 @@ class LongStatements:
         preparing = self._preparing
         compiled = None
         while preparing.known(text, in_use) is None:
-            compiled = yield from self._result(partial(preparing.compiled, text, in_use))
+            compiled = yield from computing(self._aside, partial(preparing.compiled, text, in_use))
             if is_current(compiled.plan, self._compiler.schema):
                 break
         return preparing.prepare(text, in_use, knowledge, compiled)
@@ -83,25 +81,9 @@ class LongStatements:
         """Raises:
         InvalidRequest: the statements of a batch have too many tokens in total.
         """
-        count = yield from self._result(lambda: sum(map(count_words, texts)))
+        count = yield from computing(self._aside, lambda: sum(map(count_words, texts)))
         if count > limits.STATEMENT_TOKENS_MAX:
             raise InvalidRequest(
                 f"The statements of the batch have {count} words and signs together; at most"
                 f" {limits.STATEMENT_TOKENS_MAX} are allowed. Prepare them, or send several batches"
             )
-
-    def _result(self, function: Callable[[], T]) -> SlicedWork[T]:
-        """Run the function on the worker thread, and return its result or raise its error."""
-        results: list[T] = []
-        errors: list[Exception] = []
-
-        def work() -> None:
-            try:
-                results.append(function())
-            except Exception as error:
-                errors.append(error)
-
-        yield partial(self._aside, work)
-        if errors:
-            raise errors.pop()
-        return results.pop()

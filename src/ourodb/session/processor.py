@@ -43,7 +43,6 @@ from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError
 from ourodb.observe.metrics import Tallies
 from ourodb.ports import MICROS, Ports
 from ourodb.ranges.replica.truncated import Truncated
-from ourodb.replication.replica.writes import as_request_error
 from ourodb.ring.streaming.salvage import Salvage
 from ourodb.schema.changes import CreateAggregate, CreateFunction, SchemaChangeEvent, TruncateTable
 from ourodb.schema.describe import describe
@@ -345,7 +344,7 @@ class QueryProcessor:
         elif isinstance(plan, ModificationPlan):
             self._run_modification(session, plan, parameters, answer)
         elif isinstance(plan, BatchPlan):
-            self._begin(self._running_batch(session, plan, parameters, answer), answer)
+            answer.begin(self.slicer, self._running_batch(session, plan, parameters, answer))
         elif isinstance(plan, TransactionPlan):
             self._run_transaction(session, plan, parameters, answer)
         elif isinstance(plan, RolePlan):
@@ -408,17 +407,12 @@ class QueryProcessor:
 
         def write() -> None:
             work = self._modifications.running([Bound(plan, parameters.values)], options, None, answer)
-            self._begin(work, answer)
+            answer.begin(self.slicer, work)
 
         if plan.called:
             self.functions.bind(plan, parameters.values, options, answer, write)
         else:
             write()
-
-    def _begin(self, work: SlicedWork[None], answer: Answer) -> None:
-        """Run the work that answers a request, in slices if it is large."""
-        if not self.slicer.begin(answer.traced(work), lambda error: answer.error(as_request_error(error))):
-            answer.will_come()
 
     def _running_batch(
         self, session: Session, plan: BatchPlan, parameters: QueryParameters, answer: Answer
@@ -467,7 +461,7 @@ class QueryProcessor:
                     except SchemaMismatch as error:
                         answer.error(error.error)
                     except OuroError as error:
-                        answer.error(as_request_error(error))
+                        answer.fail(error)
 
                 answer.will_come()
                 self.scheduler.after(LOOK_MS, again)
@@ -482,7 +476,7 @@ class QueryProcessor:
 
         def done(outcome: Applied | OuroError) -> None:
             if isinstance(outcome, OuroError):
-                answer.error(as_request_error(outcome))
+                answer.fail(outcome)
                 return
             waits = put_off(outcome.view, change, self._coordinator.peers.up)
             answer.warnings = [*checked.warnings, *lacks, *outcome.warnings, *waits]

@@ -30,7 +30,6 @@ from ourodb.errors import InvalidRequest
 from ourodb.ports import Ports
 from ourodb.replication.consistency import misuse
 from ourodb.replication.replica.reads import RowCommand
-from ourodb.replication.replica.writes import as_request_error
 from ourodb.schema.describe import Description
 from ourodb.schema.model import Table
 from ourodb.schema.virtual import Row
@@ -46,7 +45,7 @@ from ourodb.storage.keys import TableKeys
 from ourodb.storage.row import LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TombstoneWatch, TooManyTombstones
-from ourodb.time_slices import SlicedWork
+from ourodb.time_slices import SlicedWork, computing
 
 
 class Reads:
@@ -67,6 +66,7 @@ class Reads:
         sources: RowSources,
     ) -> None:
         self._coordinator = coordinator
+        self._slicer = coordinator.slicer
         self._sources = sources
         self._address = coordinator.peers.packed_address(coordinator.peers.me)
         self._aside = ports.aside
@@ -155,8 +155,7 @@ class Reads:
             self._read_row(plan, values, options, answer)
             return
         if bound is None and (plan.is_long or is_large(values)):
-            answer.will_come()
-            self._bind_and_run(plan, values, options, answer)
+            answer.begin(self._slicer, self._binding(plan, values, options, answer))
             return
         answer.has_changed = partial(has_changed, plan, options, self._coordinator)
         command = plan.bind(values, options) if bound is None else bound
@@ -173,8 +172,7 @@ class Reads:
         self._under_way[read] = self._coordinator.peers.epoch
 
         answered = partial(self._answer_page, plan, read, options, answer)
-        slicer, scheduler = self._coordinator.slicer, self._scheduler
-        SteppedRead(read, answer, answered, self._under_way, slicer, scheduler).wait()
+        SteppedRead(read, answer, answered, self._under_way, self._slicer, self._scheduler).wait()
 
     def _virtual_rows(self, table: Table, options: ExecuteOptions) -> TableRows:
         error = misuse(options.consistency, write=False)
@@ -202,7 +200,7 @@ class Reads:
         elif rows.is_multicell:
             watch = rows.watch()
             finding = rows.getting_group(position, key, options.now_s, watch)
-            self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
+            answer.begin(self._slicer, self._answering_row(plan, values, options, answer, finding, watch))
         else:
             self._answer_row(plan, values, options, answer, rows.get_row(position, key, options.now_s))
 
@@ -226,12 +224,12 @@ class Reads:
             if rows.is_multicell:
                 watch = rows.watch()
                 finding = finding_row(rows, chunk, command.position, options.now_s, watch)
-                self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
+                answer.begin(self._slicer, self._answering_row(plan, values, options, answer, finding, watch))
                 return
             row = live_row(rows, chunk, command.position, command.clustering_key, options.now_s)
             self._answer_row(plan, values, options, answer, row)
         except Exception as error:
-            answer.error(as_request_error(error))
+            answer.fail(error)
 
     def _answering_row(
         self,
@@ -251,11 +249,6 @@ class Reads:
             yield 1
             answer.warn(watch.warnings(plan.keys, int(row is not None), plan.text))
         self._answer_row(plan, values, options, answer, row)
-
-    def _begin(self, work: SlicedWork[None], answer: Answer) -> None:
-        """Run the work that answers a request, in slices if it is large."""
-        if not self._coordinator.slicer.begin(work, lambda error: answer.error(as_request_error(error))):
-            answer.will_come()
 
     def _answer_row(
         self,
@@ -316,24 +309,12 @@ class Reads:
         answer.will_come()
         self._store.fetch(DATA, wait.key, fetched)
 
-    def _bind_and_run(
+    def _binding(
         self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, answer: Answer
-    ) -> None:
+    ) -> SlicedWork[None]:
         """Bind on the worker thread, then run. Hashing thousands of keys would block the event loop."""
-        commands: list[ReadCommand] = []
-        errors: list[Exception] = []
-
-        def bind() -> None:
-            try:
-                commands.append(plan.bind(values, options))
-            except Exception as error:
-                errors.append(error)
-
-        def go_on() -> None:
-            error, bound = errors.pop() if errors else None, commands.pop() if commands else None
-            self._run_again(plan, values, options, answer, error, bound)
-
-        self._aside(bind, go_on)
+        bound = yield from computing(self._aside, partial(plan.bind, values, options))
+        self.run(plan, values, options, answer, bound)
 
     def _run_again(
         self,
@@ -346,13 +327,13 @@ class Reads:
     ) -> None:
         """Resume a read after a wait, or send the error that ended the wait."""
         if error is not None:
-            answer.error(as_request_error(error))
+            answer.fail(error)
             return
         try:
             with answer.tracing():
                 self.run(plan, values, options, answer, bound)
         except Exception as failure:
-            answer.error(as_request_error(failure))
+            answer.fail(failure)
 
 
 def has_changed(plan: SelectPlan, options: ExecuteOptions, coordinator: Coordinator) -> bool:

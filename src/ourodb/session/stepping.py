@@ -7,7 +7,6 @@ from collections.abc import Callable
 from ourodb import limits
 from ourodb.coordinator.read import Read
 from ourodb.ports import Scheduler
-from ourodb.replication.replica.writes import as_request_error
 from ourodb.ring.read_permits import Permit
 from ourodb.session.answer import Answer
 from ourodb.time_slices import SlicedWork, Slicer
@@ -72,16 +71,13 @@ class SteppedRead:
                 return
         except Exception as error:
             self._under_way.pop(read, None)
-            answer.error(as_request_error(error))
+            answer.fail(error)
             return
         self.wait()
 
     def _go_on_in_turn(self) -> None:
-        self._slicer.add(self._turn(), self._failed)
+        self._slicer.add(self._turn(), self._answer.fail)
 
     def _turn(self) -> SlicedWork[None]:
         self._go_on()
         yield from ()
-
-    def _failed(self, error: Exception) -> None:
-        self._answer.error(as_request_error(error))
