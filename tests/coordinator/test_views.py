@@ -18,6 +18,8 @@ from tests.harness.read_path import Net, Node
 from tests.storage.tables import PLAIN
 
 from ourodb import limits
+from ourodb.coordinator.found import NAMES_FIRST
+from ourodb.coordinator.named import NamedRows
 from ourodb.coordinator.views import ViewRows
 from ourodb.cql.types.native import INT
 from ourodb.cql.wire.codes import Consistency
@@ -88,7 +90,7 @@ class Board:
         node_rows, node.rows = node.rows, rows
         replicas = node.replicated(Consistency.QUORUM)
         node.rows = node_rows
-        return ViewRows(replicas, BOARD, (), rows_max, is_here=False)
+        return ViewRows(NamedRows(replicas, is_here=False), BOARD, (), max(rows_max, NAMES_FIRST))
 
 
 def views_that_believe_their_entries(patch: pytest.MonkeyPatch) -> None:

@@ -20,15 +20,15 @@ from typing import Final, NamedTuple
 from ourodb import limits
 from ourodb.coordinator.fetches import AnyFetch, Fetches
 from ourodb.coordinator.named import NamedRows
-from ourodb.coordinator.rows import GROWTH, ReplicatedRows
-from ourodb.cql.analysis.restrictions.filters import RowTest
+from ourodb.coordinator.rows import GROWTH
+from ourodb.cql.plan.select import SORTS_LAST, ReadCommand
 from ourodb.cql.wire.codes import Consistency
 from ourodb.ports import NodeId
 from ourodb.replication.replica.reads import RangeCommand
 from ourodb.replication.routes import Route
 from ourodb.ring.fetch import Fetch
 from ourodb.storage.chunk import Chunk, End, covered
-from ourodb.storage.indexes.finding import Probe, names_of
+from ourodb.storage.indexes.finding import names_of
 from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.keys import ALL_ROWS, LAST, Slice, intersect, is_in, next_position
 from ourodb.storage.row import PAUSE, LiveRow, Pause
@@ -71,41 +71,19 @@ class FoundRows:
         replicas: the source of the named rows.
     """
 
-    def __init__(
-        self,
-        replicas: ReplicatedRows,
-        probes: Sequence[Probe],
-        rows_max: int,
-        nearest: Nearest | None = None,
-        test: RowTest | None = None,
-        *,
-        is_here: bool,
-    ) -> None:
-        """
-        Args:
-            rows_max: the reader's estimate of the most rows that it needs.
-            nearest: keep only the rows with the nearest vectors, among those that any ``probes`` match.
-            test: the filter that such a row must pass.
-            is_here: this node may answer alone.
-        """
-        self.replicas = replicas
+    def __init__(self, named: NamedRows, command: ReadCommand) -> None:
+        self.replicas = replicas = named.replicas
         self._rows = rows = replicas.rows
         self.keys = rows.keys
         self._context = replicas.context
-        self._named = NamedRows(replicas, is_here=is_here)
+        self._named = named
         self._level = replicas.level
-        self._probes = probes
-        self._nearest = nearest
-        self._test = test
-        self._names_max = max(rows_max, NAMES_FIRST)
-        self._nearest_times = 1
-        """Replicas are asked for this multiple of the nearest rows wanted."""
+        self._command = command
+        self._names_max = names_wanted(command)
+        self._nearest = command.nearest
+        """The search that replicas are asked for. Its count grows while they name too few rows."""
         self._is_spanning = replicas.level != Consistency.EACH_QUORUM
         """One request covers several ranges; turned off after such a request fails."""
-
-    def watch(self) -> TombstoneWatch:
-        """As ``TableRows.watch``."""
-        return self._rows.watch()
 
     def read(
         self,
@@ -116,7 +94,7 @@ class FoundRows:
         reverse: bool = False,
         static_alone: bool = False,
         pause_every: int = 0,
-        watch: TombstoneWatch | None = None,
+        watch: TombstoneWatch,
         copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``; never in reverse."""
@@ -134,11 +112,10 @@ class FoundRows:
         resume_after: bytes | None = None,
         static_alone: bool = False,
         pause_every: int = 256,
-        watch: TombstoneWatch | None = None,
+        watch: TombstoneWatch,
         copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
-        watch = watch or self.watch()
         if resume_after is not None:
             bound = resume_after + LAST
             rest = intersect(slices, ((bound, LAST),))
@@ -154,15 +131,14 @@ class FoundRows:
         slices: Sequence[Slice],
         bound: bytes,
         static_alone: bool,
-        watch: TombstoneWatch | None,
+        watch: TombstoneWatch,
     ) -> Iterator[LiveRow | Pause]:
         """
         Args:
             bound: where to start in the first partition.
         """
-        watch = watch or self.watch()
-        if self._nearest is not None:
-            yield from self._nearing(self._nearest, now_s, start, end, slices, watch)
+        if self._command.nearest is not None:
+            yield from self._nearing(self._command.nearest, now_s, start, end, slices, watch)
             return
         for names in self._naming(start, end, slices, bound, now_s):
             if isinstance(names, Pause):
@@ -201,7 +177,10 @@ class FoundRows:
 
         If too many of the named rows are gone or fail the filter, ask the replicas for more.
         """
+        asked, test, sort = nearest, self._command.test, self._command.sort
+        assert sort is not None
         while True:
+            self._nearest = asked
             found: list[LiveRow] = []
             named = 0
             for names in self._naming(start, end, slices, b"", now_s):
@@ -212,16 +191,12 @@ class FoundRows:
                 for row in self._reading(names, slices, now_s, False, watch):
                     if isinstance(row, Pause):
                         yield PAUSE
-                    elif self._test is None or self._test(row):
+                    elif (test is None or test(row)) and sort(row) != SORTS_LAST:
                         found.append(row)
-            if len(found) >= nearest.count or named < self._asked_nearest(nearest).count:
+            if len(found) >= nearest.count or named < asked.count:
                 yield from found
                 return
-            self._nearest_times *= GROWTH
-
-    def _asked_nearest(self, nearest: Nearest) -> Nearest:
-        """Return the search to send to replicas, with its count scaled up."""
-        return Nearest(nearest.index, nearest.vector, nearest.count * self._nearest_times)
+            asked = Nearest(asked.index, asked.vector, asked.count * GROWTH)
 
     # Names
 
@@ -240,10 +215,7 @@ class FoundRows:
             if not begun:
                 return
             high, fetch = begun.popleft()
-            while not fetch.is_done:
-                self.replicas.waiting = fetch
-                yield PAUSE
-            self.replicas.waiting = None
+            yield from self.replicas.wait_for(fetch)
             if fetch.has_moved or (fetch.error is not None and self._is_spanning):
                 tries += 1
                 if tries > limits.BEHIND_TRIES_MAX and fetch.error is not None:
@@ -286,10 +258,15 @@ class FoundRows:
             resume_after=bound or None,
             rows_max=min(self._names_max, limits.CHUNK_ROWS_MAX),
             bytes_max=limits.FIRST_CHUNK_BYTES,
-            probes=self._probes,
-            nearest=None if self._nearest is None else self._asked_nearest(self._nearest),
+            probes=self._command.probes,
+            nearest=self._nearest,
         )
         return span.end, span.ask(self._context, command, self._level)
+
+
+def names_wanted(command: ReadCommand) -> int:
+    """Return how many names the first request of a read asks for."""
+    return max(min(command.page_size or limits.CHUNK_ROWS_MAX, command.limit), NAMES_FIRST)
 
 
 class Span(NamedTuple):

@@ -35,6 +35,7 @@ class NamedRows:
     """Reads the rows of one table by key, for one read.
 
     Attributes:
+        replicas: the source of the rows.
         index: the index, among the names, of the row yielded last.
     """
 
@@ -45,7 +46,7 @@ class NamedRows:
             is_here: this node may answer alone.
         """
         self._context = replicas.context
-        self._replicas = replicas
+        self.replicas = replicas
         self._rows = replicas.rows
         self._level = replicas.level
         self._is_here = is_here
@@ -96,14 +97,14 @@ class NamedRows:
         static_alone: bool = False,
     ) -> Generator[LiveRow | Pause, None, None]:
         """Slices of partitions, each of which may have any number of rows."""
-        source = self._rows if self._is_here else self._replicas
+        source = self._rows if self._is_here else self.replicas
         for index, (position, slices) in enumerate(wanted):
             self.index = index
             if self._is_done(position):
                 continue
             if not self._is_here:
                 for other, others in wanted[index : index + limits.RANGES_AT_ONCE_MAX]:
-                    self._replicas.expect((other,), now_s, others, False)
+                    self.replicas.expect((other,), now_s, others, False)
             elif not (index + 1) % limits.STEP_UNITS:
                 yield PAUSE
             for row in source.read(position, now_s, slices, static_alone=static_alone, watch=watch):
@@ -150,10 +151,7 @@ class NamedRows:
         moved = None
         for question in dict.fromkeys(asked):
             fetch = question.fetch
-            while not fetch.is_done:
-                self._replicas.waiting = fetch
-                yield PAUSE
-            self._replicas.waiting = None
+            yield from self.replicas.wait_for(fetch)
             if fetch.error is not None:
                 if not (fetch.has_moved or may_fail):
                     raise fetch.error

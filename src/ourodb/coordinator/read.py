@@ -150,7 +150,7 @@ class Read:
         self._table_rows = rows
         found_in = rows.replicas if isinstance(rows, (FoundRows, ViewRows)) else rows
         self._replicas = found_in if isinstance(found_in, ReplicatedRows) else None
-        self._watch = self._table_rows.watch()
+        self._watch = found_in.watch()
         self._seal = seal
         self._address = address
         self._consistency = options.consistency
@@ -413,7 +413,7 @@ class Read:
                 continue
             encoded = encode(row)
             if sort is not None:
-                self._sorted.append((sort.of(row), encoded))
+                self._sorted.append((sort(row), encoded))
             else:
                 self.rows.append(encoded)
             self._took(row, len(encoded))
@@ -506,7 +506,7 @@ class Read:
             assert command.groups is not None
             group = self._group = [new_state() for new_state in command.groups]
             if command.sort is not None:
-                self._sorted.append((command.sort.of(row), b""))
+                self._sorted.append((command.sort(row), b""))
         for state in group:
             state.add(row)
 

@@ -190,7 +190,7 @@ class ReplicatedRows:
                     fetch, first = first(command, route), None
                 if fetch is None:
                     fetch = self._start(command, route)
-            yield from self._wait_for(fetch)
+            yield from self.wait_for(fetch)
             chunk = self._chunk_of(fetch)
             bound = None if chunk.end is None else chunk.end[1]
             left = beyond(asked, bound, reverse=reverse)
@@ -286,7 +286,7 @@ class ReplicatedRows:
                 self.rows, low, high, ALL_ROWS, now_s, rows_max=count - len(found), names_last=True
             )
             fetch = self._start(command, route)
-            yield from self._wait_for(fetch)
+            yield from self.wait_for(fetch)
             if fetch.has_moved:
                 continue
             chunk = self._chunk_of(fetch)
@@ -300,7 +300,7 @@ class ReplicatedRows:
         rows_max = self._rows_max
         count = 0
         while True:
-            yield from self._wait_for(scan.fetch)
+            yield from self.wait_for(scan.fetch)
             if scan.fetch.has_moved:
                 return count
             chunk = self._chunk_of(scan.fetch)
@@ -396,7 +396,8 @@ class ReplicatedRows:
             self._visited_unpaused += fetch.chunk.visited
         return fetch
 
-    def _wait_for(self, fetch: AnyFetch) -> Iterator[Pause]:
+    def wait_for(self, fetch: AnyFetch) -> Iterator[Pause]:
+        """Pause until a fetch is done, and once if local fetches have taken long."""
         if fetch.is_done and self._is_pause_due():
             self._visited_unpaused = 0
             yield PAUSE

@@ -12,21 +12,21 @@ from typing import Final
 from ourodb import limits
 from ourodb.cluster.topology.tokens import FIRST_BOUND
 from ourodb.coordinator.coordinator import Coordinator
-from ourodb.coordinator.found import FoundRows
+from ourodb.coordinator.found import FoundRows, names_wanted
+from ourodb.coordinator.named import NamedRows
 from ourodb.coordinator.read import RowSource, rows_wanted
 from ourodb.coordinator.rows import FirstFetch, ReplicatedRows
 from ourodb.coordinator.views import ViewRows
-from ourodb.cql.analysis.restrictions.filters import RowTest
 from ourodb.cql.analysis.restrictions.views import view_filters
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.select import ReadCommand, SelectPlan, SimilarityKey
+from ourodb.cql.plan.select import ReadCommand, SelectPlan
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
 from ourodb.ports import Random
 from ourodb.ranges.replica.truncated import Truncated
 from ourodb.replication.consistency import unavailable
 from ourodb.replication.replica.reads import SlicesCommand
-from ourodb.replication.routes import Route
+from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.ring.paxos.context import PaxosContext
 from ourodb.ring.paxos.serial_fetch import SerialFetch
 from ourodb.schema.model import Table, View
@@ -82,24 +82,20 @@ class RowSources:
             if plan.names_moment:
                 rows = rows.known_as(table.as_of(options.at_us))
             if (command.probes or command.nearest is not None) and not plan.names_moment:
-                return self._found_rows(rows, command, level, has_leaders=True)
+                return FoundRows(self._named(rows, level, rows_wanted(command)), command)
             return self._replicated(rows, level, rows_wanted(command))
         routes = coordinator.routes(table.keyspace)
-        has_leaders = routes.keyspace.has_leaders
-        if level in QUORUM_OF and not has_leaders:
+        if level in QUORUM_OF and not routes.keyspace.has_leaders:
             if command.positions is not None:
                 return self._serial_rows(rows, command, level)
             level = QUORUM_OF[level]
         if (command.probes or command.nearest is not None) and level not in QUORUM_OF:
-            return self._found_rows(rows, command, level, has_leaders=has_leaders)
+            return FoundRows(self._named(rows, level, rows_wanted(command)), command)
         positions = command.positions
         if positions is not None and len(positions) <= limits.STEP_UNITS:
             here = all(coordinator.is_answered_here(routes.find(position), level) for position in positions)
         elif positions is not None or command.range is not None:
-            ranges = routes.between(*(command.range or EVERYWHERE))
-            here = not has_leaders and all(
-                route.read_nodes(level) == (coordinator.peers.me,) for _, _, route in ranges
-            )
+            here = self._answers_alone(routes, command.range or EVERYWHERE, level)
         else:
             here = True
         return rows if here else self._replicated(rows, level, rows_wanted(command))
@@ -117,21 +113,14 @@ class RowSources:
         if not keyspace.has_leaders:
             level = QUORUM_OF.get(level, level)
         rows = self._rows.of(base)
-        is_past = options.at_us > 0
-        if is_past:
+        if options.at_us > 0:
             if plan.names_moment and not self._goes_back(view, base, options.at_us):
                 raise InvalidRequest(
                     f"Materialized view {view.table.name} doesn't go back to that moment: it is younger, or"
                     f" {base.name} has been truncated since. SELECT ... FROM {base.name} AS OF finds the rows"
                 )
             rows = self._rows.as_of(base.incarnation, options.at_us)
-        is_here = False
-        if not keyspace.has_leaders:
-            is_here = self._answers_alone(base, level)
-            rows = self._as_one_reading(rows, is_here=is_here)
-        replicas = self._replicated(rows, level, limits.CHUNK_ROWS_MAX)
-        wanted = min(command.page_size or limits.CHUNK_ROWS_MAX, command.limit)
-        return ViewRows(replicas, view, tests, wanted, is_here=is_here)
+        return ViewRows(self._named(rows, level, limits.CHUNK_ROWS_MAX), view, tests, names_wanted(command))
 
     def _goes_back(self, view: View, base: Table, at_us: int) -> bool:
         """Whether there are entries for all rows that a view had at a moment."""
@@ -139,37 +128,23 @@ class RowSources:
             self._store, view.table.incarnation, at_us
         )
 
-    def _as_one_reading(self, rows: TableRows, *, is_here: bool) -> TableRows:
-        """The rows as all questions of one read see them.
-
-        Args:
-            is_here: this node alone is asked.
-        """
+    def _named(self, rows: TableRows, level: int, rows_max: int) -> NamedRows:
+        """What reads the rows that an index or a view names, as all questions of one read see them."""
+        routes = self._coordinator.routes(rows.table.keyspace)
+        is_here = self._answers_alone(routes, EVERYWHERE, level)
         if is_here:
-            return rows.frozen(self._store.frozen())
-        if not self._coordinator.reads_frozen:
-            return rows
-        number = FIRST_READING + self._random.below(FIRST_READING)
-        return rows.frozen(self._rows.readings.of(number), number)
+            rows = rows.frozen(self._store.frozen())
+        elif self._coordinator.reads_frozen and not routes.keyspace.has_leaders:
+            number = FIRST_READING + self._random.below(FIRST_READING)
+            rows = rows.frozen(self._rows.readings.of(number), number)
+        return NamedRows(self._replicated(rows, level, rows_max), is_here=is_here)
 
-    def _answers_alone(self, table: Table, level: int) -> bool:
-        """Whether this node may answer for all of a table."""
+    def _answers_alone(self, routes: KeyspaceRoutes, bounds: tuple[bytes, bytes | None], level: int) -> bool:
+        """Whether this node may answer for all positions within these bounds."""
         me = (self._coordinator.peers.me,)
-        ranges = self._coordinator.routes(table.keyspace).between(*EVERYWHERE)
-        return all(route.read_nodes(level) == me for _, _, route in ranges)
-
-    def _found_rows(
-        self, rows: TableRows, command: ReadCommand, level: int, *, has_leaders: bool
-    ) -> FoundRows:
-        """What indexes name."""
-        is_here = False
-        if not has_leaders:
-            is_here = self._answers_alone(rows.table, level)
-            rows = self._as_one_reading(rows, is_here=is_here)
-        wanted = min(command.page_size or limits.CHUNK_ROWS_MAX, command.limit)
-        replicas = self._replicated(rows, level, rows_wanted(command))
-        test = _test_of_nearest(command)
-        return FoundRows(replicas, command.probes, wanted, command.nearest, test, is_here=is_here)
+        return not routes.keyspace.has_leaders and all(
+            route.read_nodes(level) == me for _, _, route in routes.between(*bounds)
+        )
 
     def _serial_rows(self, rows: TableRows, command: ReadCommand, level: int) -> TableRows | ReplicatedRows:
         """Of partitions that are named: each is read after what was in doubt there is settled, one after the other."""
@@ -195,11 +170,3 @@ class RowSources:
     ) -> ReplicatedRows:
         self._coordinator.peers.check_room()
         return ReplicatedRows(self._coordinator.fetches, rows, level, rows_max, first)
-
-
-def _test_of_nearest(command: ReadCommand) -> RowTest | None:
-    """What a row must pass to be one of the nearest."""
-    if not isinstance(command.sort, SimilarityKey):
-        return None
-    is_near, test = command.sort.is_near, command.test
-    return is_near if test is None else lambda row: test(row) and is_near(row)

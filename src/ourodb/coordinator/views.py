@@ -21,9 +21,9 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.coordinator.fetches import AnyFetch
-from ourodb.coordinator.found import NAMES_FIRST, NODES_MAX, next_span
+from ourodb.coordinator.found import NODES_MAX, next_span
 from ourodb.coordinator.named import Name, NamedRows
-from ourodb.coordinator.rows import GROWTH, ReplicatedRows
+from ourodb.coordinator.rows import GROWTH
 from ourodb.cql.analysis.restrictions.filters import RowTest
 from ourodb.cql.analysis.row_values import row_value
 from ourodb.cql.types.ordered import COMPLEMENT
@@ -50,33 +50,26 @@ class ViewRows:
         keys: of the view.
     """
 
-    def __init__(
-        self, replicas: ReplicatedRows, view: View, tests: Sequence[RowTest], rows_max: int, *, is_here: bool
-    ) -> None:
+    def __init__(self, named: NamedRows, view: View, tests: Sequence[RowTest], names_max: int) -> None:
         """
         Args:
             tests: the filters that base rows must pass.
-            rows_max: the reader's estimate of the most rows that it needs.
-            is_here: this node may answer alone.
+            names_max: of the first request.
         """
-        self.replicas = replicas
+        self.replicas = replicas = named.replicas
         self._rows = rows = replicas.rows
         self._terms = ViewTerms(view.table, rows.table, rows.keys)
         self.keys = self._terms.keys
         self._context = replicas.context
-        self._named = NamedRows(replicas, is_here=is_here)
+        self._named = named
         self._level = replicas.level
         self._tests = tests
         self._index = view.table.incarnation
-        self._names_max = max(rows_max, NAMES_FIRST)
+        self._names_max = names_max
         self._partition: LivePartition | None = None
         columns = rows.table.columns
         self._clustering = [row_value(columns[column.name]) for column in view.table.clustering]
         self._value = None if self._terms.column is None else row_value(self._terms.column)
-
-    def watch(self) -> TombstoneWatch:
-        """As ``TableRows.watch``."""
-        return self._rows.watch()
 
     def read(
         self,
@@ -87,13 +80,13 @@ class ViewRows:
         reverse: bool = False,
         static_alone: bool = False,
         pause_every: int = 0,
-        watch: TombstoneWatch | None = None,
+        watch: TombstoneWatch,
         copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``."""
         base = position + ROW_BYTE
         runs = [(base + self._edge(low), base + self._edge(high)) for low, high in slices]
-        return self._following(runs, now_s, watch or self.watch(), reverse=reverse)
+        return self._following(runs, now_s, watch, reverse=reverse)
 
     def scan(
         self,
@@ -105,7 +98,7 @@ class ViewRows:
         resume_after: bytes | None = None,
         static_alone: bool = False,
         pause_every: int = 256,
-        watch: TombstoneWatch | None = None,
+        watch: TombstoneWatch,
         copying: Copying | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
@@ -113,7 +106,7 @@ class ViewRows:
             start += ROW_BYTE + self._edge(resume_after + LAST)
         stop = AFTER_ALL if end is None else end
         is_all = tuple(slices) == ALL_ROWS
-        for row in self._following([(start, stop)], now_s, watch or self.watch(), reverse=False):
+        for row in self._following([(start, stop)], now_s, watch, reverse=False):
             if not is_all and not isinstance(row, Pause):
                 key = row.clustering_key or b""
                 if not is_in(slices, key[: self.keys.clustering_end(key, 0)]):
@@ -185,10 +178,7 @@ class ViewRows:
         while True:
             fetches = self._begin(Runs(self._index, runs, reverse), now_s)
             for fetch in fetches:
-                while not fetch.is_done:
-                    self.replicas.waiting = fetch
-                    yield PAUSE
-            self.replicas.waiting = None
+                yield from self.replicas.wait_for(fetch)
             failed = next((fetch for fetch in fetches if fetch.error is not None), None)
             if failed is None:
                 self._names_max = min(self._names_max * GROWTH, limits.CHUNK_ROWS_MAX)

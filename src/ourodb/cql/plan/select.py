@@ -57,59 +57,40 @@ _DOUBLE = struct.Struct(">d")
 RowKey: TypeAlias = Callable[[Sequence[Value], ExecuteOptions], tuple[bytes, bytes]]
 
 
-class SortKey:
-    """Orders rows of several partitions: ORDER BY where the partition key is restricted by IN.
+SortKey: TypeAlias = Callable[[LiveRow], bytes]
+"""The key by which a row is sorted."""
 
-    Attributes:
-        of: the key of a row; rows sort by it. A row without clustering sorts last.
-    """
-
-    __slots__ = ("of",)
-
-    def __init__(self, columns: Sequence[tuple[int, CqlType, bool]]) -> None:
-        """
-        Args:
-            columns: position among the clustering columns, type, descending.
-        """
-        encoders = [
-            (position, type.encode_ordered_desc if descending else type.encode_ordered)
-            for position, type, descending in columns
-        ]
-
-        def of(row: LiveRow) -> bytes:
-            if row.clustering_key is None:
-                return b"\xff"
-            values = row.clustering
-            return b"".join([encode(values[position]) for position, encode in encoders])
-
-        self.of = of
+SORTS_LAST = b"\xff"
+"""The key of a row that has no clustering, or no vector that can be compared."""
 
 
-class SimilarityKey:
-    """Orders rows by how near their vectors are: the nearest first.
+def _by_clustering(columns: Sequence[tuple[Column, bool]]) -> SortKey:
+    """Order rows of several partitions by (column, descending): ORDER BY where IN restricts the partition key."""
+    encoders = [
+        (column.position, column.type.encode_ordered_desc if descending else column.type.encode_ordered)
+        for column, descending in columns
+    ]
 
-    Attributes:
-        of: the key of a row.
-        is_near: whether a row has a vector that can be compared at all.
-    """
+    def key(row: LiveRow) -> bytes:
+        if row.clustering_key is None:
+            return SORTS_LAST
+        values = row.clustering
+        return b"".join([encode(values[position]) for position, encode in encoders])
 
-    __slots__ = ("is_near", "of")
+    return key
 
-    def __init__(self, column: Column, similarity: str, wanted: bytes) -> None:
-        assert isinstance(column.type, VectorType)
-        compare = comparer(similarity, column.type.dimension, wanted)
-        encode = native.DOUBLE.encode_ordered_desc
 
-        def near(row: LiveRow) -> float | None:
-            cell = row.cells.get(column.id)
-            return None if cell is None or not cell[0] else compare(cell[0])
+def _by_similarity(column: Column, similarity: str, wanted: bytes) -> SortKey:
+    """Order rows by how near their vectors are: the nearest first."""
+    assert isinstance(column.type, VectorType)
+    compare = comparer(similarity, column.type.dimension, wanted)
 
-        def of(row: LiveRow) -> bytes:
-            found = near(row)
-            return b"\xff" if found is None else encode(_DOUBLE.pack(found))
+    def key(row: LiveRow) -> bytes:
+        cell = row.cells.get(column.id)
+        near = None if cell is None or not cell[0] else compare(cell[0])
+        return SORTS_LAST if near is None else native.DOUBLE.encode_ordered_desc(_DOUBLE.pack(near))
 
-        self.of = of
-        self.is_near: RowTest = lambda row: near(row) is not None
+    return key
 
 
 class ReadCommand:
@@ -179,7 +160,7 @@ class ReadCommand:
     from_end: bool
     reverse: bool
     slices: Sequence[Slice]
-    sort: SortKey | SimilarityKey | None
+    sort: SortKey | None
     static_alone: bool
     test: RowTest | None
     warnings: list[str]
@@ -372,9 +353,7 @@ class SelectPlan:
                     "Cannot page queries with both ORDER BY and a IN restriction on the partition key; you must "
                     "either remove the ORDER BY or the IN and sort client side, or disable paging for this query"
                 )
-            command.sort = SortKey(
-                [(column.position, column.type, descending) for column, descending in checked.sort_columns]
-            )
+            command.sort = _by_clustering(checked.sort_columns)
         return command
 
     def _bind_nearest(
@@ -404,7 +383,7 @@ class SelectPlan:
                 f"Use of ANN OF in an ORDER BY clause requires a LIMIT that is not greater than {NEAREST_MAX}. "
                 f"LIMIT was {command.limit}"
             )
-        command.sort = SimilarityKey(wanted.column, similarity, vector)
+        command.sort = _by_similarity(wanted.column, similarity, vector)
         command.nearest = Nearest(wanted.index.incarnation, vector, command.limit)
         if 0 < command.page_size < command.limit:
             size, limit = command.page_size, command.limit
