@@ -20,6 +20,7 @@ from tests.harness.read_path import Net
 
 from ourodb import limits
 from ourodb.coordinator.read import Read, rows_wanted
+from ourodb.coordinator.rows import ReplicatedRows
 from ourodb.cql.analysis.bound import Context
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.syntax.parser import parse
@@ -192,6 +193,13 @@ def test_what_this_node_has_is_read_in_steps_too() -> None:
     assert longest <= limits.CHUNK_KEYS_PER_PASS + limits.ROWS_PER_STEP
 
 
+def fetches_of(rows: ReplicatedRows) -> list[object]:
+    """The commands of the chunks that these rows fetch from now on."""
+    commands, start = [], rows._start
+    rows._start = lambda command, route: commands.append(command) or start(command, route)
+    return commands
+
+
 def test_what_this_node_looks_at_in_vain_is_read_in_steps_too() -> None:
     """None of its partitions has a wanted row, so its chunks are empty."""
     net = Net(TABLE, 1, factor=1)
@@ -205,11 +213,11 @@ def test_what_this_node_looks_at_in_vain_is_read_in_steps_too() -> None:
         node.hold(mutation)
     slices = [keys.slice([int_bytes(7)])]
     rows = node.replicated(Consistency.ONE)
-    before = rows.fetched
+    fetched = fetches_of(rows)
     for row in rows.scan(options().now_s, slices=slices):
         assert row is PAUSE
-        assert rows.fetched - before <= 1 + limits.ROWS_PER_STEP
-        before = rows.fetched
+        assert len(fetched) <= 1 + limits.ROWS_PER_STEP
+        fetched.clear()
     stream = [*node.replicated(Consistency.ONE).scan(options().now_s, slices=slices)]
     assert len(stream) >= 4_000 // (limits.CHUNK_KEYS_PER_PASS + limits.ROWS_PER_STEP)
 
@@ -310,14 +318,14 @@ def test_rows_that_are_gone_do_not_cost_a_round_each() -> None:
             holder.hold(mutation)
     for read in ("read", "scan"):
         rows = node.replicated(Consistency.QUORUM, 2)
-        now_s = options().now_s
+        fetched, now_s = fetches_of(rows), options().now_s
         stream = rows.read(position, now_s) if read == "read" else rows.scan(now_s)
         found = 0
         for row in stream:
             found += row is not PAUSE
             net.deliver_all()
         assert found == 1
-        assert rows.fetched < 10
+        assert len(fetched) < 10
 
 
 @pytest.mark.parametrize(

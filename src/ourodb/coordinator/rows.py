@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from ourodb import limits
@@ -48,7 +49,6 @@ class ReplicatedRows:
     Attributes:
         context, rows, level: as given; ``NamedRows`` and its users read by them, too.
         waiting: the fetch or permit that the stream waits for; None if it can continue.
-        fetched: the number of chunks fetched.
         group: takes the subtotals that replicas send in place of rows; the reader may set it.
     """
 
@@ -68,7 +68,6 @@ class ReplicatedRows:
                 decisions are on a quorum.
         """
         self.waiting: Awaited | None = None
-        self.fetched = 0
         self.group: WholeGroup | None = None
         self.keys = rows.keys
         self.context = context
@@ -161,24 +160,11 @@ class ReplicatedRows:
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
         copying: Copying | None = None,
+        partition: LivePartition | None = None,
     ) -> Iterator[LiveRow | Pause]:
-        """As ``TableRows.read``."""
+        """As ``TableRows.read``. ``partition`` is that of the rows which have been yielded already, if any."""
         watch = watch or self.watch()
-        return self._read(position, now_s, slices, reverse, static_alone, watch, copying, None, False)
-
-    def _read(
-        self,
-        position: bytes,
-        now_s: int,
-        slices: Sequence[Slice],
-        reverse: bool,
-        static_alone: bool,
-        watch: TombstoneWatch,
-        copying: Copying | None,
-        partition: LivePartition | None,
-        any_row: bool,
-    ) -> Iterator[LiveRow | Pause]:
-        """Read a partition, of which some rows may have been yielded already."""
+        any_row = partition is not None
         rows_max, first = self._rows_max, self._first
         while True:
             asked, later = _next_slices(slices, reverse)
@@ -241,7 +227,7 @@ class ReplicatedRows:
         if resume_after is not None:
             rest = after_row(slices, resume_after)
             if rest:
-                yield from self._read(start, now_s, rest, False, False, watch, copying, None, True)
+                yield from self.read(start, now_s, rest, watch=watch, copying=copying)
             start = next_position(start)
         routes = self._routes()
         ranges = routes.between(start, end)
@@ -351,16 +337,14 @@ class ReplicatedRows:
             if partition.done:
                 return
         self._meet_unread_ranges(scan.watch, position, chunk)
-        yield from self._read(
+        yield from self.read(
             position,
             scan.now_s,
             beyond(scan.slices, bound),
-            False,
-            scan.static_alone,
-            scan.watch,
-            scan.copying,
-            partition,
-            partition is not None,
+            static_alone=scan.static_alone,
+            watch=scan.watch,
+            copying=scan.copying,
+            partition=partition,
         )
 
     def _meet_unread_ranges(self, watch: TombstoneWatch, position: bytes, chunk: Chunk) -> None:
@@ -388,7 +372,6 @@ class ReplicatedRows:
         return RangeCommand(self.rows, low, high, slices, now_s, rows_max=rows_max, bytes_max=self._bytes_max)
 
     def _start(self, command: SlicesCommand | RangeCommand, route: Route) -> ChunkFetch:
-        self.fetched += 1
         if self.group is not None and self.context.may_ask_for_totals(route, self.level):
             command.totals = self.group.totals()
         fetch = self.context.begin(command, route, self.level)
@@ -425,6 +408,7 @@ def _next_slices(slices: Sequence[Slice], reverse: bool) -> tuple[Sequence[Slice
     return (slices[-most:], slices[:-most]) if reverse else (slices[:most], slices[most:])
 
 
+@dataclass(slots=True)
 class _Scan:
     """The progress of a scan in one token range.
 
@@ -435,38 +419,13 @@ class _Scan:
         watch: counts tombstones.
     """
 
-    __slots__ = (
-        "copying",
-        "fetch",
-        "high",
-        "is_over",
-        "low",
-        "now_s",
-        "route",
-        "slices",
-        "static_alone",
-        "watch",
-    )
-
-    def __init__(
-        self,
-        now_s: int,
-        slices: Sequence[Slice],
-        static_alone: bool,
-        watch: TombstoneWatch,
-        copying: Copying | None,
-        low: bytes,
-        high: bytes | None,
-        route: Route,
-        fetch: ChunkFetch,
-    ) -> None:
-        self.now_s = now_s
-        self.slices = slices
-        self.static_alone = static_alone
-        self.watch = watch
-        self.copying = copying
-        self.low = low
-        self.high = high
-        self.route = route
-        self.fetch = fetch
-        self.is_over = False
+    now_s: int
+    slices: Sequence[Slice]
+    static_alone: bool
+    watch: TombstoneWatch
+    copying: Copying | None
+    low: bytes
+    high: bytes | None
+    route: Route
+    fetch: ChunkFetch
+    is_over: bool = False
