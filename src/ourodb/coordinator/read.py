@@ -36,7 +36,8 @@ from ourodb.coordinator.totals import WholeGroup
 from ourodb.coordinator.views import ViewRows
 from ourodb.cql.analysis.selection.selectable import GroupState
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan, encode_group
+from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan
+from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.schema.model import Table
 from ourodb.storage.keys import Slice, after_row, next_position
@@ -246,7 +247,7 @@ class Read:
         resume_after = None
         if state is not None and (state.position < start or (end is not None and state.position >= end)):
             raise InvalidRequest(OF_ANOTHER_PARTITION)
-        if command.from_end:
+        if self._plan.checked.is_from_end:
             return self._from_end(command, start, end, state)
         if state is not None:
             start = state.position
@@ -287,7 +288,9 @@ class Read:
         command, after = self._command, state.clustering_key
         assert after is not None
         self._resumed = state
-        return self._read(state.position, after_row(command.slices, after, command.reverse), False)
+        return self._read(
+            state.position, after_row(command.slices, after, self._plan.checked.is_reversed), False
+        )
 
     def _read(
         self, position: bytes, slices: Sequence[Slice], static_alone: bool
@@ -296,7 +299,7 @@ class Read:
             position,
             self._command.now_s,
             slices,
-            reverse=self._command.reverse,
+            reverse=self._plan.checked.is_reversed,
             static_alone=static_alone,
             pause_every=limits.ROWS_PER_STEP,
             watch=self._watch,
@@ -333,7 +336,7 @@ class Read:
         for index, position in enumerate(positions):
             if isinstance(rows, ReplicatedRows):
                 following = positions[index : index + limits.RANGES_AT_ONCE_MAX]
-                rows.expect(following, command.now_s, command.slices, command.reverse)
+                rows.expect(following, command.now_s, command.slices, self._plan.checked.is_reversed)
             yield from self._read(position, command.slices, command.static_alone)
             if not (index + 1) % PARTITIONS_PER_STEP:
                 yield PAUSE
@@ -451,7 +454,7 @@ class Read:
 
     def _step_groups(self, command: ReadCommand) -> Pause | None:
         test = command.test
-        prefix = command.group_prefix
+        prefix = self._plan.checked.group_prefix
         function = command.group_function
         for row in self._stream:
             if isinstance(row, Pause):
@@ -487,7 +490,7 @@ class Read:
                 partition.done = True
         if self._whole is not None:
             self._live_rows += self._whole.rows
-            self.rows.append(encode_group([state.result() for state in self._whole.states]))
+            self.rows.append(encode_row([state.result() for state in self._whole.states]))
             if len(self.rows[0]) >= self._bytes_left and not self._pages_end():
                 raise self._too_large()
         elif self._group is not None:
@@ -496,7 +499,7 @@ class Read:
                 self._more_pages()
         elif prefix < 0:
             assert command.groups is not None
-            self.rows.append(encode_group([new_state().result() for new_state in command.groups]))
+            self.rows.append(encode_row([new_state().result() for new_state in command.groups]))
         self._sort_out(command.limit)
         return None
 
@@ -514,7 +517,7 @@ class Read:
         group = self._group
         assert group is not None
         assert self._last is not None
-        encoded = encode_group([state.result() for state in group])
+        encoded = encode_row([state.result() for state in group])
         self._group = None
         if command.sort is not None:
             self._sorted[-1] = (self._sorted[-1][0], encoded)

@@ -72,11 +72,6 @@ REPEATS_MAX: Final = 8
 """Of columns in a selection that is copied. A run is bounded by its stored bytes, which repeats multiply."""
 
 
-def encode_value(value: bytes | None) -> bytes:
-    """``[bytes]``"""
-    return NULL if value is None else _pack_int(len(value)) + value
-
-
 def split_columns(rows: list[bytes], count: int) -> list[list[bytes | None]]:
     """Return the values of each of the ``count`` columns of result rows."""
     return [listed(*column) for column in cut(b"".join(rows), len(rows), count)] if count else []

@@ -25,7 +25,7 @@ from ourodb.cql.plan.moment import Moment
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipe import Recipe
 from ourodb.cql.plan.recipes import recipe_of_read
-from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of, encode_value
+from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
@@ -94,20 +94,17 @@ def _by_similarity(column: Column, similarity: str, wanted: bytes) -> SortKey:
 
 
 class ReadCommand:
-    """One execution of a SELECT.
+    """One execution of a SELECT; what is the same for all executions is in ``SelectPlan.checked``.
 
     Attributes:
         positions: the partitions to read, or None for ``range``.
         range: positions to scan; None (and no positions): nothing can be found.
         slices: the rows wanted of each partition, in storage order, none empty.
-        reverse: rows of a partition come in reverse of storage order.
-        from_end: partitions of a range do.
         static_alone: a partition that has only a static row gives one row.
         test: what a row must pass, or None.
         encode: a row of the result, where rows aren't grouped.
         groups: for each selector the maker of its states, where rows are grouped.
-        group_prefix: rows are one group while the partition and so many clustering values stay the same; -1: all are.
-        group_function: whose value stays the same too, or None.
+        group_function: whose value stays the same in a group, beside ``CheckedSelect.group_prefix``; or None.
         one_per_partition: DISTINCT.
         limit, per_partition_limit: of result rows; ``UNLIMITED``.
         page_size: result rows a page, 0 for no paging.
@@ -121,9 +118,7 @@ class ReadCommand:
 
     __slots__ = (
         "encode",
-        "from_end",
         "group_function",
-        "group_prefix",
         "groups",
         "limit",
         "nearest",
@@ -135,7 +130,6 @@ class ReadCommand:
         "positions",
         "probes",
         "range",
-        "reverse",
         "slices",
         "sort",
         "static_alone",
@@ -145,7 +139,6 @@ class ReadCommand:
 
     encode: EncodeRow | None
     group_function: RowFunction | None
-    group_prefix: int
     groups: list[NewGroup] | None
     limit: int
     now_s: int
@@ -157,8 +150,6 @@ class ReadCommand:
     positions: list[bytes] | None
     probes: list[Probe]
     range: PositionRange | None
-    from_end: bool
-    reverse: bool
     slices: Sequence[Slice]
     sort: SortKey | None
     static_alone: bool
@@ -321,13 +312,10 @@ class SelectPlan:
             command.positions = restrictions.positions(values, options)
         slices = restrictions.slices(values, options)
         command.slices = ALL_ROWS if slices is None else slices
-        command.reverse = checked.is_reversed
-        command.from_end = checked.is_from_end
         command.static_alone = not restrictions.has_clustering and not restrictions.has_regular
         command.test = restrictions.row_test(values, options)
         command.probes = restrictions.probes(values, options)
         command.one_per_partition = checked.is_distinct
-        command.group_prefix = checked.group_prefix
         function = checked.group_function
         command.group_function = None if function is None else function.bind(values, options)
         command.groups = None
@@ -535,8 +523,3 @@ def _aggregation_warnings(checked: CheckedSelect) -> list[str]:
     if restrictions.partition_key_has_in:
         return ["Aggregation query used on multiple partition keys (IN restriction)"]
     return []
-
-
-def encode_group(results: Sequence[bytes | None]) -> bytes:
-    """A result row of a group."""
-    return b"".join([encode_value(value) for value in results])

@@ -20,10 +20,9 @@ from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.plan.brief import BriefPlan
 from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.row_encoding import encode_value
 from ourodb.cql.plan.select import ReadCommand, SelectPlan
 from ourodb.cql.syntax import ast
-from ourodb.cql.wire.columns import RowsMetadata
+from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import UNSET, Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import ColumnKind, Schema, Table
@@ -191,7 +190,7 @@ class TransactionPlan:
         self, rows: Mapping[str, ReadRow | None], values: Sequence[Value], options: ExecuteOptions
     ) -> bytes:
         """The row of references, encoded."""
-        return b"".join([encode_value(reference.value(rows, values, options)) for reference in self._shown])
+        return encode_row([reference.value(rows, values, options) for reference in self._shown])
 
     def _note_key(self, table: Table, context: TransactionContext) -> None:
         if not self.partition_key_indexes:
