@@ -10,13 +10,13 @@ from collections.abc import Callable, Sequence
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
 from ourodb.cql.analysis.modifications import analyse_modification, refuse_timestamp
 from ourodb.cql.analysis.terms import prepare
-from ourodb.cql.plan.modification import ModificationPlan, timestamp_value
+from ourodb.cql.plan.modification import ModificationPlan, bound_timestamp
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import BIGINT
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.columns import RowsMetadata
-from ourodb.cql.wire.primitives import UNSET, Value
+from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Table
 from ourodb.storage.keys import TableKeys
@@ -97,12 +97,7 @@ class BatchPlan:
 
     def timestamp(self, values: Sequence[Value], options: ExecuteOptions) -> int | None:
         """Return the value of USING TIMESTAMP; None if the statements have their own."""
-        if self._timestamp is None:
-            return None
-        value = self._timestamp.evaluate(values, options)
-        if value is None:
-            raise InvalidRequest("Invalid null value of timestamp")
-        return options.timestamp_us if value is UNSET else timestamp_value(value)  # type: ignore[arg-type]
+        return None if self._timestamp is None else bound_timestamp(self._timestamp, values, options)
 
 
 def _key_indexes(plans: Sequence[ModificationPlan], context: Context) -> tuple[int, ...]:

@@ -24,7 +24,7 @@ from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_condition, recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
-from ourodb.cql.wire.primitives import UNSET, Value
+from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.observe.metrics import Tally
 from ourodb.schema.model import Column, ColumnKind, Table
@@ -244,14 +244,7 @@ class ModificationPlan:
     def timestamp(self, values: Sequence[Value], options: ExecuteOptions) -> int:
         """The timestamp of what it writes: of USING, else of the request."""
         term = self.modification.timestamp
-        if term is None:
-            return options.timestamp_us
-        value = term.evaluate(values, options)
-        if value is None:
-            raise InvalidRequest("Invalid null value of timestamp")
-        if value is UNSET:
-            return options.timestamp_us
-        return timestamp_value(value)  # type: ignore[arg-type]
+        return options.timestamp_us if term is None else bound_timestamp(term, values, options)
 
     def ttl(self, values: Sequence[Value], options: ExecuteOptions) -> int:
         """Seconds, 0 for none: of USING, else the table's default."""
@@ -262,9 +255,7 @@ class ModificationPlan:
         value = term.evaluate(values, options)
         if value is None:
             return 0
-        if value is UNSET:
-            return default
-        return ttl_value(value)  # type: ignore[arg-type]
+        return default if isinstance(value, UnsetType) else _ttl_value(value)
 
     def positions(self, values: Sequence[Value], options: ExecuteOptions) -> list[bytes]:
         """Return the positions of the partitions that it writes."""
@@ -414,8 +405,13 @@ class ModificationPlan:
         return lists
 
 
-def timestamp_value(value: bytes) -> int:
-    """A bound USING TIMESTAMP."""
+def bound_timestamp(term: BoundTerm, values: Sequence[Value], options: ExecuteOptions) -> int:
+    """The value of USING TIMESTAMP; the request's if it isn't set."""
+    value = term.evaluate(values, options)
+    if value is None:
+        raise InvalidRequest("Invalid null value of timestamp")
+    if isinstance(value, UnsetType):
+        return options.timestamp_us
     if len(value) != 8:
         raise InvalidRequest("Invalid timestamp value")
     timestamp: int = _LONG.unpack(value)[0]
@@ -424,7 +420,7 @@ def timestamp_value(value: bytes) -> int:
     return timestamp
 
 
-def ttl_value(value: bytes) -> int:
+def _ttl_value(value: bytes) -> int:
     """A bound USING TTL."""
     if len(value) != 4:
         raise InvalidRequest("Invalid TTL value")
