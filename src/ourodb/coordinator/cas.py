@@ -25,7 +25,7 @@ from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, ColumnKind, Table
-from ourodb.storage.keys import ALL_ROWS, LAST, Slice, TableKeys, union
+from ourodb.storage.keys import ALL_ROWS, Slice, TableKeys, union
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.row import LivePartition, LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
@@ -195,10 +195,8 @@ class ConditionalWrites:
         for plan, values in statements:
             about_row = plan.is_conditional and _asks_for_row(plan.modification)
             shows_first &= not about_row
-            for row in (plan.rows(values, options) or ()) if about_row or plan.reads else ():
-                if row is not None:
-                    clustering_key = plan.keys.clustering(row)
-                    slices.append((clustering_key, clustering_key + LAST))
+            if about_row or plan.reads:
+                slices += plan.row_slices(values, options)
         if slices:
             return CasRead(table, position, union(slices), limits.BATCH_STATEMENTS_MAX, shows_first)
         return CasRead(table, position, ALL_ROWS, 1, shows_first)

@@ -7,6 +7,7 @@ then reads that. The only replica takes the steps of a bundle (``session.bundles
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from ourodb import limits
@@ -34,6 +35,7 @@ from ourodb.storage.row import Wait
 from ourodb.storage.rows import TableRows
 
 
+@dataclass(slots=True)
 class ReadModifyWrite:
     """Statements that read what they change.
 
@@ -44,24 +46,16 @@ class ReadModifyWrite:
         done: the outcome's one row, if it has any, is the body of the client's RESULT.
     """
 
-    __slots__ = ("batch_kind", "bound", "check_current", "done", "in_batch", "options", "timestamp")
+    bound: Sequence[Bound]
+    options: ExecuteOptions
+    timestamp: int | None
+    batch_kind: int | None
+    check_current: Callable[[], None]
+    done: OnOutcome
 
-    def __init__(
-        self,
-        bound: Sequence[Bound],
-        options: ExecuteOptions,
-        timestamp: int | None,
-        batch_kind: int | None,
-        check_current: Callable[[], None],
-        done: OnOutcome,
-    ) -> None:
-        self.bound = bound
-        self.options = options
-        self.timestamp = timestamp
-        self.batch_kind = batch_kind
-        self.in_batch = batch_kind is not None
-        self.check_current = check_current
-        self.done = done
+    @property
+    def in_batch(self) -> bool:
+        return self.batch_kind is not None
 
 
 class CasRound:
@@ -247,9 +241,16 @@ def _decides_alone(route: Route, options: ExecuteOptions) -> bool:
     misuse = misuse_of_commit(options.consistency, route.keyspace)
     if misuse is not None:
         raise misuse
+    if not is_serial_alone(route, options.serial_consistency):
+        return False
+    route.write_need(options.consistency)
+    return True
+
+
+def is_serial_alone(route: Route, serial_level: int) -> bool:
+    """Whether this node is the only replica. Raises Unavailable if it is, and the level needs more."""
     if route.alone:
-        required = route.electorates(local_only=options.serial_consistency == LOCAL_SERIAL)[0].required
+        required = route.electorates(local_only=serial_level == LOCAL_SERIAL)[0].required
         if required > 1:
-            raise unavailable(options.serial_consistency, required, 1)
-        route.write_need(options.consistency)
+            raise unavailable(serial_level, required, 1)
     return route.alone

@@ -15,7 +15,7 @@ atomic can't be about keyspaces of both kinds.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -23,7 +23,6 @@ from ourodb import limits
 from ourodb.coordinator.cas import (
     Bound,
     ConditionalWrites,
-    RowsOf,
     distinct_plans,
 )
 from ourodb.coordinator.cas_round import Alone, CasRound, ReadModifyWrite
@@ -48,7 +47,7 @@ from ourodb.ring.counters import Counters
 from ourodb.ring.paxos.context import PaxosContext
 from ourodb.schema.model import Table
 from ourodb.storage.chunk import beyond, merge_partitions, rows_of
-from ourodb.storage.keys import LAST, Slice, union
+from ourodb.storage.keys import Slice, union
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import TableRows
@@ -161,10 +160,6 @@ class Modifier:
 
         self._gateway.run(job, level, told)
 
-    def _run_command(self, request: ReadModifyWrite) -> None:
-        job = self._jobs.modifying(request.bound, request.options, request.in_batch)
-        self._gateway.run(job, request.options.consistency, request.done)
-
     # Lists by index
 
     def read_first(self, request: ReadModifyWrite, write: Callable[[Changes], None]) -> None:
@@ -206,6 +201,9 @@ class Modifier:
             failure = failure or error
             one_less()
 
+        def given(table: Table) -> TableRows:
+            return rows_of(self._rows.of(table), parts.get(table.incarnation, []))
+
         def one_less() -> None:
             nonlocal left
             left -= 1
@@ -214,7 +212,7 @@ class Modifier:
             try:
                 if failure is not None:
                     raise failure
-                changes = self._conditional.changes(bound, options, request.timestamp, self._over(parts))
+                changes = self._conditional.changes(bound, options, request.timestamp, given)
                 assert isinstance(changes, Changes)
                 write(changes)
             except Exception as error:
@@ -222,7 +220,7 @@ class Modifier:
 
         for table, position, slices in wanted:
             command = SlicesCommand(self._rows.of(table), position, union(slices), options.now_s)
-            self._fetch_whole(table, command, level, [], partial(fetched, table))
+            self._fetch_whole(command, level, [], partial(fetched, table))
         one_less()
 
     def _read_first_at_leaders(self, request: ReadModifyWrite) -> None:
@@ -252,7 +250,6 @@ class Modifier:
 
     def _fetch_whole(
         self,
-        table: Table,
         command: SlicesCommand,
         level: int,
         before: list[Mutation],
@@ -265,7 +262,7 @@ class Modifier:
             done: given the partition, if there is anything, or why it can't be read.
         """
         try:
-            route = self._coordinator.route_of(table.keyspace, command.position)
+            route = self._coordinator.route_of(command.rows.table.keyspace, command.position)
             fetch = self._coordinator.fetch(command, route, level)
         except OuroError as error:
             done([], as_request_error(error))
@@ -288,7 +285,7 @@ class Modifier:
                 done([], InvalidRequest("The rows that the statement must know first are too large"))
             else:
                 command.slices = rest
-                self._fetch_whole(table, command, level, partitions, done)
+                self._fetch_whole(command, level, partitions, done)
 
         if fetch.is_done:
             look()
@@ -303,20 +300,11 @@ class Modifier:
         for plan, values in bound:
             if not plan.reads:
                 continue
-            named = [plan.keys.clustering(row) for row in plan.rows(values, options) or () if row is not None]
-            slices = [(clustering_key, clustering_key + LAST) for clustering_key in named]
+            slices = plan.row_slices(values, options)
             for position in plan.positions(values, options):
                 key = (plan.table.incarnation, position)
                 wanted.setdefault(key, (plan.table, position, []))[2].extend(slices)
         return list(wanted.values())
-
-    def _over(self, parts: Mapping[int, list[Mutation]]) -> RowsOf:
-        """The rows of tables as replicas gave them."""
-
-        def rows(table: Table) -> TableRows:
-            return rows_of(self._rows.of(table), parts.get(table.incarnation, []))
-
-        return rows
 
     # Conditions
 
@@ -334,4 +322,5 @@ class Modifier:
         misuse = misuse_of_commit(options.consistency, keyspace)
         if misuse is not None:
             raise misuse
-        self._run_command(request)
+        job = self._jobs.modifying(request.bound, options, request.in_batch)
+        self._gateway.run(job, options.consistency, request.done)

@@ -11,6 +11,7 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.cluster.topology.tokens import FIRST_BOUND
+from ourodb.coordinator.cas_round import is_serial_alone
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.found import FoundRows, names_wanted
 from ourodb.coordinator.named import NamedRows
@@ -24,7 +25,6 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
 from ourodb.ports import Random
 from ourodb.ranges.replica.truncated import Truncated
-from ourodb.replication.consistency import unavailable
 from ourodb.replication.replica.reads import SlicesCommand
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.ring.paxos.context import PaxosContext
@@ -151,17 +151,12 @@ class RowSources:
         positions, coordinator = command.positions, self._coordinator
         assert positions is not None
 
-        def is_alone(route: Route) -> bool:
-            if route.alone:
-                required = route.electorates(local_only=level == Consistency.LOCAL_SERIAL)[0].required
-                if required > 1:
-                    raise unavailable(level, required, 1)
-            return route.alone
-
         def first(asked: SlicesCommand, route: Route) -> SerialFetch | None:
-            return None if is_alone(route) else SerialFetch(self._paxos, route, asked, level)
+            return None if is_serial_alone(route, level) else SerialFetch(self._paxos, route, asked, level)
 
-        if len(positions) == 1 and is_alone(coordinator.route_of(rows.table.keyspace, positions[0])):
+        if len(positions) == 1 and is_serial_alone(
+            coordinator.route_of(rows.table.keyspace, positions[0]), level
+        ):
             return rows
         return self._replicated(rows, QUORUM_OF[level], rows_wanted(command), first)
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Container, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 from ourodb import limits
@@ -29,7 +30,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.observe.metrics import Tally
 from ourodb.schema.model import Column, ColumnKind, Table
 from ourodb.storage.chunk import merge_partitions
-from ourodb.storage.keys import Slice, TableKeys
+from ourodb.storage.keys import LAST, Slice, TableKeys
 from ourodb.storage.merge import merge
 from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder
 from ourodb.storage.record import NEVER
@@ -43,24 +44,15 @@ ReadRow: TypeAlias = Callable[[TableKeys, bytes, bytes | None], LiveRow | None]
 """(keys, position, clustering key or None for the static row) to the live row as it is."""
 
 
+@dataclass(slots=True)
 class CounterDelta:
     """An increment of one counter; ``clustering`` is None for a static one."""
 
-    __slots__ = ("clustering", "column", "delta", "keys", "position")
-
-    def __init__(
-        self,
-        keys: TableKeys,
-        position: bytes,
-        clustering: tuple[bytes, ...] | None,
-        column: Column,
-        delta: int,
-    ) -> None:
-        self.keys = keys
-        self.position = position
-        self.clustering = clustering
-        self.column = column
-        self.delta = delta
+    keys: TableKeys
+    position: bytes
+    clustering: tuple[bytes, ...] | None
+    column: Column
+    delta: int
 
 
 class Changes:
@@ -291,6 +283,11 @@ class ModificationPlan:
         for row in found or ():
             check_key_length(0 if row is None else sum([len(value) for value in row]))
         return found
+
+    def row_slices(self, values: Sequence[Value], options: ExecuteOptions) -> list[Slice]:
+        """A slice for each of ``rows``. The static row needs none: it comes with any read of its partition."""
+        named = [self.keys.clustering(row) for row in self.rows(values, options) or () if row is not None]
+        return [(key, key + LAST) for key in named]
 
     def add_to(
         self,
