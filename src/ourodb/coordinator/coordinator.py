@@ -48,6 +48,8 @@ class Coordinator:
         fetches, writing: what all reads and all writes share.
         slicer: runs large requests in time slices.
         reads_frozen: all members know what several questions of one read are to see.
+        has_bundles: unrelated rows on one route can share one operation. An older release may stall on many rows that
+            aren't in memory, and its leaders know no bundles.
     """
 
     def __init__(
@@ -68,7 +70,7 @@ class Coordinator:
         )
         self.range_client: RangeClient
         self.range_writes: RangeWrites
-        self.reads_frozen = self._has_bundles = False
+        self.reads_frozen = self.has_bundles = False
         self.slicer = writes.slicer
         peers.caught_up(view.epoch)
         self._follow_steps(view)
@@ -104,7 +106,7 @@ class Coordinator:
         """Enable the messages that all members now understand."""
         self.fetches.reads_named = view.feature_level >= RELEASE_2
         self.fetches.reads_ranges = view.feature_level >= RELEASE_3
-        self.reads_frozen = self._has_bundles = self.peers.has_fast_digests = view.feature_level >= RELEASE_3
+        self.reads_frozen = self.has_bundles = self.peers.has_fast_digests = view.feature_level >= RELEASE_3
 
     def reachability_changed(self) -> None:
         """Discard the routes, because a node went up or down or the order by latency may have changed."""
@@ -146,13 +148,6 @@ class Coordinator:
         member, other = self._view.members[self.peers.me], self._view.members[node]
         latency = self._latencies.of_us(node)
         return latency if member.data_center == other.data_center else latency + 1e9
-
-    def takes_together(self, route: Route) -> bool:
-        """Whether unrelated rows on this route can share one operation.
-
-        An older release may stall on many rows that aren't in memory, and its leaders know no bundles.
-        """
-        return self._has_bundles
 
     # Writes
 

@@ -16,9 +16,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from ourodb import limits
-from ourodb.coordinator.cas_round import Alone
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
+from ourodb.coordinator.modifier import Modifier
 from ourodb.coordinator.read import tombstone_failure
 from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
@@ -42,7 +42,6 @@ from ourodb.observe.metrics import Tally
 from ourodb.ports import LATER, MICROS, Clock, Random
 from ourodb.replication.replica.writes import as_request_error, log_if_bug
 from ourodb.replication.routes import KeyspaceRoutes, Route
-from ourodb.ring.counters import Counters
 from ourodb.session.answer import Answer
 from ourodb.session.compiler import Compiler
 from ourodb.session.plans import outdated
@@ -213,8 +212,7 @@ class Bundles:
         preparing: Preparing,
         shapes: Shapes,
         coordinator: Coordinator,
-        counters: Counters,
-        alone: Alone,
+        modifier: Modifier,
         signposts: Signposts,
         rows: Rows,
         clock: Clock,
@@ -225,8 +223,8 @@ class Bundles:
         self._preparing = preparing
         self._shapes = shapes
         self._coordinator = coordinator
-        self._counters = counters
-        self._alone = alone
+        self._counters = modifier.counters
+        self._alone = modifier.alone
         self._signposts = signposts
         self._rows = rows
         self._clock = clock
@@ -362,7 +360,7 @@ class Bundles:
 
     def _write(self, bundle: Bundle, route: Route) -> None:
         # At ANY each write needs its own hint.
-        if bundle.level == codes.Consistency.ANY or not self._coordinator.takes_together(route):
+        if bundle.level == codes.Consistency.ANY or not self._coordinator.has_bundles:
             self._write_each(bundle, None)
             return
         bundle.will_come()
@@ -376,7 +374,7 @@ class Bundles:
     def _count(self, bundle: Bundle, recipe: IncrementRecipe, route: Route) -> None:
         """Start increments. One that was added is never declined or sent again: it would count twice."""
         count = 0
-        if self._coordinator.takes_together(route):
+        if self._coordinator.has_bundles:
             done = partial(self._written, bundle)
             count = self._counters.add_together(recipe, bundle.items, route, bundle.level, bundle.now_s, done)
         bundle.keep(count)
@@ -464,7 +462,7 @@ class Bundles:
                     route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
                 )
                 return []
-            if len(bundle.requests) > 1 and plan.point is not None and coordinator.takes_together(route):
+            if len(bundle.requests) > 1 and plan.point is not None and coordinator.has_bundles:
                 fetch = coordinator.fetch_together(
                     rows, bundle.positions, bundle.items, bundle.now_s, route, level
                 )

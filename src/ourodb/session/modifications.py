@@ -32,9 +32,7 @@ class Modifications:
     def __init__(self, coordinator: Coordinator, conditional: ConditionalWrites, modifier: Modifier) -> None:
         self._coordinator = coordinator
         self._conditional = conditional
-        self._modifier = modifier
-        self.counters = modifier.counters
-        self.alone = modifier.alone
+        self.modifier = modifier
 
     def running(
         self,
@@ -61,7 +59,7 @@ class Modifications:
         if any(plan.is_conditional or plan.reads for plan in plans):
             self._read_and_write(bound, plans, options, timestamp, answer, batch_kind)
             return
-        ids = self._modifier.list_cell_ids(plans)
+        ids = self.modifier.list_cell_ids(plans)
         changes = yield from self._conditional.changing(bound, options, timestamp, ids)
         answer.will_come()
         yield from self._writing(bound, changes, options, answer, batch_kind)
@@ -95,14 +93,14 @@ class Modifications:
             answer(None)
             return
         if is_counter:
-            self._modifier.count(changes.counters, written, options, now_s, answer)
+            self.modifier.count(changes.counters, written, options, now_s, answer)
             return
         answer.may_repeat = not any(plan.changes_lists for plan in plans)
         if batch_kind is not None and len(written) > 1:
             keys = {plan.table.incarnation: plan.keys for plan in plans}
             answer.warn((yield from warnings_of(batch_kind, written, keys)))
         if batch_kind == codes.BATCH_LOGGED:
-            yield from self._modifier.batch(written, level, now_s, answer)
+            yield from self.modifier.batch(written, level, now_s, answer)
             return
         write_type = "SIMPLE" if len(written) < 2 else "UNLOGGED_BATCH"
         yield from coordinator.writing_all(written, level, write_type, now_s, answer)
@@ -136,6 +134,6 @@ class Modifications:
         request = ReadModifyWrite(bound, options, timestamp, batch_kind, check, done)
         answer.will_come()
         if any(plan.is_conditional for plan in plans):
-            self._modifier.compare_and_set(request)
+            self.modifier.compare_and_set(request)
         else:
-            self._modifier.read_first(request, write)
+            self.modifier.read_first(request, write)
