@@ -10,6 +10,7 @@ import pytest
 from tests.harness.messages import encode_batch
 from tests.harness.virtual_ring import Ring
 
+from ourodb import limits
 from ourodb.cql.wire.client_messages import encode_execute, encode_prepare
 from ourodb.cql.wire.codes import BATCH, BATCH_LOGGED, EXECUTE, PREPARE, Consistency
 from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
@@ -21,9 +22,10 @@ def prepared(text: str) -> PreparedStatement[str]:
     return PreparedStatement(text.encode(), text, None, text, 1)
 
 
-def test_prepared_statements_are_bounded_by_what_their_plans_take() -> None:
+def test_prepared_statements_are_bounded_by_what_their_plans_take(monkeypatch: pytest.MonkeyPatch) -> None:
     """A text of 130 KB may have a plan of 35 MB."""
-    kept: PreparedStatements[str] = PreparedStatements(bytes_max=3 * plan_bytes("x" * 100))
+    monkeypatch.setattr(limits, "PREPARED_BYTES_MAX", 3 * plan_bytes("x" * 100))
+    kept: PreparedStatements[str] = PreparedStatements()
     texts = [f"{at:0100}" for at in range(4)]
     for text in texts:
         kept.add(prepared(text))
@@ -35,17 +37,19 @@ def test_prepared_statements_are_bounded_by_what_their_plans_take() -> None:
     assert kept.evicted == 1
 
 
-def test_the_newest_is_kept_however_large() -> None:
+def test_the_newest_is_kept_however_large(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its client would prepare it for ever."""
-    kept: PreparedStatements[str] = PreparedStatements(bytes_max=plan_bytes("x"))
+    monkeypatch.setattr(limits, "PREPARED_BYTES_MAX", plan_bytes("x"))
+    kept: PreparedStatements[str] = PreparedStatements()
     kept.add(prepared("a"))
     kept.add(prepared("a long one"))
     assert kept.get(b"a long one")
     assert len(kept) == 1
 
 
-def test_cached_statements_are_bounded_by_what_their_plans_take() -> None:
-    kept: StatementCache[str] = StatementCache(bytes_max=2 * plan_bytes("a"))
+def test_cached_statements_are_bounded_by_what_their_plans_take(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CACHED_BYTES_MAX", 2 * plan_bytes("a"))
+    kept: StatementCache[str] = StatementCache()
     kept.get("a", None, 1)
     for text in "abc":
         for _ in range(2):
@@ -59,11 +63,11 @@ def test_cached_statements_are_bounded_by_what_their_plans_take() -> None:
 
 
 @pytest.mark.parametrize("used_by", ["PREPARE", "EXECUTE", "BATCH"])
-def test_what_is_used_stays(used_by: str) -> None:
+def test_what_is_used_stays(used_by: str, monkeypatch: pytest.MonkeyPatch) -> None:
     ring = Ring(1)
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY)", factor=1)
     processor = ring.node(0).processor
-    processor.prepared = processor.preparing._prepared = PreparedStatements(count_max=2)
+    monkeypatch.setattr(limits, "PREPARED_STATEMENTS_MAX", 2)
     first, second, third = (f"INSERT INTO ks.t (k) VALUES ({key})" for key in range(3))
     used = processor.preparing.prepare(first, None, None).id
     processor.preparing.prepare(second, None, None)

@@ -55,16 +55,12 @@ class PreparedStatement(Generic[P]):
 class PreparedStatements(Generic[P]):
     """An LRU cache of prepared statements by id."""
 
-    def __init__(
-        self, count_max: int = limits.PREPARED_STATEMENTS_MAX, bytes_max: int = limits.PREPARED_BYTES_MAX
-    ) -> None:
+    def __init__(self) -> None:
         self.evicted = 0
         self._by_id: OrderedDict[bytes, PreparedStatement[P]] = OrderedDict()
         self._latest: dict[bytes, bytes] = {}
         """The id of the statement that was added last with this stem."""
         self._bytes = 0
-        self._count_max = count_max
-        self._bytes_max = bytes_max
         self.get = self._by_id.get
         self.touch = self._by_id.move_to_end
 
@@ -77,7 +73,9 @@ class PreparedStatements(Generic[P]):
         self._latest[statement.id[:STEM_BYTES]] = statement.id
         self._bytes += plan_bytes(statement.text)
         # The newest stays, however large: its client would prepare it again and again.
-        while len(self._by_id) > self._count_max or (self._bytes > self._bytes_max and len(self._by_id) > 1):
+        while len(self) > 1 and (
+            len(self) > limits.PREPARED_STATEMENTS_MAX or self._bytes > limits.PREPARED_BYTES_MAX
+        ):
             self.remove(next(iter(self._by_id)))
             self.evicted += 1
 
@@ -102,18 +100,11 @@ class StatementCache(Generic[P]):
     time.
     """
 
-    def __init__(
-        self,
-        count_max: int = limits.CACHED_STATEMENTS_MAX,
-        bytes_max: int = limits.CACHED_BYTES_MAX,
-        text_max: int = limits.CACHED_STATEMENT_BYTES_MAX,
-    ) -> None:
+    def __init__(self, text_max: int = limits.CACHED_STATEMENT_BYTES_MAX) -> None:
         self._text_max = text_max
         self._plans: OrderedDict[tuple[str, str | None], P] = OrderedDict()
         self._bytes = 0
         self._seen: OrderedDict[int, None] = OrderedDict()
-        self._count_max = count_max
-        self._bytes_max = bytes_max
         self._epoch = -1
 
     def get(self, text: str, keyspace: str | None, epoch: int) -> P | None:
@@ -137,7 +128,7 @@ class StatementCache(Generic[P]):
         if seen in self._seen:
             return True
         self._seen[seen] = None
-        if len(self._seen) > self._count_max:
+        if len(self._seen) > limits.CACHED_STATEMENTS_MAX:
             self._seen.popitem(last=False)
         return False
 
@@ -146,6 +137,6 @@ class StatementCache(Generic[P]):
         if (text, keyspace) not in self._plans:
             self._bytes += plan_bytes(text)
         self._plans[text, keyspace] = plan
-        while len(self._plans) > self._count_max or self._bytes > self._bytes_max:
+        while len(self._plans) > limits.CACHED_STATEMENTS_MAX or self._bytes > limits.CACHED_BYTES_MAX:
             (oldest, _), _ = self._plans.popitem(last=False)
             self._bytes -= plan_bytes(oldest)
