@@ -60,19 +60,19 @@ class Spreading:
                 done("")
         elif isinstance(change, TruncateTable):
             # The client repeats a TRUNCATE that has failed.
-            self._spread(change.keyspace, lambda is_known: done("" if is_known else STILL_SEEN), 1)
+            self._spread(change.keyspace, STILL_SEEN, done, 1)
         else:
-            self._spread(change.keyspace, lambda is_known: done("" if is_known else UNHEARD_OF), TRIES)
+            self._spread(change.keyspace, UNHEARD_OF, done, TRIES)
 
-    def _spread(self, keyspace: str, done: Callable[[bool], None], tries: int) -> None:
+    def _spread(self, keyspace: str, doubt: str, done: Callable[[str], None], tries: int) -> None:
         def told(error: RequestError | None) -> None:
             if error is None or keyspace not in self._coordinator.cluster.schema.keyspaces:
-                done(True)
+                done("")
                 return
             if tries == 1:
-                done(False)
+                done(doubt)
             again = done if tries > 1 else _told_already
-            self._scheduler.after(AGAIN_MS, lambda: self._spread(keyspace, again, tries - 1))
+            self._scheduler.after(AGAIN_MS, lambda: self._spread(keyspace, doubt, again, tries - 1))
 
         try:
             self._coordinator.spread(keyspace, told)
@@ -80,5 +80,5 @@ class Spreading:
             told(error)
 
 
-def _told_already(is_known: bool) -> None:
+def _told_already(doubt: str) -> None:
     """The callback for retries after the client has its response."""

@@ -39,14 +39,10 @@ class Listeners:
         if not port:
             return
         packed = ip_address(address).packed
-        body = encode_topology_change_event(change, packed, port)
-        if change != "MOVED_NODE":
-            self._tell("TOPOLOGY_CHANGE", body)
-            return
-        known = encode_topology_change_event("NEW_NODE", packed, port)
         for session in self._sessions:
             is_strict = session.connection.options.get("DRIVER_NAME", "").startswith(STRICT_DRIVERS)
-            self._tell_one(session, "TOPOLOGY_CHANGE", known if is_strict else body)
+            told = "NEW_NODE" if is_strict and change == "MOVED_NODE" else change
+            self._tell_one(session, "TOPOLOGY_CHANGE", encode_topology_change_event(told, packed, port))
 
     def tell_status(self, is_up: bool, member: Member) -> None:
         """Send UP or DOWN for a member, if its address is known."""

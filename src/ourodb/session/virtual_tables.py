@@ -78,21 +78,15 @@ class VirtualTables:
             built = [index for index in self.schema.index_incarnations if self.is_built(index)]
             state = NodeState(node, peers, self._settings, tuple(self._clients()), built)
             found = list(self.monitored(table) or rows(table, self.schema, state))
-        made = materialise(table, found, now_s)
+        made = Rows(MemoryStore()).of(table)
+        put_rows(made, found, now_s)
         if follows_schema_only(table):
             self._kept[table.incarnation] = made
         return made
 
 
-def materialise(table: Table, made: Sequence[Row], now_s: int) -> TableRows:
-    """Write the rows into a new store in memory."""
-    result = Rows(MemoryStore()).of(table)
-    put_rows(result, made, now_s)
-    return result
-
-
 def put_rows(result: TableRows, made: Sequence[Row], now_s: int) -> None:
-    """Add rows to a table in such a store."""
+    """Add rows to a table in a store in memory."""
     table, keys = result.table, result.keys
     builders: dict[bytes, MutationBuilder] = {}
     for row in made:
