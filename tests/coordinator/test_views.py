@@ -133,7 +133,7 @@ def test_rows_that_move_while_they_are_read(is_built: bool, reverse: bool, is_ol
         view = board.view(0 if is_old else FIRST_READING + turn, draw.choice([1, 20, limits.CHUNK_ROWS_MAX]))
         found: list[tuple[int, int]] = []
         position = board.node.rows.keys.position([int_bytes(1)])
-        for row in view.read(position, NOW_S, ALL_ROWS, reverse=reverse):
+        for row in view.read(position, NOW_S, ALL_ROWS, reverse=reverse, watch=view.replicas.watch()):
             if not isinstance(row, Pause):
                 points, player = (int.from_bytes(value, "big") for value in row.clustering)
                 found.append((points, player))

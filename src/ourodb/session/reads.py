@@ -16,14 +16,13 @@ from ourodb.coordinator.fetches import AnyFetch
 from ourodb.coordinator.moments import ReadMoments
 from ourodb.coordinator.paging import INVALID, PagingSeal
 from ourodb.coordinator.read import Read, tombstone_failure
-from ourodb.coordinator.sources import RowSources
+from ourodb.coordinator.sources import QUORUM_OF, RowSources
 from ourodb.cql.analysis.bound import ColumnSpec, Context
 from ourodb.cql.analysis.tables import find_table
 from ourodb.cql.plan.moment import Moment
 from ourodb.cql.plan.options import PRESENT, ExecuteOptions
 from ourodb.cql.plan.select import ReadCommand, SelectPlan
 from ourodb.cql.syntax import ast
-from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
@@ -138,20 +137,20 @@ class Reads:
                 self._estimates.make(named, partial(self._run_again, plan, values, options, answer))
                 return
             self._virtual.keep(estimated)
-        if plan.point is not None and options.paging_state is None:
+        is_one_row = plan.point is not None and options.paging_state is None
+        if is_one_row:
             options.at_us = PRESENT
         elif not table.virtual and not options.at_us:
             chosen = partial(self._run_again, plan, values, options, answer)
             if self.moments.choose(plan, values, options, chosen):
                 answer.will_come()
                 return
-        level = options.consistency
-        serial = level in (Consistency.SERIAL, Consistency.LOCAL_SERIAL)
+        serial = options.consistency in QUORUM_OF
         if serial:
             answer.tally = answer.tally.serial
         # One row fills a page of one, and a full page of a partition with rows carries a state.
         is_full = options.page_size == 1 and bool(table.clustering)
-        if plan.point is not None and options.paging_state is None and not serial and not is_full:
+        if is_one_row and not serial and not is_full:
             self._read_row(plan, values, options, answer)
             return
         if bound is None and (plan.is_long or is_large(values)):
