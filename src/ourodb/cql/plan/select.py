@@ -13,6 +13,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context
@@ -93,6 +94,7 @@ def _by_similarity(column: Column, similarity: str, wanted: bytes) -> SortKey:
     return key
 
 
+@dataclass(slots=True)
 class ReadCommand:
     """One execution of a SELECT; what is the same for all executions is in ``SelectPlan.checked``.
 
@@ -116,45 +118,24 @@ class ReadCommand:
         warnings: for the client, beside those of the plan.
     """
 
-    __slots__ = (
-        "encode",
-        "group_function",
-        "groups",
-        "limit",
-        "nearest",
-        "now_s",
-        "one_per_partition",
-        "page_size",
-        "paging_state",
-        "per_partition_limit",
-        "positions",
-        "probes",
-        "range",
-        "slices",
-        "sort",
-        "static_alone",
-        "test",
-        "warnings",
-    )
-
-    encode: EncodeRow | None
-    group_function: RowFunction | None
-    groups: list[NewGroup] | None
-    limit: int
     now_s: int
-    one_per_partition: bool
-    page_size: int
     paging_state: bytes | None
+    page_size: int
+    limit: int
     per_partition_limit: int
-    nearest: Nearest | None
-    positions: list[bytes] | None
-    probes: list[Probe]
     range: PositionRange | None
+    positions: list[bytes] | None
     slices: Sequence[Slice]
-    sort: SortKey | None
     static_alone: bool
     test: RowTest | None
-    warnings: list[str]
+    probes: list[Probe]
+    one_per_partition: bool
+    group_function: RowFunction | None
+    groups: list[NewGroup] | None = None
+    encode: EncodeRow | None = None
+    sort: SortKey | None = None
+    nearest: Nearest | None = None
+    warnings: Sequence[str] = ()
 
 
 class PointPlan:
@@ -297,32 +278,22 @@ class SelectPlan:
             InvalidRequest: a value is missing or wrong.
         """
         checked = self.checked
-        restrictions = checked.restrictions
-        command = ReadCommand()
-        command.now_s = options.now_s
-        command.paging_state = options.paging_state
-        command.page_size = max(options.page_size, 0)
-        command.limit = bind_limit(checked.limit, values, options)
-        command.per_partition_limit = bind_limit(checked.per_partition_limit, values, options)
-        command.range = None
-        command.positions = None
-        if restrictions.is_range:
-            command.range = restrictions.position_range(values, options)
-        else:
-            command.positions = restrictions.positions(values, options)
-        slices = restrictions.slices(values, options)
-        command.slices = ALL_ROWS if slices is None else slices
-        command.static_alone = not restrictions.has_clustering and not restrictions.has_regular
-        command.test = restrictions.row_test(values, options)
-        command.probes = restrictions.probes(values, options)
-        command.one_per_partition = checked.is_distinct
-        function = checked.group_function
-        command.group_function = None if function is None else function.bind(values, options)
-        command.groups = None
-        command.encode = None
-        command.sort = None
-        command.nearest = None
-        command.warnings = []
+        restrictions, function = checked.restrictions, checked.group_function
+        command = ReadCommand(
+            now_s=options.now_s,
+            paging_state=options.paging_state,
+            page_size=max(options.page_size, 0),
+            limit=bind_limit(checked.limit, values, options),
+            per_partition_limit=bind_limit(checked.per_partition_limit, values, options),
+            range=restrictions.position_range(values, options) if restrictions.is_range else None,
+            positions=None if restrictions.is_range else restrictions.positions(values, options),
+            slices=_or_all(restrictions.slices(values, options)),
+            static_alone=not restrictions.has_clustering and not restrictions.has_regular,
+            test=restrictions.row_test(values, options),
+            probes=restrictions.probes(values, options),
+            one_per_partition=checked.is_distinct,
+            group_function=None if function is None else function.bind(values, options),
+        )
         if checked.is_aggregate:
             command.groups = [each.group(values, options) for each in checked.clause.selectables]
             if checked.group_prefix < 0:
@@ -447,6 +418,10 @@ class SelectPlan:
         position = restrictions.position
         assert position is not None
         return PointPlan(_row_key(position, terms, self.keys, self.table), self.encode)
+
+
+def _or_all(slices: Sequence[Slice] | None) -> Sequence[Slice]:
+    return ALL_ROWS if slices is None else slices
 
 
 def _has_fields(type: CqlType) -> bool:
