@@ -53,10 +53,6 @@ class ReadModifyWrite:
     check_current: Callable[[], None]
     done: OnOutcome
 
-    @property
-    def in_batch(self) -> bool:
-        return self.batch_kind is not None
-
 
 class CasRound:
     """One attempt to decide the statements of a request."""
@@ -97,7 +93,7 @@ class CasRound:
         route = self._coordinator.route_of(read.table.keyspace, read.position)
         if _decides_alone(route, options):
             alone = self._alone = Alone(self._conditional, self._paxos)
-            step = partial(alone.step, request.bound, options, read.position, request.in_batch)
+            step = partial(alone.step, request.bound, options, read.position, request.batch_kind is not None)
             self._writes.run_once(step, self._stepped, CasWriteUnknown(serial, 0, 1), self._start_anew)
             return
         rows_max = limits.CHUNK_ROWS_MAX if self._unread else read.rows_max
@@ -144,7 +140,7 @@ class CasRound:
             timestamp,
             self._rows_of,
             self._left_of(chunk),
-            in_batch=request.in_batch,
+            in_batch=request.batch_kind is not None,
             position=self._read.position,
         )
         assert not isinstance(decision, Wait)

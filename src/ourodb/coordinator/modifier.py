@@ -245,7 +245,7 @@ class Modifier:
                 together.begin(partial(self._run_part, job, level))
         else:
             options = options.of_command()
-            job = self._jobs.modifying(bound, options, request.in_batch)
+            job = self._jobs.modifying(bound, options, request.batch_kind is not None)
             Pieces(self._gateway, job, options, request.done).begin()
 
     def _fetch_whole(
@@ -322,5 +322,5 @@ class Modifier:
         misuse = misuse_of_commit(options.consistency, keyspace)
         if misuse is not None:
             raise misuse
-        job = self._jobs.modifying(request.bound, options, request.in_batch)
+        job = self._jobs.modifying(request.bound, options, request.batch_kind is not None)
         self._gateway.run(job, options.consistency, request.done)

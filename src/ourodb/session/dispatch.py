@@ -160,9 +160,8 @@ class ServedSession(Session):
             self.keyspace = now
 
     def _carry_out(self, answer: Answer) -> None:
-        request = answer.request
-        if request[2] & codes.FLAG_TRACING:
-            answer.trace = Trace(self._processor.traces, codes.OPCODE_NAMES[request[1]], self.peer[0])
+        if answer.request[2] & codes.FLAG_TRACING:
+            answer.trace = Trace(self._processor.traces, codes.OPCODE_NAMES[answer.request[1]], self.peer[0])
             with answer.tracing():
                 self._dispatch(answer)
         else:

@@ -149,8 +149,7 @@ class Reads:
         if serial:
             answer.tally = answer.tally.serial
         # One row fills a page of one, and a full page of a partition with rows carries a state.
-        is_full = options.page_size == 1 and bool(table.clustering)
-        if is_one_row and not serial and not is_full:
+        if is_one_row and not serial and not (options.page_size == 1 and table.clustering):
             self._read_row(plan, values, options, answer)
             return
         if bound is None and (plan.is_long or is_large(values)):
