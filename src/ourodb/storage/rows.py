@@ -14,14 +14,15 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Generator, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from ourodb import limits
 from ourodb.errors import OuroError, StoreError
-from ourodb.ports import LATER, FrozenStore, Later, ScanSlice, Store, value_of
+from ourodb.ports import FrozenStore, Later, ScanSlice, Store, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
-from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_plain
+from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_over
 from ourodb.storage.clearing import Clearing
 from ourodb.storage.compared import Compared
 from ourodb.storage.families import DATA, GIVEN, METADATA, PAXOS, TABLE_USE
@@ -58,12 +59,14 @@ from ourodb.storage.resolve import (
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
 from ourodb.storage.runs import Copying, copied_rows, scan_plain
 from ourodb.storage.scan import ScanView, scan_partitions
-from ourodb.storage.tombstones import UNWATCHED, TombstoneBounds, TombstoneWatch
+from ourodb.storage.tombstones import NO_BOUNDS, UNWATCHED, TombstoneBounds, TombstoneWatch
 from ourodb.time_slices import SlicedWork, finish
 
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")
-NO_BOUNDS: Final = TombstoneBounds(1 << 62, 1 << 62)
+
+_END_OF_SLICE: Final = [(b"", b"")]
+"""A key of no row. It follows the keys of a slice, and so ends the last row as the next row's key ends the others."""
 
 
 class Rows:
@@ -126,7 +129,18 @@ class Rows:
         known = self._tables.get(table.incarnation)
         if known is not None and known.table is table:
             return known
-        return self._register(table, known, keys)
+        if known is None:
+            use = self._new_use(table)
+        else:
+            use = known.use
+            if table.options.gc_grace_seconds < use.gc_grace_s:
+                # The marks are void: under the old gc grace, replicas may have been sent older rows.
+                self.compared.forget_table(table.incarnation)
+            self.on_altered(known.table, table, use)
+        self._set_purge(use, table)
+        rows = self._tables[table.incarnation] = TableRows(self.store, table, use, self.tombstones, keys)
+        use.indexes = TableIndexes(table, rows.keys, self.graphs) if table.indexed_by else None
+        return rows
 
     def register_all(self, schema: Schema) -> list[Table]:
         """``register`` all tables that have rows, and return them."""
@@ -163,20 +177,6 @@ class Rows:
         known = self._tables.get(table.incarnation)
         if known is not None:
             known.use.indexes = TableIndexes(known.table, known.keys, self.graphs)
-
-    def _register(self, table: Table, known: TableRows | None, keys: TableKeys | None) -> TableRows:
-        if known is None:
-            use = self._new_use(table)
-        else:
-            use = known.use
-            if table.options.gc_grace_seconds < use.gc_grace_s:
-                # The marks are void: under the old gc grace, replicas may have been sent older rows.
-                self.compared.forget_table(table.incarnation)
-            self.on_altered(known.table, table, use)
-        self._set_purge(use, table)
-        rows = self._tables[table.incarnation] = TableRows(self.store, table, use, self.tombstones, keys)
-        use.indexes = TableIndexes(table, rows.keys, self.graphs) if table.indexed_by else None
-        return rows
 
     def registered(self) -> Iterator[tuple[Table, TableUse]]:
         """All tables, each with what is known of its keys."""
@@ -359,17 +359,18 @@ class TableRows:
     Attributes:
         keys: positions, clustering keys and bounds of the table.
         at_us: the time, or the number of the reading, as of which they are read; 0: the present.
+        is_multicell: rows may have elements, which are keys of their own after the row's.
     """
 
     __slots__ = (
         "_get",
         "_incarnation",
         "_known",
-        "_multicell",
         "_scan_slice",
         "_static_multicell",
         "_tombstones",
         "at_us",
+        "is_multicell",
         "keys",
         "store",
         "table",
@@ -393,7 +394,7 @@ class TableRows:
         self._scan_slice: ScanSlice | None = getattr(store, "scan_slice", None)
         self._incarnation = use.incarnation
         self._known = known_columns(table)
-        self._multicell = may_have_elements(table)
+        self.is_multicell = may_have_elements(table)
         self._static_multicell = table.has_static_multicell
         self.at_us = 0
 
@@ -437,11 +438,6 @@ class TableRows:
         """Return the same rows without a limit on tombstones."""
         return TableRows(self.store, self.table, self.use, NO_BOUNDS, self.keys)
 
-    @property
-    def is_multicell(self) -> bool:
-        """Whether rows may have elements, which are keys of their own after the row's."""
-        return self._multicell
-
     # Writing
 
     def apply(self, mutation: Mutation, now_s: int) -> Wait | None:
@@ -459,7 +455,12 @@ class TableRows:
             suffix, record = writes[0]
             # UNIFORM with or without MARKER, and nothing else; or counters.
             if ((record[1] == 3 or record[1] == 1) and record[0] == ROW_FORMAT) or is_of_counters(record):
-                return apply_plain(self.store, self.use, mutation.position, suffix, record)
+                key = self._incarnation + mutation.position + suffix
+                stored = self.store.get(DATA, key)
+                if isinstance(stored, Later):
+                    return Wait(key)
+                apply_over(self.store, self.use, mutation.position, suffix, key, stored, record)
+                return None
         return apply_all(self.store, ((self.use, mutation),), now_s)
 
     def watch(self) -> TombstoneWatch:
@@ -468,20 +469,17 @@ class TableRows:
 
     # Reading one row
 
-    def get_row(
-        self, position: bytes, clustering_key: bytes, now_s: int, watch: TombstoneWatch | None = None
-    ) -> LiveRow | Wait | None:
+    def get_row(self, position: bytes, clustering_key: bytes, now_s: int) -> LiveRow | Wait | None:
         """One row, None when nothing in it is live.
 
         Args:
             clustering_key: ``keys.clustering(values)``; b"" where the table has no clustering columns.
             now_s: as of when, seconds.
-            watch: who counts tombstones; it makes a difference only where the table has multicell columns.
         Raises:
             TooManyTombstones: the row has too many dead elements.
         """
-        if self._multicell:
-            return finish(self.getting_group(position, clustering_key, now_s, watch or self.watch()))
+        if self.is_multicell:
+            return finish(self.getting_group(position, clustering_key, now_s, self.watch()))
         partition = LivePartition(self.keys, position)
         shadowed = NEVER
         if self.use.has_headers:
@@ -493,9 +491,8 @@ class TableRows:
         record = self._get(DATA, key)
         if record is None:
             return None
-        if record is LATER:
+        if isinstance(record, Later):
             return Wait(key)
-        assert not isinstance(record, Later)
         return resolve_record(partition, clustering_key, record, shadowed, now_s, self._known)
 
     def maybe_deleted(self, positions: list[bytes]) -> list[int]:
@@ -561,9 +558,8 @@ class TableRows:
         record = self._get(DATA, key)
         if record is None:
             return {}
-        if record is LATER:
+        if isinstance(record, Later):
             return Wait(key)
-        assert not isinstance(record, Later)
         row = decode_header(record).static if clustering_key is None else decode_row(record)
         return live_shards(row, shadowed)
 
@@ -576,27 +572,22 @@ class TableRows:
 
     # Headers
 
-    def _read_header(self, partition: LivePartition, now_s: int) -> Wait | None:
+    def _read_header(self, partition: LivePartition, now_s: int, *, blocks: bool = False) -> Wait | None:
+        """Fill in a partition from its header and its static elements.
+
+        Args:
+            blocks: wait for the disk if the header isn't in memory; for streams, which can't return ``Wait``.
+        """
         key = self._incarnation + partition.position + HEADER_BYTE
         record = self._get(DATA, key)
-        if record is LATER:
-            return Wait(key)
-        assert not isinstance(record, Later)
+        if isinstance(record, Later):
+            if not blocks:
+                return Wait(key)
+            record = value_of(self.store, DATA, key)
         if record is not None or self._static_multicell:
             elements = self._static_elements(partition.position)
             open_partition(partition, record, elements, now_s, self._known)
         return None
-
-    def _header_in_stream(self, partition: LivePartition, now_s: int) -> None:
-        """As ``_read_header``, for streams, which can't return ``Wait``."""
-        key = self._incarnation + partition.position + HEADER_BYTE
-        record = self._get(DATA, key)
-        if record is LATER:
-            record = value_of(self.store, DATA, key)
-        assert not isinstance(record, Later)
-        if record is not None or self._static_multicell:
-            elements = self._static_elements(partition.position)
-            open_partition(partition, record, elements, now_s, self._known)
 
     def _static_elements(self, position: bytes) -> list[StoredElement]:
         if not self._static_multicell:
@@ -637,9 +628,9 @@ class TableRows:
         """
         partition = LivePartition(self.keys, position, watch or self.watch())
         if self.use.has_headers:
-            self._header_in_stream(partition, now_s)
+            self._read_header(partition, now_s, blocks=True)
         any_row = False
-        if self._multicell:
+        if self.is_multicell:
             stream = self._groups(partition, slices, reverse, now_s, pause_every)
         else:
             stream = self._plain_rows(partition, slices, reverse, now_s, pause_every, copying)
@@ -727,30 +718,38 @@ class TableRows:
         pause_in = pause_every
         for start, end in reversed(slices) if reverse else slices:
             ranges = self._ranges(partition, start, end, reverse)
+            shadowed = deleted = partition.deleted
             clustering_key: bytes | None = None
             row_prefix = b""
             at = 0
             record: bytes | None = None
             elements: list[StoredElement] = []
-            for key, value in self.store.scan(DATA, base + start, base + end, reverse=reverse):
+            pairs = self.store.scan(DATA, base + start, base + end, reverse=reverse)
+            for key, value in chain(pairs, _END_OF_SLICE):
                 if (
                     clustering_key is None
                     or not key.startswith(row_prefix)
                     or key[at : at + 1] > ELEMENT_MARK_BYTE
                 ):
                     if clustering_key is not None:
-                        group = partition, clustering_key, record, elements, reverse, ranges, now_s
+                        if reverse:
+                            elements.reverse()
+                        if ranges is not None:
+                            shadowed = max(deleted, ranges.covering(clustering_key))
+                        group = partition, clustering_key, record, elements, shadowed, now_s, self._known
                         if pause_every and len(elements) > RESOLVED_AT_ONCE:
-                            row = yield from self._resolving_group(*group)
+                            row = yield from _with_pauses(resolving_group(*group))
                         else:
-                            row = self._resolve_group(*group)
+                            row = resolve_group(*group)
                         if row is not None:
                             yield row
-                        if pause_every and pause_in <= 0:
-                            pause_in = pause_every
-                            yield PAUSE
-                        record = None
-                        elements = []
+                    if not key:
+                        break
+                    if pause_every and pause_in <= 0:
+                        pause_in = pause_every
+                        yield PAUSE
+                    record = None
+                    elements = []
                     row_end = clustering_end(key, size)
                     row_prefix = key[:row_end]
                     clustering_key = key[size:row_end]
@@ -763,59 +762,10 @@ class TableRows:
                         pause_in = pause_every
                         yield PAUSE
                 pause_in -= 1
-            if clustering_key is not None:
-                group = partition, clustering_key, record, elements, reverse, ranges, now_s
-                if pause_every and len(elements) > RESOLVED_AT_ONCE:
-                    row = yield from self._resolving_group(*group)
-                else:
-                    row = self._resolve_group(*group)
-                if row is not None:
-                    yield row
             pause_in -= 1
             if pause_every and pause_in <= 0:
                 pause_in = pause_every
                 yield PAUSE
-
-    def _resolve_group(
-        self,
-        partition: LivePartition,
-        clustering_key: bytes,
-        record: bytes | None,
-        elements: list[StoredElement],
-        reverse: bool,
-        ranges: RangeCursor | None,
-        now_s: int,
-    ) -> LiveRow | None:
-        if reverse:
-            elements.reverse()
-        shadowed = partition.deleted
-        if ranges is not None:
-            shadowed = max(shadowed, ranges.covering(clustering_key))
-        return resolve_group(partition, clustering_key, record, elements, shadowed, now_s, self._known)
-
-    def _resolving_group(
-        self,
-        partition: LivePartition,
-        clustering_key: bytes,
-        record: bytes | None,
-        elements: list[StoredElement],
-        reverse: bool,
-        ranges: RangeCursor | None,
-        now_s: int,
-    ) -> Generator[Pause, None, LiveRow | None]:
-        """``_resolve_group`` of a row with many elements, with pauses."""
-        if reverse:
-            elements.reverse()
-        shadowed = partition.deleted
-        if ranges is not None:
-            shadowed = max(shadowed, ranges.covering(clustering_key))
-        work = resolving_group(partition, clustering_key, record, elements, shadowed, now_s, self._known)
-        while True:
-            try:
-                next(work)
-            except StopIteration as end:
-                return end.value  # type: ignore[no-any-return]
-            yield PAUSE
 
     # Reading many partitions
 
@@ -850,8 +800,8 @@ class TableRows:
         watch = watch or self.watch()
         key = self._incarnation + start
         stop = self.keys.end if end is None else self._incarnation + end
-        view = ScanView(self.keys, self._known, self._multicell, now_s, slices, static_alone, watch)
-        plain = tuple(slices) == ALL_ROWS and not self._multicell
+        view = ScanView(self.keys, self._known, self.is_multicell, now_s, slices, static_alone, watch)
+        plain = tuple(slices) == ALL_ROWS and not self.is_multicell
         if plain and resume_after is not None:
             if self.use.has_headers and next(self.store.scan(DATA, key, key + ROW_BYTE), None) is not None:
                 yield from scan_partitions(self.store, view, key, key + LAST, resume_after, pause_every)
@@ -873,6 +823,16 @@ class TableRows:
 def may_delete(header: bytes | None | Later) -> bool:
     """Whether a header, as the store gives it, isn't known to delete nothing."""
     return bool(header[1] & ~HEADER_STATIC) if isinstance(header, bytes) else header is not None
+
+
+def _with_pauses(work: SlicedWork[LiveRow | None]) -> Generator[Pause, None, LiveRow | None]:
+    """Run sliced work as part of a stream: yield PAUSE after each slice."""
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
+        yield PAUSE
 
 
 def _met(partition: LivePartition, fragments: Iterator[Fragment]) -> Iterator[Fragment]:
