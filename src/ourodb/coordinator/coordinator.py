@@ -144,13 +144,6 @@ class Coordinator:
         latency = self._latencies.of_us(node)
         return latency if member.data_center == other.data_center else latency + 1e9
 
-    def takes_together(self, route: Route) -> bool:
-        """Whether unrelated rows on this route can share one operation.
-
-        An older release may stall on many rows that aren't in memory, and its leaders know no bundles.
-        """
-        return self.peers.has_release_3
-
     # Writes
 
     def write(self, keyspace: str, mutation: Mutation, level: int, now_s: int, done: OnWritten) -> None:

@@ -107,9 +107,9 @@ class Peers:
         verb: the verb of that reply.
         witness: of the traced request that is running now, if any.
         gathers_ms: how long writes and reads wait to share a message to their leader; 0: to the end of the loop pass.
-        has_release_3: all members have that feature level, so they know bundles, RANGE_READ, totals, numbered readings
-            and the fast hash for reads. While some have yet to hear that, digests differ, and a read compares the
-            records instead.
+        has_release_3: all members have that feature level, so they know RANGE_READ, totals, numbered readings, bundles
+            and the fast hash for reads. An older release may stall on a bundle's many rows that aren't in memory. While
+            some members have yet to hear of the level, digests differ, and a read compares the records instead.
     """
 
     def __init__(self, ports: Ports, timestamps: Timestamps) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context
@@ -25,7 +26,7 @@ from ourodb.cql.plan.moment import Moment
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipe import Recipe
 from ourodb.cql.plan.recipes import recipe_of_read
-from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of, encode_value
+from ourodb.cql.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
@@ -57,76 +58,55 @@ _DOUBLE = struct.Struct(">d")
 RowKey: TypeAlias = Callable[[Sequence[Value], ExecuteOptions], tuple[bytes, bytes]]
 
 
-class SortKey:
-    """Orders rows of several partitions: ORDER BY where the partition key is restricted by IN.
+SortKey: TypeAlias = Callable[[LiveRow], bytes]
+"""The key by which a row is sorted."""
 
-    Attributes:
-        of: the key of a row; rows sort by it. A row without clustering sorts last.
-    """
-
-    __slots__ = ("of",)
-
-    def __init__(self, columns: Sequence[tuple[int, CqlType, bool]]) -> None:
-        """
-        Args:
-            columns: position among the clustering columns, type, descending.
-        """
-        encoders = [
-            (position, type.encode_ordered_desc if descending else type.encode_ordered)
-            for position, type, descending in columns
-        ]
-
-        def of(row: LiveRow) -> bytes:
-            if row.clustering_key is None:
-                return b"\xff"
-            values = row.clustering
-            return b"".join([encode(values[position]) for position, encode in encoders])
-
-        self.of = of
+SORTS_LAST = b"\xff"
+"""The key of a row that has no clustering, or no vector that can be compared."""
 
 
-class SimilarityKey:
-    """Orders rows by how near their vectors are: the nearest first.
+def _by_clustering(columns: Sequence[tuple[Column, bool]]) -> SortKey:
+    """Order rows of several partitions by (column, descending): ORDER BY where IN restricts the partition key."""
+    encoders = [
+        (column.position, column.type.encode_ordered_desc if descending else column.type.encode_ordered)
+        for column, descending in columns
+    ]
 
-    Attributes:
-        of: the key of a row.
-        is_near: whether a row has a vector that can be compared at all.
-    """
+    def key(row: LiveRow) -> bytes:
+        if row.clustering_key is None:
+            return SORTS_LAST
+        values = row.clustering
+        return b"".join([encode(values[position]) for position, encode in encoders])
 
-    __slots__ = ("is_near", "of")
-
-    def __init__(self, column: Column, similarity: str, wanted: bytes) -> None:
-        assert isinstance(column.type, VectorType)
-        compare = comparer(similarity, column.type.dimension, wanted)
-        encode = native.DOUBLE.encode_ordered_desc
-
-        def near(row: LiveRow) -> float | None:
-            cell = row.cells.get(column.id)
-            return None if cell is None or not cell[0] else compare(cell[0])
-
-        def of(row: LiveRow) -> bytes:
-            found = near(row)
-            return b"\xff" if found is None else encode(_DOUBLE.pack(found))
-
-        self.of = of
-        self.is_near: RowTest = lambda row: near(row) is not None
+    return key
 
 
+def _by_similarity(column: Column, similarity: str, wanted: bytes) -> SortKey:
+    """Order rows by how near their vectors are: the nearest first."""
+    assert isinstance(column.type, VectorType)
+    compare = comparer(similarity, column.type.dimension, wanted)
+
+    def key(row: LiveRow) -> bytes:
+        cell = row.cells.get(column.id)
+        near = None if cell is None or not cell[0] else compare(cell[0])
+        return SORTS_LAST if near is None else native.DOUBLE.encode_ordered_desc(_DOUBLE.pack(near))
+
+    return key
+
+
+@dataclass(slots=True)
 class ReadCommand:
-    """One execution of a SELECT.
+    """One execution of a SELECT; what is the same for all executions is in ``SelectPlan.checked``.
 
     Attributes:
         positions: the partitions to read, or None for ``range``.
         range: positions to scan; None (and no positions): nothing can be found.
         slices: the rows wanted of each partition, in storage order, none empty.
-        reverse: rows of a partition come in reverse of storage order.
-        from_end: partitions of a range do.
         static_alone: a partition that has only a static row gives one row.
         test: what a row must pass, or None.
         encode: a row of the result, where rows aren't grouped.
         groups: for each selector the maker of its states, where rows are grouped.
-        group_prefix: rows are one group while the partition and so many clustering values stay the same; -1: all are.
-        group_function: whose value stays the same too, or None.
+        group_function: whose value stays the same in a group, beside ``CheckedSelect.group_prefix``; or None.
         one_per_partition: DISTINCT.
         limit, per_partition_limit: of result rows; ``UNLIMITED``.
         page_size: result rows a page, 0 for no paging.
@@ -138,51 +118,24 @@ class ReadCommand:
         warnings: for the client, beside those of the plan.
     """
 
-    __slots__ = (
-        "encode",
-        "from_end",
-        "group_function",
-        "group_prefix",
-        "groups",
-        "limit",
-        "nearest",
-        "now_s",
-        "one_per_partition",
-        "page_size",
-        "paging_state",
-        "per_partition_limit",
-        "positions",
-        "probes",
-        "range",
-        "reverse",
-        "slices",
-        "sort",
-        "static_alone",
-        "test",
-        "warnings",
-    )
-
-    encode: EncodeRow | None
-    group_function: RowFunction | None
-    group_prefix: int
-    groups: list[NewGroup] | None
-    limit: int
     now_s: int
-    one_per_partition: bool
-    page_size: int
     paging_state: bytes | None
+    page_size: int
+    limit: int
     per_partition_limit: int
-    nearest: Nearest | None
-    positions: list[bytes] | None
-    probes: list[Probe]
     range: PositionRange | None
-    from_end: bool
-    reverse: bool
+    positions: list[bytes] | None
     slices: Sequence[Slice]
-    sort: SortKey | SimilarityKey | None
     static_alone: bool
     test: RowTest | None
-    warnings: list[str]
+    probes: list[Probe]
+    one_per_partition: bool
+    group_function: RowFunction | None
+    groups: list[NewGroup] | None = None
+    encode: EncodeRow | None = None
+    sort: SortKey | None = None
+    nearest: Nearest | None = None
+    warnings: Sequence[str] = ()
 
 
 class PointPlan:
@@ -325,35 +278,22 @@ class SelectPlan:
             InvalidRequest: a value is missing or wrong.
         """
         checked = self.checked
-        restrictions = checked.restrictions
-        command = ReadCommand()
-        command.now_s = options.now_s
-        command.paging_state = options.paging_state
-        command.page_size = max(options.page_size, 0)
-        command.limit = bind_limit(checked.limit, values, options)
-        command.per_partition_limit = bind_limit(checked.per_partition_limit, values, options)
-        command.range = None
-        command.positions = None
-        if restrictions.is_range:
-            command.range = restrictions.position_range(values, options)
-        else:
-            command.positions = restrictions.positions(values, options)
-        slices = restrictions.slices(values, options)
-        command.slices = ALL_ROWS if slices is None else slices
-        command.reverse = checked.is_reversed
-        command.from_end = checked.is_from_end
-        command.static_alone = not restrictions.has_clustering and not restrictions.has_regular
-        command.test = restrictions.row_test(values, options)
-        command.probes = restrictions.probes(values, options)
-        command.one_per_partition = checked.is_distinct
-        command.group_prefix = checked.group_prefix
-        function = checked.group_function
-        command.group_function = None if function is None else function.bind(values, options)
-        command.groups = None
-        command.encode = None
-        command.sort = None
-        command.nearest = None
-        command.warnings = []
+        restrictions, function = checked.restrictions, checked.group_function
+        command = ReadCommand(
+            now_s=options.now_s,
+            paging_state=options.paging_state,
+            page_size=max(options.page_size, 0),
+            limit=bind_limit(checked.limit, values, options),
+            per_partition_limit=bind_limit(checked.per_partition_limit, values, options),
+            range=restrictions.position_range(values, options) if restrictions.is_range else None,
+            positions=None if restrictions.is_range else restrictions.positions(values, options),
+            slices=_or_all(restrictions.slices(values, options)),
+            static_alone=not restrictions.has_clustering and not restrictions.has_regular,
+            test=restrictions.row_test(values, options),
+            probes=restrictions.probes(values, options),
+            one_per_partition=checked.is_distinct,
+            group_function=None if function is None else function.bind(values, options),
+        )
         if checked.is_aggregate:
             command.groups = [each.group(values, options) for each in checked.clause.selectables]
             if checked.group_prefix < 0:
@@ -372,9 +312,7 @@ class SelectPlan:
                     "Cannot page queries with both ORDER BY and a IN restriction on the partition key; you must "
                     "either remove the ORDER BY or the IN and sort client side, or disable paging for this query"
                 )
-            command.sort = SortKey(
-                [(column.position, column.type, descending) for column, descending in checked.sort_columns]
-            )
+            command.sort = _by_clustering(checked.sort_columns)
         return command
 
     def _bind_nearest(
@@ -404,7 +342,7 @@ class SelectPlan:
                 f"Use of ANN OF in an ORDER BY clause requires a LIMIT that is not greater than {NEAREST_MAX}. "
                 f"LIMIT was {command.limit}"
             )
-        command.sort = SimilarityKey(wanted.column, similarity, vector)
+        command.sort = _by_similarity(wanted.column, similarity, vector)
         command.nearest = Nearest(wanted.index.incarnation, vector, command.limit)
         if 0 < command.page_size < command.limit:
             size, limit = command.page_size, command.limit
@@ -482,6 +420,10 @@ class SelectPlan:
         return PointPlan(_row_key(position, terms, self.keys, self.table), self.encode)
 
 
+def _or_all(slices: Sequence[Slice] | None) -> Sequence[Slice]:
+    return ALL_ROWS if slices is None else slices
+
+
 def _has_fields(type: CqlType) -> bool:
     return isinstance(type, UserType) or any(map(_has_fields, type.parts))
 
@@ -556,8 +498,3 @@ def _aggregation_warnings(checked: CheckedSelect) -> list[str]:
     if restrictions.partition_key_has_in:
         return ["Aggregation query used on multiple partition keys (IN restriction)"]
     return []
-
-
-def encode_group(results: Sequence[bytes | None]) -> bytes:
-    """A result row of a group."""
-    return b"".join([encode_value(value) for value in results])
