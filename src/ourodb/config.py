@@ -31,6 +31,7 @@ OTHERS_VARIABLES = (
 """Environment variables with our prefix that aren't node options."""
 CONFIG_FILE_BYTES_MAX = 1 << 20
 DEFAULT_PEER_PORT = 7000
+PORT = re.compile(r"[0-9]{1,5}")
 HOST_NAME = re.compile(r"[^\s:/?#@*\[\]]+")
 
 
@@ -315,15 +316,27 @@ class Config:
         Raises:
             ConfigurationProblem: one of them isn't host or host:port.
         """
-        found = []
-        for part in filter(None, (part.strip() for part in self.join.split(","))):
-            host, colon, port = part.rpartition(":")
-            if not colon or (host.count(":") and not host.startswith("[")):
-                host, port = part, str(DEFAULT_PEER_PORT)
-            if not port.isdigit() or not 0 < int(port) < 65536:
-                raise ConfigurationProblem(f"--join: '{part}' isn't host or host:port")
-            found.append((host.strip("[]"), int(port)))
-        return found
+        parts = filter(None, (part.strip() for part in self.join.split(",")))
+        try:
+            return [host_and_port(part, DEFAULT_PEER_PORT) for part in parts]
+        except ValueError as error:
+            raise ConfigurationProblem(f"--join: '{error}' isn't host or host:port") from None
+
+
+def host_and_port(text: str, usual_port: int | None = None) -> tuple[str, int]:
+    """Parse HOST:PORT. With a usual port HOST will do, too, and an IPv6 address needs brackets to have a port.
+
+    Raises:
+        ValueError: it is neither; the message is the text.
+    """
+    host, _, port = text.rpartition(":")
+    is_bare_ipv6 = ":" in host and not host.startswith("[")
+    if usual_port is not None and (is_bare_ipv6 or ":" not in text.rpartition("]")[2]):
+        host, port = text, str(usual_port)
+    is_host = host and host.startswith("[") == host.endswith("]")
+    if not is_host or not PORT.fullmatch(port) or not 0 < int(port) < 65536:
+        raise ValueError(text)
+    return host.strip("[]"), int(port)
 
 
 def expanded(path: str | Path) -> Path:

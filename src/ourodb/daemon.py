@@ -58,7 +58,7 @@ from ourodb.backup.snapshot import (
     seal,
 )
 from ourodb.cluster.identity import note_asked
-from ourodb.config import HOST_NAME, Config, expanded
+from ourodb.config import HOST_NAME, Config, expanded, host_and_port
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError, StoreError, YetToHandOver
 from ourodb.machine import memory_limit_bytes
@@ -610,13 +610,10 @@ class Daemon:
 
     def _make_faults(self, body: Mapping[str, Any]) -> dict[str, Any]:
         """Cut this node off from exactly ``{"cut": ["ADDRESS:PEER-PORT", ...]}``; for tests and demonstrations."""
-        addresses = []
-        for text in body.get("cut", ()):
-            host, _, port = str(text).rpartition(":")
-            if not host or not port.isdecimal():
-                raise InvalidRequest(f"'{text}' isn't ADDRESS:PEER-PORT")
-            addresses.append((host, int(port)))
-        self.transport.cut_off(addresses)
+        try:
+            self.transport.cut_off([host_and_port(str(text)) for text in body.get("cut", ())])
+        except ValueError as error:
+            raise InvalidRequest(f"'{error}' isn't ADDRESS:PEER-PORT") from None
         return {"cut": [f"{host}:{port}" for host, port in self.transport.cut]}
 
     async def _snapshot(self, body: Mapping[str, Any]) -> dict[str, Any]:

@@ -204,3 +204,11 @@ def test_names_are_given_without_ports() -> None:
     for wrong in ("db1:7070", "http://db1", "*.example.com", "[::1]", "db1 db2"):
         with pytest.raises(ConfigurationProblem, match="isn't the name of a host"):
             _ = load({"admin_host_name": wrong}, {}).admin_host_names
+
+
+def test_a_seed_may_lack_its_port() -> None:
+    seeds = load({"join": "a, b:1,::1,[::2],[::3]:4"}, {}).seeds
+    assert seeds == [("a", 7000), ("b", 1), ("::1", 7000), ("::2", 7000), ("::3", 4)]
+    for wrong in ("a:", "a:0", "a:65536", "a:²", ":1", "[::1"):
+        with pytest.raises(ConfigurationProblem, match="isn't host or host:port"):
+            _ = load({"join": wrong}, {}).seeds

@@ -12,7 +12,6 @@ from __future__ import annotations
 import http.client
 import json
 import os
-import re
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -24,7 +23,7 @@ from ourodb.cli.credentials import SECRET_VARIABLE, Credentials, current
 from ourodb.cli.local.layout import LayoutError, is_there, load
 from ourodb.cli.local.residents import Resident, folder_here, residents
 from ourodb.cli.local.ring import how_to_start, shown
-from ourodb.config import expanded
+from ourodb.config import expanded, host_and_port
 from ourodb.errors import ConfigurationProblem
 from ourodb.net.contact import is_running
 
@@ -37,8 +36,6 @@ SILENCE_SECONDS_MAX: Final = 60.0
 """A command stops watching an operation when no node has reported on it for this long."""
 POLL_SECONDS: Final = 0.5
 UNAUTHORIZED: Final = 401
-
-PORT: Final = re.compile(r"[0-9]{1,5}")
 
 
 class AdminError(Exception):
@@ -145,16 +142,12 @@ def connect(connection: http.client.HTTPConnection) -> None:
     connection.host = connection.sock.getpeername()[0]
 
 
-def split(address: str) -> tuple[str, int]:
-    """Host and port of ``HOST:PORT``.
-
-    Raises:
-        AdminError: it isn't that.
-    """
-    host, colon, port = address.rpartition(":")
-    if not colon or not host or not PORT.fullmatch(port) or not 0 < int(port) < 65536:
-        raise AdminError(f"'{address}' isn't HOST:PORT")
-    return host.strip("[]"), int(port)
+def split(address: str, usual_port: int | None = None) -> tuple[str, int]:
+    """As ``host_and_port``, but raises AdminError."""
+    try:
+        return host_and_port(address, usual_port)
+    except ValueError:
+        raise AdminError(f"'{address}' isn't HOST:PORT") from None
 
 
 def candidates(admin: str | None, data: str | None) -> Sequence[str]:

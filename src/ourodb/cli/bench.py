@@ -18,10 +18,11 @@ from ourodb.bench.options import BenchError, Options
 from ourodb.bench.report import milliseconds, render, report
 from ourodb.bench.run import PhaseResult, Second, run
 from ourodb.bench.worker import MEASURE, PRELOAD
-from ourodb.cli.admin import PORT, beside, meant
+from ourodb.cli.admin import beside, meant
 from ourodb.cli.console import console
 from ourodb.cli.folding import refuse
-from ourodb.cli.shell.addresses import with_way_in
+from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
+from ourodb.config import host_and_port
 from ourodb.net.contact import is_running
 
 
@@ -70,16 +71,10 @@ def parse_hosts(text: str) -> tuple[tuple[str, int], ...]:
     """``host[:port],...``; IPv6 addresses with a port in brackets. Raises BenchError."""
     hosts = []
     for part in text.split(","):
-        host, port = part.strip(), "9042"
-        if host.startswith("["):
-            host, bracket, port = host[1:].partition("]")
-            port = port.removeprefix(":") or "9042"
-            host = host if bracket else ""
-        elif host.count(":") == 1:
-            host, port = host.split(":")
-        if not host or not PORT.fullmatch(port) or int(port) > 65535:
-            raise BenchError(f"{part!r} isn't host or host:port")
-        hosts.append((host, int(port)))
+        try:
+            hosts.append(host_and_port(part.strip(), DEFAULT_PORT))
+        except ValueError:
+            raise BenchError(f"{part!r} isn't host or host:port") from None
     return tuple(hosts)
 
 

@@ -31,10 +31,6 @@ def clients_ports(address: str | None, data: str | None) -> Sequence[tuple[str, 
         AdminError: the address isn't one, or as ``meant``.
     """
     if address is not None:
-        nodes = beside(data)
-        is_bare_ipv6 = address.count(":") > 1 and not address.startswith("[")
-        has_port = ":" in address.rpartition("]")[2] and not is_bare_ipv6
-        host = address.strip("[]")
-        port = next((node.cql_port for node in nodes if node.host == host), DEFAULT_PORT)
-        return [split(address) if has_port else (host, port)]
+        ports = (node.cql_port for node in beside(data) if node.host == address.strip("[]"))
+        return [split(address, next(ports, DEFAULT_PORT))]
     return [(node.host, node.cql_port) for node in meant(data)] or [("127.0.0.1", DEFAULT_PORT)]
