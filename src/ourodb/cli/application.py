@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr
+from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -582,6 +583,7 @@ Workload = Literal[
 
 @application.command()
 def bench(
+    context: typer.Context,
     workload: Annotated[
         Workload,
         typer.Argument(
@@ -656,40 +658,20 @@ def bench(
 
     try:
         asked = servers(hosts, data)
-        options = Options(
-            workload=workload,
+        # Most options are fields of the same name.
+        alike = {one.name: context.params[one.name] for one in fields(Options) if one.name in context.params}
+        options = replace(
+            Options(**alike),
             hosts=asked,
-            keys=keys,
-            distribution=distribution,
-            zipf_exponent=zipf_exponent,
-            rows_per_partition=rows_per_partition,
-            slice_rows=slice_rows,
             page_rows=page_size,
-            apart=apart,
             row_bytes=row_size,
-            columns=columns,
-            reads=reads,
-            rate=rate,
             duration_s=(0.0 if operations else 30.0) if duration is None else duration,
-            operations=operations,
             warm_up_s=warm_up,
-            preload=preload,
-            processes=processes,
-            connections=connections,
-            in_flight=in_flight,
-            follow_leaders=follow_leaders,
-            follow_tokens=follow_tokens,
-            protocol=protocol,
-            compression=compression,
             consistency=consistency.upper(),
-            keyspace=keyspace,
             replication=parse_replication(replication),
-            drop=drop,
-            verify=verify,
             user=user or current.user,
             password=password or current.password,
             trust=current.trust_at(asked[0]) if asked else current.trust,
-            seed=seed,
             timeout_s=timeout,
         )
         options.check()
