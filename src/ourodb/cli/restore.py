@@ -193,23 +193,6 @@ class _TableWork:
         return qualified(self.keyspace, self.table.name)
 
 
-@dataclass(frozen=True, slots=True)
-class _Brought:
-    """A keyspace as it exists in the target cluster.
-
-    Attributes:
-        is_new: this restore has just created it.
-        incarnations: its tables' incarnations, by name.
-        definition: set if its tables differ from the snapshot's.
-        latest_us: the highest timestamp that a row may have; None: no limit.
-    """
-
-    is_new: bool
-    incarnations: Mapping[str, int]
-    definition: Keyspace | None
-    latest_us: int | None
-
-
 @dataclass(slots=True)
 class _Restore:
     """One run of ``ouro restore --into``."""
@@ -236,24 +219,30 @@ class _Restore:
             self._bring(courier, chosen, replication, check_only=True)
             self._count(bar, work)
             brought = self._bring(courier, chosen, replication, check_only=False)
+            # A keyspace comes with its definition if its tables differ from the snapshot's.
+            defined = {
+                name: keyspace_of(base64.b64decode(there["definition"]))
+                for name, there in brought.items()
+                if "definition" in there
+            }
+            made_us = max(source.manifest.created_us for source in sources)
             for one in work:
                 there = brought[one.keyspace]
-                incarnation = there.incarnations.get(one.table.name)
+                incarnation = there["incarnations"].get(one.table.name)
                 if incarnation is None:
                     raise RestoreError(f"the table {one.name} was dropped just now")
                 one.incarnation = incarnation
-                if there.definition is not None:
-                    latest_us = max(source.manifest.created_us for source in sources)
-                    target = there.definition.tables[one.table.name]
-                    latest_us = EVER if there.latest_us is None else min(latest_us, there.latest_us)
-                    one.adapter = Adapter(one.table, target, latest_us)
+                if one.keyspace in defined:
+                    cap_us = there.get("latest_us")
+                    latest_us = EVER if cap_us is None else min(made_us, cap_us)
+                    one.adapter = Adapter(one.table, defined[one.keyspace].tables[one.table.name], latest_us)
                 one.rename_shards = one.table.is_counter and not (
                     one.incarnation == one.table.incarnation and _is_of(sources, cluster)
                 )
             sent, retries = self._send(bar, addresses, level, work)
         report: dict[str, Any] = {
             "keyspaces": {
-                target: {"from": keyspace.name, "created": brought[target].is_new, "tables": {}}
+                target: {"from": keyspace.name, "created": brought[target]["created"], "tables": {}}
                 for target, keyspace in chosen.items()
             },
             "sent": sent,
@@ -417,8 +406,8 @@ class _Restore:
         replication: dict[str, str] | None,
         *,
         check_only: bool,
-    ) -> dict[str, _Brought]:
-        """Create the keyspaces in the cluster, or only check that it can."""
+    ) -> dict[str, dict[str, Any]]:
+        """Create the keyspaces in the cluster, or only check that it can; returns the answers of ``bring_keyspace``."""
         brought = {}
         asked = self.asked
         for target, keyspace in chosen.items():
@@ -447,13 +436,7 @@ class _Restore:
                         f"the cluster has a table {qualified(target, present[0])}; add the snapshot's rows to it with"
                         f" --merge, or restore it beside that with --keyspace {keyspace.name}=NEW"
                     )
-            definition = answer.get("definition")
-            brought[target] = _Brought(
-                answer["created"],
-                answer["incarnations"],
-                None if definition is None else keyspace_of(base64.b64decode(definition)),
-                answer.get("latest_us"),
-            )
+            brought[target] = answer
             self.warnings += answer["warnings"]
         return brought
 
