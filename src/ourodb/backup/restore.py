@@ -431,7 +431,7 @@ def _as_here(keyspace: Keyspace, asked: BringKeyspace, view: ClusterView) -> tup
     if is_system_keyspace(name):
         raise InvalidRequest(f"keyspace {name} belongs to the system")
     if name not in view.schema.keyspaces:
-        replication, warnings = resolved_replication(keyspace, asked.replication, view)
+        replication, warnings = _replication(keyspace, asked.replication, view)
         return replace(keyspace, replication=replication), warnings
     if not (asked.add or asked.by_names):
         raise AlreadyExists(
@@ -444,10 +444,10 @@ def _as_here(keyspace: Keyspace, asked: BringKeyspace, view: ClusterView) -> tup
     return keyspace, [f"keyspace {name} exists; its replication stays as it is"]
 
 
-def resolved_replication(
+def _replication(
     keyspace: Keyspace, asked: Mapping[str, str] | None, view: ClusterView
 ) -> tuple[Replication, list[str]]:
-    """The replication that a keyspace gets here, as CREATE KEYSPACE would have it, and warnings.
+    """The replication that a new keyspace gets here, as CREATE KEYSPACE would have it, and warnings.
 
     Args:
         asked: with ``class``; None: the keyspace's own.
@@ -457,11 +457,8 @@ def resolved_replication(
     own = keyspace.replication
     entries = dict(asked) if asked is not None else {"class": own.strategy, **own.options}
     statement = ast.CreateKeyspace(keyspace.name, {"replication": entries})
-    others = frozen_map({name: one for name, one in view.schema.keyspaces.items() if name != keyspace.name})
     try:
-        change, warnings = create_keyspace(
-            statement, replace(view.schema, keyspaces=others), _data_centers(view)
-        )
+        change, warnings = create_keyspace(statement, view.schema, _data_centers(view))
     except RequestError as error:
         raise InvalidRequest(
             f"keyspace {keyspace.name}: {error.message}; give another one with --replication"
