@@ -49,9 +49,6 @@ ANSWER_SECONDS_MAX = 60
 REQUEST_SECONDS_MAX = 10
 """The driver's request timeout in ``play``."""
 
-Page = tuple[Iterable[Sequence[bytes | None]] | None, Iterable[str] | None, bytes | None]
-"""Rows, names of columns and paging state, as the driver gives them."""
-
 
 class RawRows(ResultMessage):  # type: ignore[misc]
     """A result whose cells stay encoded."""
@@ -98,7 +95,7 @@ class Sent:
 class Client:
     """A client of a ring, on a session that it shares with others. It never sends a statement twice."""
 
-    def __init__(self, session: Session, replies: queue.SimpleQueue[tuple[Sent, Reply | Page]]) -> None:
+    def __init__(self, session: Session, replies: queue.SimpleQueue[tuple[Sent, Reply]]) -> None:
         self._session = session
         self._replies = replies
         self._prepared: dict[str, PreparedStatement] = {}
@@ -140,7 +137,7 @@ class Client:
         sent.future = future
         future.add_callbacks(
             # A script that wants the later pages asks for them.
-            lambda rows: put((sent, (rows, future._col_names, future._paging_state))),
+            lambda rows: put((sent, _reply(rows, future))),
             lambda error: put((sent, Reply(translated(error)))),
         )
         return sent
@@ -190,10 +187,9 @@ PLAIN_ERRORS: dict[int, Callable[[str], errors.RequestError]] = {
 """Errors that carry only a message, for which the driver passes on the protocol's ERROR message."""
 
 
-def _reply(
-    rows: Iterable[Sequence[bytes | None]] | None, columns: Iterable[str] | None, paging_state: bytes | None
-) -> Reply:
-    return Reply(None, tuple(columns or ()), [list(row) for row in rows or ()], paging_state)
+def _reply(rows: Iterable[Sequence[bytes | None]] | None, future: ResponseFuture) -> Reply:
+    columns = tuple(future._col_names or ())
+    return Reply(None, columns, [list(row) for row in rows or ()], future._paging_state)
 
 
 class Player:
@@ -210,7 +206,7 @@ class Player:
         Args:
             sessions: must return rows as tuples and never retry; they return encoded values from now on.
         """
-        self._replies: queue.SimpleQueue[tuple[Sent, Reply | Page]] = queue.SimpleQueue()
+        self._replies: queue.SimpleQueue[tuple[Sent, Reply]] = queue.SimpleQueue()
         for session in sessions:
             session.client_protocol_handler = RawProtocol
         self.clients = [Client(session, self._replies) for session in sessions]
@@ -245,7 +241,7 @@ class Player:
                 # The driver may give an answer after it has given up; the first word counts.
                 script = self._waiting.pop(sent, None)
                 if script is not None:
-                    self._go_on(script, _reply(*reply) if isinstance(reply, tuple) else reply)
+                    self._go_on(script, reply)
                 taken = replies.get_nowait()
         except queue.Empty:
             oldest_s = time.monotonic() - ANSWER_SECONDS_MAX
