@@ -34,8 +34,9 @@ from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.errors import InvalidRequest
 from ourodb.node import Node
 from ourodb.ports import MS_NS, NodeId
+from ourodb.ranges.placement.split_point import key_type
 from ourodb.schema.keyspaces import LOCAL
-from ourodb.schema.model import KEY, Keyspace
+from ourodb.schema.model import Keyspace
 from ourodb.schema.names import is_system_keyspace
 from ourodb.storage.estimates import TokenSlice, estimate, estimate_ordered
 from ourodb.storage.keys import TableKeys
@@ -213,12 +214,12 @@ class Overview:
         is_old = now_ns - self._measured_ns > limits.OVERVIEW_SIZES_KEPT_MS * MS_NS
         if not self._is_measuring and (is_old or any(one.incarnation not in self._sizes for one in tables)):
             self._is_measuring = True
-            node.slicer.add(self._measure(keyspaces), self._failed_to_measure)
+            node.slicer.add(self._measure(keyspaces), self._measured)
         return [
             {
                 "name": keyspace.name,
                 "has_leaders": keyspace.has_leaders,
-                "by_key": _is_by_key(keyspace),
+                "by_key": key_type(keyspace) is not None,
                 "replication": dict(keyspace.replication.options),
                 "tables": [
                     {
@@ -258,11 +259,8 @@ class Overview:
         self._sizes = sizes
         self._measured()
 
-    def _failed_to_measure(self, error: Exception) -> None:
-        """Keep the old sizes: a table was dropped meanwhile, or the store failed and has logged that."""
-        self._measured()
-
-    def _measured(self) -> None:
+    def _measured(self, error: Exception | None = None) -> None:
+        """After an error the old sizes stay: a table was dropped meanwhile, or the store failed and has logged that."""
         self._measured_ns = self._node.ports.clock.monotonic_ns()
         self._is_measuring = False
 
@@ -339,14 +337,9 @@ def _led(node: Node, keyspace: Keyspace) -> list[Range]:
     return sorted(ranges, key=lambda one: one.start)
 
 
-def _is_by_key(keyspace: Keyspace) -> bool:
-    """Whether rows lie in the order of their keys."""
-    return keyspace.sharding is not None and keyspace.sharding.by == KEY
-
-
 def _around(keyspace: Keyspace, ranges: Sequence[Range]) -> list[tuple[Range, float, float]]:
     """Return each range with its start and share of the circle; ranges sharded by key get equal shares."""
-    if _is_by_key(keyspace):
+    if key_type(keyspace) is not None:
         return [(one, index / len(ranges), 1 / len(ranges)) for index, one in enumerate(ranges)]
     starts = [(token_of(one.start) - TOKEN_MIN) / TOKENS if one.start else 0.0 for one in ranges]
     return [

@@ -17,7 +17,6 @@ from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cluster.topology.tokens import bound_of, token_of
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.cql.types.names import native_type
 from ourodb.errors import InvalidRequest
 from ourodb.node import Node
 from ourodb.ports import NodeId
@@ -204,7 +203,7 @@ def _key_type(keyspace: Keyspace) -> str:
 
 def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | None]:
     """Return a range's inclusive start and exclusive end as CQL tokens or keys; None for an open end."""
-    type_ = None if keyspace is None else native_type(_key_type(keyspace))
+    type_ = None if keyspace is None else key_type(keyspace)
 
     def text(bound: bytes | None) -> str | None:
         if not bound:
