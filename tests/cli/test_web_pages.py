@@ -9,15 +9,18 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from typing import Any
 
 import pytest
 
 from ourodb.cli.admin import call
+from ourodb.cli.credentials import current
 from ourodb.cli.delivery import Courier
 from ourodb.config import load
 from ourodb.errors import ConfigurationProblem
 from ourodb.net.admin import AdminServer
+from ourodb.net.gate import Admitted, Refusal
 
 pytestmark = pytest.mark.slow
 
@@ -117,6 +120,22 @@ def test_the_command_may_know_a_node_by_any_name(
         runner.run(asyncio.to_thread(call, address, "/do", body))
     runner.run(asyncio.to_thread(Courier([address]).send, "/bytes", b"rows"))
     assert admin.done == before + 3
+
+
+def test_rows_are_sent_with_each_secret_in_turn(
+    runner: asyncio.Runner, admin: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Broken, the secret of another ring in the working directory keeps a restore from using OURO_SECRET."""
+
+    async def gate(method: str, path: str, said: str, address: str) -> Admitted | Refusal:
+        return Admitted("", False, False) if said == "Bearer right" else Refusal(401, "who is it?")
+
+    monkeypatch.setattr(admin.server, "gate", gate)
+    monkeypatch.setattr(current, "authorizations", lambda address: iter(["Bearer wrong", "Bearer right"]))
+    before = admin.done
+    with closing(Courier([f"127.0.0.1:{admin.port}"])) as courier:
+        runner.run(asyncio.to_thread(courier.send, "/bytes", bytes(1 << 20)))
+    assert admin.done == before + 1
 
 
 def test_old_tools_send_no_host(runner: asyncio.Runner, admin: Port) -> None:

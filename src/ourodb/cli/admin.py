@@ -14,8 +14,9 @@ import json
 import os
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -69,19 +70,11 @@ def call(
     if who.is_stopped((host, port)):
         raise NoAnswerError(f"the node in {shown(who.homes[host, port])} doesn't run")
     connection = connection_to(host, port, timeout_s, who)
-    method, sent = ("GET", None) if body is None else ("POST", json.dumps(body))
+    sent = None if body is None else json.dumps(body).encode()
     headers = {} if body is None else {"Content-Type": "application/json"}
     try:
-        connect(connection)
-        connection.request(method, path, sent, headers)
-        reply = connection.getresponse()
-        text = reply.read()
-        for authorization in who.authorizations((host, port)) if reply.status == UNAUTHORIZED else ():
-            connection.request(method, path, sent, {**headers, "Authorization": authorization})
-            reply = connection.getresponse()
-            text = reply.read()
-            if reply.status != UNAUTHORIZED:
-                break
+        authorizations = chain([""], who.authorizations((host, port)))
+        reply, text = exchange(connection, path, sent, headers, authorizations)
     except http.client.HTTPException as error:
         raise AdminError(
             f"what listens on {address} is no admin port of a node; that is 7070, unless --admin-port says otherwise"
@@ -130,16 +123,34 @@ def connection_to(host: str, port: int, timeout_s: float, who: Credentials) -> h
     return http.client.HTTPSConnection(host, port, timeout=timeout_s, context=context)
 
 
-def connect(connection: http.client.HTTPConnection) -> None:
-    """Connect, and use the node's IP address as the Host header from then on.
+def exchange(
+    connection: http.client.HTTPConnection,
+    path: str,
+    body: bytes | None,
+    headers: Mapping[str, str],
+    authorizations: Iterable[str],
+) -> tuple[http.client.HTTPResponse, bytes]:
+    """Send a request with one authorization after the other until the node accepts one; return the last response.
 
-    The operator may use a host name that the node doesn't know, and the node refuses those: web pages could use them.
+    Args:
+        authorizations: at least one; an empty one sends no such header.
 
     Raises:
-        OSError: the connection fails.
+        OSError, HTTPException: the connection fails.
     """
-    connection.connect()
-    connection.host = connection.sock.getpeername()[0]
+    if connection.sock is None:
+        connection.connect()
+        # The operator may use a host name that the node doesn't know, and the node refuses those: web pages could use
+        # them. So the Host header has the node's IP address.
+        connection.host = connection.sock.getpeername()[0]
+    for authorization in authorizations:
+        proof = {"Authorization": authorization} if authorization else {}
+        connection.request("GET" if body is None else "POST", path, body, {**headers, **proof})
+        reply = connection.getresponse()
+        text = reply.read()
+        if reply.status != UNAUTHORIZED:
+            break
+    return reply, text
 
 
 def split(address: str, usual_port: int | None = None) -> tuple[str, int]:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ourodb import limits
-from ourodb.cli.admin import AdminError, connect, connection_to, split
+from ourodb.cli.admin import AdminError, connection_to, exchange, split
 from ourodb.cli.credentials import current as credentials
 
 SENDERS_PER_NODE: Final = 2
@@ -82,17 +82,13 @@ class Courier:
             RetryError: the node fails temporarily, or doesn't respond.
             AdminError: it refuses permanently.
         """
+        place, headers = self._places[self._next], {"Content-Type": "application/octet-stream"}
+        # A body may be large, so it isn't first sent without an authorization.
+        authorizations = list(credentials.authorizations(place)) or [""]
         try:
-            if self._connection is None:
-                self._connection = connection_to(*self._places[self._next], ANSWER_SECONDS_MAX, credentials)
-                connect(self._connection)
-            authorization = next(credentials.authorizations(self._places[self._next]), None)
-            headers = {"Content-Type": "application/octet-stream"}
-            if authorization is not None:
-                headers["Authorization"] = authorization
-            self._connection.request("POST", path, body, headers)
-            reply = self._connection.getresponse()
-            found = json.loads(reply.read())
+            self._connection = self._connection or connection_to(*place, ANSWER_SECONDS_MAX, credentials)
+            reply, content = exchange(self._connection, path, body, headers, authorizations)
+            found = json.loads(content)
         except (OSError, http.client.HTTPException) as error:
             self.close()
             reason = str(error) or type(error).__name__
