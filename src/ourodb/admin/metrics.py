@@ -14,6 +14,7 @@ import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import accumulate
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from ourodb import __version__, limits
@@ -85,7 +86,8 @@ def exposition(
         requests, errors = _requests(tallies)
         ours = _converted([*collected, errors, _table_sizes(store, schema, tables_max)])
         families = [*ours, *ProcessCollector(registry=None).collect()]
-        return generate_latest(_Collected(families)) + requests.encode()
+        # All that it needs of a registry is this method.
+        return generate_latest(SimpleNamespace(collect=lambda: families)) + requests.encode()
 
     return text
 
@@ -104,16 +106,6 @@ def quantile_ms(counts: Sequence[int], share: float) -> float:
         if count and left <= 0:
             return float(2 ** (step / 2) / MS_NS)
     return 0.0
-
-
-class _Collected:
-    """Stands in for a registry of Prometheus's client library."""
-
-    def __init__(self, families: Iterable[Metric]) -> None:
-        self._families = families
-
-    def collect(self) -> Iterable[Metric]:
-        return self._families
 
 
 def _converted(families: Iterable[Family]) -> Iterable[Metric]:
