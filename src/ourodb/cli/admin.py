@@ -138,7 +138,7 @@ def exchange(
     Raises:
         OSError, HTTPException: the connection fails.
     """
-    if connection.sock is None:
+    if not connection.sock:
         connection.connect()
         # The operator may use a host name that the node doesn't know, and the node refuses those: web pages could use
         # them. So the Host header has the node's IP address.
