@@ -7,6 +7,7 @@ then reads that. The only replica takes the steps of a bundle (``session.bundles
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from ourodb import limits
@@ -34,6 +35,7 @@ from ourodb.storage.row import Wait
 from ourodb.storage.rows import TableRows
 
 
+@dataclass(slots=True)
 class ReadModifyWrite:
     """Statements that read what they change.
 
@@ -44,24 +46,12 @@ class ReadModifyWrite:
         done: the outcome's one row, if it has any, is the body of the client's RESULT.
     """
 
-    __slots__ = ("batch_kind", "bound", "check_current", "done", "in_batch", "options", "timestamp")
-
-    def __init__(
-        self,
-        bound: Sequence[Bound],
-        options: ExecuteOptions,
-        timestamp: int | None,
-        batch_kind: int | None,
-        check_current: Callable[[], None],
-        done: OnOutcome,
-    ) -> None:
-        self.bound = bound
-        self.options = options
-        self.timestamp = timestamp
-        self.batch_kind = batch_kind
-        self.in_batch = batch_kind is not None
-        self.check_current = check_current
-        self.done = done
+    bound: Sequence[Bound]
+    options: ExecuteOptions
+    timestamp: int | None
+    batch_kind: int | None
+    check_current: Callable[[], None]
+    done: OnOutcome
 
 
 class CasRound:
@@ -103,7 +93,7 @@ class CasRound:
         route = self._coordinator.route_of(read.table.keyspace, read.position)
         if _decides_alone(route, options):
             alone = self._alone = Alone(self._conditional, self._paxos)
-            step = partial(alone.step, request.bound, options, read.position, request.in_batch)
+            step = partial(alone.step, request.bound, options, read.position, request.batch_kind is not None)
             self._writes.run_once(step, self._stepped, CasWriteUnknown(serial, 0, 1), self._start_anew)
             return
         rows_max = limits.CHUNK_ROWS_MAX if self._unread else read.rows_max
@@ -150,7 +140,7 @@ class CasRound:
             timestamp,
             self._rows_of,
             self._left_of(chunk),
-            in_batch=request.in_batch,
+            in_batch=request.batch_kind is not None,
             position=self._read.position,
         )
         assert not isinstance(decision, Wait)
@@ -247,9 +237,16 @@ def _decides_alone(route: Route, options: ExecuteOptions) -> bool:
     misuse = misuse_of_commit(options.consistency, route.keyspace)
     if misuse is not None:
         raise misuse
+    if not is_serial_alone(route, options.serial_consistency):
+        return False
+    route.write_need(options.consistency)
+    return True
+
+
+def is_serial_alone(route: Route, serial_level: int) -> bool:
+    """Whether this node is the only replica. Raises Unavailable if it is, and the level needs more."""
     if route.alone:
-        required = route.electorates(local_only=options.serial_consistency == LOCAL_SERIAL)[0].required
+        required = route.electorates(local_only=serial_level == LOCAL_SERIAL)[0].required
         if required > 1:
-            raise unavailable(options.serial_consistency, required, 1)
-        route.write_need(options.consistency)
+            raise unavailable(serial_level, required, 1)
     return route.alone

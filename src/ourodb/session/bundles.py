@@ -16,10 +16,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from ourodb import limits
-from ourodb.coordinator.cas_round import Alone
 from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
-from ourodb.coordinator.read import encoded_row, tombstone_failure
+from ourodb.coordinator.modifier import Modifier
+from ourodb.coordinator.read import tombstone_failure
 from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
@@ -42,7 +42,6 @@ from ourodb.observe.metrics import Tally
 from ourodb.ports import LATER, MICROS, Clock, Random
 from ourodb.replication.replica.writes import as_request_error, log_if_bug
 from ourodb.replication.routes import KeyspaceRoutes, Route
-from ourodb.ring.counters import Counters
 from ourodb.session.answer import Answer
 from ourodb.session.compiler import Compiler
 from ourodb.session.plans import outdated
@@ -56,7 +55,7 @@ from ourodb.storage.chunk import rows_of
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.mutation import Mutation, encoded_bytes
-from ourodb.storage.row import Wait
+from ourodb.storage.row import LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TooManyTombstones
 
@@ -160,7 +159,7 @@ class Bundle:
 
     def answer_to(self, request: Request) -> Answer:
         """Return the ``Answer`` of a request that leaves the bundle."""
-        answer = Answer(self.session, request[0], request)
+        answer = Answer(self.session, request)
         answer.since_ns, answer.tally, answer.about = self.since_ns, self.tally, self._about(request)
         answer.keyspace = self.keyspace
         return answer
@@ -213,8 +212,7 @@ class Bundles:
         preparing: Preparing,
         shapes: Shapes,
         coordinator: Coordinator,
-        counters: Counters,
-        alone: Alone,
+        modifier: Modifier,
         signposts: Signposts,
         rows: Rows,
         clock: Clock,
@@ -225,8 +223,8 @@ class Bundles:
         self._preparing = preparing
         self._shapes = shapes
         self._coordinator = coordinator
-        self._counters = counters
-        self._alone = alone
+        self._counters = modifier.counters
+        self._alone = modifier.alone
         self._signposts = signposts
         self._rows = rows
         self._clock = clock
@@ -285,7 +283,7 @@ class Bundles:
         if statement is None or statement.epoch != self._compiler.epoch:
             return None
         plan = statement.plan
-        if not isinstance(plan, (SelectPlan, ModificationPlan)) or plan.warnings:
+        if not isinstance(plan, (SelectPlan, ModificationPlan)):
             return None
         self._prepared.touch(id)
         if isinstance(plan, ModificationPlan) and plan.increments is not None:
@@ -362,7 +360,7 @@ class Bundles:
 
     def _write(self, bundle: Bundle, route: Route) -> None:
         # At ANY each write needs its own hint.
-        if bundle.level == codes.Consistency.ANY or not self._coordinator.takes_together(route):
+        if bundle.level == codes.Consistency.ANY or not self._coordinator.peers.has_release_3:
             self._write_each(bundle, None)
             return
         bundle.will_come()
@@ -376,7 +374,7 @@ class Bundles:
     def _count(self, bundle: Bundle, recipe: IncrementRecipe, route: Route) -> None:
         """Start increments. One that was added is never declined or sent again: it would count twice."""
         count = 0
-        if self._coordinator.takes_together(route):
+        if self._coordinator.peers.has_release_3:
             done = partial(self._written, bundle)
             count = self._counters.add_together(recipe, bundle.items, route, bundle.level, bundle.now_s, done)
         bundle.keep(count)
@@ -417,7 +415,7 @@ class Bundles:
             try:
                 self._coordinator.write(keyspace, bundle.items[at], bundle.level, bundle.now_s, answer)
             except Exception as error:
-                answer.error(as_request_error(error))
+                answer.fail(error)
 
     def _written(self, bundle: Bundle, error: RequestError | None) -> None:
         if not bundle.has_come():
@@ -464,7 +462,7 @@ class Bundles:
                     route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
                 )
                 return []
-            if len(bundle.requests) > 1 and plan.point is not None and coordinator.takes_together(route):
+            if len(bundle.requests) > 1 and plan.point is not None and coordinator.peers.has_release_3:
                 fetch = coordinator.fetch_together(
                     rows, bundle.positions, bundle.items, bundle.now_s, route, level
                 )
@@ -587,8 +585,10 @@ def _resolved(
     plan: SelectPlan, rows: TableRows, position: bytes, key: bytes, now_s: int
 ) -> bytes | Wait | None:
     """The result row that isn't a plain copy of its record. ``Wait`` also stands for an error."""
+    assert plan.point is not None
     try:
-        return encoded_row(plan, rows.get_row(position, rows.keys.clustering_of(key, position), now_s))
+        row = rows.get_row(position, rows.keys.clustering_of(key, position), now_s)
+        return plan.point.encode(row) if isinstance(row, LiveRow) else row
     except Exception as error:
         log_if_bug(error)
         return Wait(key)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Container, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 from ourodb import limits
@@ -24,12 +25,12 @@ from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_condition, recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
-from ourodb.cql.wire.primitives import UNSET, Value
+from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.observe.metrics import Tally
 from ourodb.schema.model import Column, ColumnKind, Table
 from ourodb.storage.chunk import merge_partitions
-from ourodb.storage.keys import Slice, TableKeys
+from ourodb.storage.keys import LAST, Slice, TableKeys
 from ourodb.storage.merge import merge
 from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder
 from ourodb.storage.record import NEVER
@@ -43,24 +44,15 @@ ReadRow: TypeAlias = Callable[[TableKeys, bytes, bytes | None], LiveRow | None]
 """(keys, position, clustering key or None for the static row) to the live row as it is."""
 
 
+@dataclass(slots=True)
 class CounterDelta:
     """An increment of one counter; ``clustering`` is None for a static one."""
 
-    __slots__ = ("clustering", "column", "delta", "keys", "position")
-
-    def __init__(
-        self,
-        keys: TableKeys,
-        position: bytes,
-        clustering: tuple[bytes, ...] | None,
-        column: Column,
-        delta: int,
-    ) -> None:
-        self.keys = keys
-        self.position = position
-        self.clustering = clustering
-        self.column = column
-        self.delta = delta
+    keys: TableKeys
+    position: bytes
+    clustering: tuple[bytes, ...] | None
+    column: Column
+    delta: int
 
 
 class Changes:
@@ -244,14 +236,7 @@ class ModificationPlan:
     def timestamp(self, values: Sequence[Value], options: ExecuteOptions) -> int:
         """The timestamp of what it writes: of USING, else of the request."""
         term = self.modification.timestamp
-        if term is None:
-            return options.timestamp_us
-        value = term.evaluate(values, options)
-        if value is None:
-            raise InvalidRequest("Invalid null value of timestamp")
-        if value is UNSET:
-            return options.timestamp_us
-        return timestamp_value(value)  # type: ignore[arg-type]
+        return options.timestamp_us if term is None else bound_timestamp(term, values, options)
 
     def ttl(self, values: Sequence[Value], options: ExecuteOptions) -> int:
         """Seconds, 0 for none: of USING, else the table's default."""
@@ -262,9 +247,7 @@ class ModificationPlan:
         value = term.evaluate(values, options)
         if value is None:
             return 0
-        if value is UNSET:
-            return default
-        return ttl_value(value)  # type: ignore[arg-type]
+        return default if isinstance(value, UnsetType) else _ttl_value(value)
 
     def positions(self, values: Sequence[Value], options: ExecuteOptions) -> list[bytes]:
         """Return the positions of the partitions that it writes."""
@@ -300,6 +283,11 @@ class ModificationPlan:
         for row in found or ():
             check_key_length(0 if row is None else sum([len(value) for value in row]))
         return found
+
+    def row_slices(self, values: Sequence[Value], options: ExecuteOptions) -> list[Slice]:
+        """A slice for each of ``rows``. The static row needs none: it comes with any read of its partition."""
+        named = [self.keys.clustering(row) for row in self.rows(values, options) or () if row is not None]
+        return [(key, key + LAST) for key in named]
 
     def add_to(
         self,
@@ -414,8 +402,13 @@ class ModificationPlan:
         return lists
 
 
-def timestamp_value(value: bytes) -> int:
-    """A bound USING TIMESTAMP."""
+def bound_timestamp(term: BoundTerm, values: Sequence[Value], options: ExecuteOptions) -> int:
+    """The value of USING TIMESTAMP; the request's if it isn't set."""
+    value = term.evaluate(values, options)
+    if value is None:
+        raise InvalidRequest("Invalid null value of timestamp")
+    if isinstance(value, UnsetType):
+        return options.timestamp_us
     if len(value) != 8:
         raise InvalidRequest("Invalid timestamp value")
     timestamp: int = _LONG.unpack(value)[0]
@@ -424,7 +417,7 @@ def timestamp_value(value: bytes) -> int:
     return timestamp
 
 
-def ttl_value(value: bytes) -> int:
+def _ttl_value(value: bytes) -> int:
     """A bound USING TTL."""
     if len(value) != 4:
         raise InvalidRequest("Invalid TTL value")
