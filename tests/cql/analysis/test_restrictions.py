@@ -250,13 +250,26 @@ def test_markers_have_the_names_that_clients_rely_on(
     assert plan.partition_key_indexes == key
 
 
-def test_like_finds_a_number_whose_bytes_are_no_text() -> None:
+@pytest.mark.parametrize(
+    ("type_", "found", "other", "pattern"),
+    [
+        pytest.param("int", "200", "201", "200", id="no UTF-8"),
+        pytest.param("int", "37", "38", "37", id="ends as a percent sign"),
+        pytest.param("tinyint", "37", "38", "37", id="nothing but a percent sign"),
+        pytest.param("timeuuid", "{0}25", "{0}26", "{0}25", id="of a fixed length"),
+        pytest.param("blob", "0x6162", "0x6262", "0x6125", id="a pattern of bytes"),
+    ],
+)
+def test_like_finds_a_value_that_is_no_text(type_: str, found: str, other: str, pattern: str) -> None:
+    found, other, pattern = (
+        each.format("50554d6e-29bb-11e5-b345-feff819cdc") for each in (found, other, pattern)
+    )
     ring = Ring(1)
     ring.set_up(
-        "CREATE TABLE ks.t (k int PRIMARY KEY, v int)",
+        f"CREATE TABLE ks.t (k int PRIMARY KEY, v {type_})",
         "CREATE CUSTOM INDEX ON ks.t (v) USING 'org.apache.cassandra.index.sasi.SASIIndex'",
-        "INSERT INTO ks.t (k, v) VALUES (1, 200)",
-        "INSERT INTO ks.t (k, v) VALUES (2, 201)",
+        f"INSERT INTO ks.t (k, v) VALUES (1, {found})",
+        f"INSERT INTO ks.t (k, v) VALUES (2, {other})",
         factor=1,
     )
-    assert ring.done(0, "SELECT k FROM ks.t WHERE v LIKE 200").rows == [[int_bytes(1)]]
+    assert ring.done(0, f"SELECT k FROM ks.t WHERE v LIKE {pattern}").rows == [[int_bytes(1)]]

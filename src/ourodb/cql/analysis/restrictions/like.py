@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.relations import Restriction
+from ourodb.cql.types import ASCII, BLOB, TEXT
 from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Index
@@ -38,6 +39,9 @@ _TESTS: Final[dict[LikeKind, Callable[[str, str], bool]]] = {
     LikeKind.CONTAINS: str.__contains__,
 }
 
+_WITH_PATTERNS: Final = (TEXT, ASCII, BLOB)
+"""In values of other types the byte of ``%`` is a part of the value, and the rest would be no value without it."""
+
 ANY_BYTES: Final = "surrogateescape"
 """How values become texts and back: SASI also indexes numbers and blobs, whose bytes needn't be UTF-8."""
 
@@ -64,7 +68,8 @@ def like_of(restriction: Restriction, values: Sequence[Value], environment: Envi
         what = "null" if value is None else "unset"
         raise InvalidRequest(f"Unsupported {what} value for column {column.name}")
     text = value.decode(errors=ANY_BYTES)
-    begins, ends = text.endswith("%"), text.startswith("%")
+    is_pattern = column.type in _WITH_PATTERNS
+    begins, ends = is_pattern and text.endswith("%"), is_pattern and text.startswith("%")
     text = text[ends : len(text) - begins]
     if not text:
         raise InvalidRequest("LIKE value can't be empty.")
