@@ -12,8 +12,8 @@ Source: native_protocol_v5.spec, sections 4.2 and 8; org.apache.cassandra.transp
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from ourodb.cql.wire.codes import (
     CQL_VERSION,
@@ -78,12 +78,48 @@ class SchemaChange(NamedTuple):
 
 def encode_error(version: int, error: RequestError) -> bytes:
     """Body of an ERROR."""
-    code, fields = error.code, b""
-    # A kind of WriteTimeout that says more in its text is a WriteTimeout to clients.
-    encode_fields = next((_ERROR_FIELDS[kind] for kind in type(error).__mro__ if kind in _ERROR_FIELDS), None)
-    if encode_fields is not None:
-        code, fields = encode_fields(version, error)
+    code, fields = _code_and_fields(version, error)
     return pack_int(code) + write_text(error.message) + fields
+
+
+def _code_and_fields(version: int, error: RequestError) -> tuple[ErrorCode, bytes]:
+    """The code by which this version knows an error, and what follows its text."""
+    match error:
+        case Unavailable():
+            return error.code, _replicas(error.consistency, error.required, error.alive)
+        case ReadTimeout() | ReadFailure():
+            replicas = _replicas(error.consistency, error.received, error.required)
+            present = bytes((error.data_present,))
+            if isinstance(error, ReadTimeout) or version < 4:
+                return ErrorCode.READ_TIMEOUT, replicas + present
+            return error.code, replicas + _reasons(version, error.reasons) + present
+        case WriteTimeout():
+            fields = _replicas(error.consistency, error.received, error.required) + write_string(
+                error.write_type
+            )
+            if version >= 5 and error.write_type == "CAS":
+                fields += pack_short(error.contentions)
+            return error.code, fields
+        case WriteFailure():
+            replicas = _replicas(error.consistency, error.received, error.required)
+            if version < 4:
+                return ErrorCode.WRITE_TIMEOUT, replicas + write_string(error.write_type)
+            return error.code, replicas + _reasons(version, error.reasons) + write_string(error.write_type)
+        case CasWriteUnknown():
+            replicas = _replicas(error.consistency, error.received, error.required)
+            if version < 5:
+                return ErrorCode.WRITE_TIMEOUT, replicas + write_string("CAS")
+            return error.code, replicas
+        case FunctionFailure():
+            if version < 4:
+                return ErrorCode.INVALID, b""
+            names = write_text(error.keyspace) + write_text(error.function)
+            return error.code, names + write_text_list(error.argument_types)
+        case AlreadyExists():
+            return error.code, write_text(error.keyspace) + write_text(error.table)
+        case Unprepared():
+            return error.code, write_short_bytes(error.statement_id)
+    return error.code, b""
 
 
 def _replicas(consistency: int, first: int, second: int) -> bytes:
@@ -95,74 +131,6 @@ def _reasons(version: int, reasons: Mapping[bytes, int]) -> bytes:
         return pack_int(len(reasons))
     pairs = [write_inet_address(address) + pack_short(reason) for address, reason in reasons.items()]
     return pack_int(len(reasons)) + b"".join(pairs)
-
-
-def _unavailable(version: int, error: Unavailable) -> tuple[ErrorCode, bytes]:
-    return ErrorCode.UNAVAILABLE, _replicas(error.consistency, error.required, error.alive)
-
-
-def _write_timeout(version: int, error: WriteTimeout) -> tuple[ErrorCode, bytes]:
-    fields = _replicas(error.consistency, error.received, error.required) + write_string(error.write_type)
-    if version >= 5 and error.write_type == "CAS":
-        fields += pack_short(error.contentions)
-    return ErrorCode.WRITE_TIMEOUT, fields
-
-
-def _read_timeout(version: int, error: ReadTimeout) -> tuple[ErrorCode, bytes]:
-    fields = _replicas(error.consistency, error.received, error.required)
-    return ErrorCode.READ_TIMEOUT, fields + bytes((error.data_present,))
-
-
-def _read_failure(version: int, error: ReadFailure) -> tuple[ErrorCode, bytes]:
-    fields = _replicas(error.consistency, error.received, error.required)
-    present = bytes((error.data_present,))
-    if version < 4:
-        return ErrorCode.READ_TIMEOUT, fields + present
-    return ErrorCode.READ_FAILURE, fields + _reasons(version, error.reasons) + present
-
-
-def _write_failure(version: int, error: WriteFailure) -> tuple[ErrorCode, bytes]:
-    fields = _replicas(error.consistency, error.received, error.required)
-    write_type = write_string(error.write_type)
-    if version < 4:
-        return ErrorCode.WRITE_TIMEOUT, fields + write_type
-    return ErrorCode.WRITE_FAILURE, fields + _reasons(version, error.reasons) + write_type
-
-
-def _function_failure(version: int, error: FunctionFailure) -> tuple[ErrorCode, bytes]:
-    if version < 4:
-        return ErrorCode.INVALID, b""
-    names = write_text(error.keyspace) + write_text(error.function)
-    return ErrorCode.FUNCTION_FAILURE, names + write_text_list(error.argument_types)
-
-
-def _cas_write_unknown(version: int, error: CasWriteUnknown) -> tuple[ErrorCode, bytes]:
-    fields = _replicas(error.consistency, error.received, error.required)
-    if version < 5:
-        return ErrorCode.WRITE_TIMEOUT, fields + write_string("CAS")
-    return ErrorCode.CAS_WRITE_UNKNOWN, fields
-
-
-def _already_exists(version: int, error: AlreadyExists) -> tuple[ErrorCode, bytes]:
-    return ErrorCode.ALREADY_EXISTS, write_text(error.keyspace) + write_text(error.table)
-
-
-def _unprepared(version: int, error: Unprepared) -> tuple[ErrorCode, bytes]:
-    return ErrorCode.UNPREPARED, write_short_bytes(error.statement_id)
-
-
-_ERROR_FIELDS: Final[dict[type[RequestError], Callable[[int, Any], tuple[ErrorCode, bytes]]]] = {
-    AlreadyExists: _already_exists,
-    CasWriteUnknown: _cas_write_unknown,
-    FunctionFailure: _function_failure,
-    ReadFailure: _read_failure,
-    ReadTimeout: _read_timeout,
-    Unavailable: _unavailable,
-    Unprepared: _unprepared,
-    WriteFailure: _write_failure,
-    WriteTimeout: _write_timeout,
-}
-"""Class of an error to the encoder of its own fields; the others have none."""
 
 
 def encode_authenticate(authenticator: str) -> bytes:
