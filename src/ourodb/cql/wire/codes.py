@@ -1,6 +1,6 @@
 """The numbers of the protocol: opcodes, flags, consistency levels.
 
-Hot code compares plain ints, so the opcodes that it meets are module constants as well; the enums are for names.
+Hot code compares plain ints, so opcodes and the levels that it meets are module constants.
 
 Source: native_protocol_v5.spec, sections 2.2, 2.4, 3 and 4.
 """
@@ -24,27 +24,7 @@ TABLETS_PAYLOAD: Final = "tablets-routing-v1"
 """The key of that information in a response's custom payload."""
 
 
-class Opcode(IntEnum):
-    """What a message is."""
-
-    ERROR = 0x00
-    STARTUP = 0x01
-    READY = 0x02
-    AUTHENTICATE = 0x03
-    OPTIONS = 0x05
-    SUPPORTED = 0x06
-    QUERY = 0x07
-    RESULT = 0x08
-    PREPARE = 0x09
-    EXECUTE = 0x0A
-    REGISTER = 0x0B
-    EVENT = 0x0C
-    BATCH = 0x0D
-    AUTH_CHALLENGE = 0x0E
-    AUTH_RESPONSE = 0x0F
-    AUTH_SUCCESS = 0x10
-
-
+# Opcodes: what a message is.
 ERROR: Final = 0x00
 STARTUP: Final = 0x01
 READY: Final = 0x02
@@ -62,7 +42,24 @@ AUTH_CHALLENGE: Final = 0x0E
 AUTH_RESPONSE: Final = 0x0F
 AUTH_SUCCESS: Final = 0x10
 
-OPCODE_NAMES: Final = {int(opcode): opcode.name for opcode in Opcode}
+OPCODE_NAMES: Final = {
+    ERROR: "ERROR",
+    STARTUP: "STARTUP",
+    READY: "READY",
+    AUTHENTICATE: "AUTHENTICATE",
+    OPTIONS: "OPTIONS",
+    SUPPORTED: "SUPPORTED",
+    QUERY: "QUERY",
+    RESULT: "RESULT",
+    PREPARE: "PREPARE",
+    EXECUTE: "EXECUTE",
+    REGISTER: "REGISTER",
+    EVENT: "EVENT",
+    BATCH: "BATCH",
+    AUTH_CHALLENGE: "AUTH_CHALLENGE",
+    AUTH_RESPONSE: "AUTH_RESPONSE",
+    AUTH_SUCCESS: "AUTH_SUCCESS",
+}
 REQUEST_OPCODES: Final = frozenset(
     (STARTUP, OPTIONS, QUERY, PREPARE, EXECUTE, REGISTER, BATCH, AUTH_RESPONSE)
 )
