@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import structlog
@@ -54,14 +55,12 @@ class Deed(NamedTuple):
     text: str
 
 
+@dataclass(slots=True, eq=False)
 class Several:
     """The statements of a batch. Joins them into one text only on demand."""
 
-    __slots__ = ("_prepared", "_statements")
-
-    def __init__(self, statements: Sequence[BatchStatement], prepared: PreparedStatements[Any]) -> None:
-        self._statements = statements
-        self._prepared = prepared
+    _statements: Sequence[BatchStatement]
+    _prepared: PreparedStatements[Any]
 
     @property
     def text(self) -> str:

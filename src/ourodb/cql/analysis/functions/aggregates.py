@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from decimal import ROUND_HALF_EVEN, Decimal
 from functools import partial
 
@@ -41,13 +42,11 @@ from ourodb.errors import FunctionFailure
 _LONG = struct.Struct(">q")
 
 
+@dataclass(slots=True, eq=False)
 class RowCount:
     """The state of ``count(*)``."""
 
-    __slots__ = ("count",)
-
-    def __init__(self) -> None:
-        self.count = 0
+    count: int = 0
 
     def add(self, arguments: Sequence[bytes | None]) -> None:
         self.count += 1
@@ -194,14 +193,12 @@ class _FloatSum:
         return self.pack(total / self.count if self.average and self.count else total)
 
 
+@dataclass(slots=True, eq=False)
 class _OfFilled:
     """Gives another state only the values that aren't empty; its result is null if there is none."""
 
-    __slots__ = ("has_any", "state")
-
-    def __init__(self, state: RowCount | _Extreme | _ExactSum) -> None:
-        self.state = state
-        self.has_any = False
+    state: RowCount | _Extreme | _ExactSum
+    has_any: bool = False
 
     def add(self, arguments: Sequence[bytes | None]) -> None:
         if arguments[0]:

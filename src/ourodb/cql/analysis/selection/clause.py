@@ -6,6 +6,7 @@ Source: Apache Cassandra 5, ``Selectable``, ``Selection``, ``RawSelector``.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from ourodb.cql.analysis import type_names
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
@@ -215,17 +216,14 @@ def _select_hinted(hint: ast.TypeHint, table: Table, context: Context) -> Select
 # --- calls ---------------------------------------------------------------------------------------------------------
 
 
+@dataclass(slots=True, eq=False)
 class _SelectedArgument:
     """An argument that has a type of its own, because it is made of columns."""
 
-    __slots__ = ("expression", "type")
-
+    expression: ast.Selectable
+    type: CqlType
     is_marker = False
     list_length = None
-
-    def __init__(self, expression: ast.Selectable, type: CqlType) -> None:
-        self.expression = expression
-        self.type = type
 
     def test(self, type: CqlType) -> Assignment:
         return assignment_of_types(self.type, type)

@@ -78,14 +78,12 @@ class Selectable:
         return lambda: _OnFirstRow(on_row, constant)
 
 
+@dataclass(slots=True, eq=False)
 class _OnFirstRow:
-    __slots__ = ("_constant", "_on_row", "_seen", "_value")
-
-    def __init__(self, on_row: RowFunction, constant: bool) -> None:
-        self._on_row = on_row
-        self._constant = constant
-        self._seen = False
-        self._value: bytes | None = None
+    _on_row: RowFunction
+    _constant: bool
+    _seen: bool = False
+    _value: bytes | None = None
 
     def add(self, row: LiveRow) -> None:
         if not self._seen:
@@ -153,13 +151,11 @@ def _call_over_group(
     return lambda: _CallState(function, [new_state() for new_state in groups], environment)
 
 
+@dataclass(slots=True, eq=False)
 class _CallState:
-    __slots__ = ("_arguments", "_environment", "_function")
-
-    def __init__(self, function: Function, arguments: list[GroupState], environment: Environment) -> None:
-        self._function = function
-        self._arguments = arguments
-        self._environment = environment
+    _function: Function
+    _arguments: list[GroupState]
+    _environment: Environment
 
     def add(self, row: LiveRow) -> None:
         for argument in self._arguments:
@@ -190,15 +186,13 @@ def aggregate(function: Aggregate, arguments: Sequence[Selectable]) -> Selectabl
     )
 
 
+@dataclass(slots=True, eq=False)
 class AggregateOverRows:
     """The ``GroupState`` of an aggregate."""
 
-    __slots__ = ("_arguments", "_state", "function")
-
-    def __init__(self, function: Aggregate, state: AggregateState, arguments: list[RowFunction]) -> None:
-        self.function = function
-        self._state = state
-        self._arguments = arguments
+    function: Aggregate
+    _state: AggregateState
+    _arguments: list[RowFunction]
 
     def add(self, row: LiveRow) -> None:
         self._state.add([argument(row) for argument in self._arguments])
