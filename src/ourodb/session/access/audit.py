@@ -127,7 +127,7 @@ class Journal:
             said = {key: "***" if key == "password" else value for key, value in (asked or {}).items()}
             self.write(
                 {
-                    **self._when(),
+                    "time_us": self._clock.wall_us(),
                     "kind": "operator",
                     "user": name,
                     "client": address,
@@ -170,7 +170,7 @@ class Journal:
         self, kind: str, session: Session, error: RequestError | None, **said: object
     ) -> dict[str, Any]:
         return {
-            **self._when(),
+            "time_us": self._clock.wall_us(),
             "kind": kind,
             "user": None if session.user is None else session.user.name,
             "client": f"{session.peer[0]}:{session.peer[1]}",
@@ -179,6 +179,3 @@ class Journal:
             **said,
             "error": _told(error, str(said.get("statement", ""))),
         }
-
-    def _when(self) -> dict[str, Any]:
-        return {"time_us": self._clock.wall_us()}
