@@ -43,20 +43,13 @@ def definition(c: Cursor) -> ast.Statement:
     return reader(c)
 
 
-def _create_keyspace(c: Cursor) -> ast.CreateKeyspace:
-    absent = if_not_exists(c)
+def _keyspace(c: Cursor) -> ast.CreateKeyspace | ast.AlterKeyspace:
+    creates = c.tags[c.at - 2] == "K_CREATE"
+    conditional = if_not_exists(c) if creates else if_exists(c)
     keyspace = keyspace_name(c)
     c.expect("K_WITH")
     read, sharding = keyspace_properties(c)
-    return ast.CreateKeyspace(keyspace, read, absent, sharding)
-
-
-def _alter_keyspace(c: Cursor) -> ast.AlterKeyspace:
-    exists = if_exists(c)
-    keyspace = keyspace_name(c)
-    c.expect("K_WITH")
-    read, sharding = keyspace_properties(c)
-    return ast.AlterKeyspace(keyspace, read, exists, sharding)
+    return (ast.CreateKeyspace if creates else ast.AlterKeyspace)(keyspace, read, conditional, sharding)
 
 
 def _create_table(c: Cursor) -> ast.CreateTable | ast.CreateTableLike:
@@ -212,7 +205,7 @@ def _drop(
 
 
 _CREATE: dict[str, Callable[[Cursor], ast.Statement]] = {
-    "K_KEYSPACE": _create_keyspace,
+    "K_KEYSPACE": _keyspace,
     "K_COLUMNFAMILY": _create_table,
     "K_TYPE": _create_type,
     "K_INDEX": dependents.create_index,
@@ -227,7 +220,7 @@ _CREATE: dict[str, Callable[[Cursor], ast.Statement]] = {
 }
 
 _ALTER: dict[str, Callable[[Cursor], ast.Statement]] = {
-    "K_KEYSPACE": _alter_keyspace,
+    "K_KEYSPACE": _keyspace,
     "K_COLUMNFAMILY": _alter_table,
     "K_TYPE": _alter_type,
     "K_MATERIALIZED": dependents.alter_view,
@@ -242,8 +235,8 @@ _DROP: dict[str, Callable[[Cursor], ast.Statement]] = {
     "K_INDEX": _drop(ast.DropIndex, lambda c: qualified_name(c, "index")),
     "K_MATERIALIZED": dependents.drop_view,
     "K_TRIGGER": dependents.drop_trigger,
-    "K_FUNCTION": functions.drop_function,
-    "K_AGGREGATE": functions.drop_aggregate,
+    "K_FUNCTION": functions.drop,
+    "K_AGGREGATE": functions.drop,
     "K_ROLE": _drop(ast.DropRole, role_name),
     "K_USER": _drop(ast.DropRole, access.user_name),
     "K_IDENTITY": _drop(ast.DropIdentity, access.identity),

@@ -40,10 +40,10 @@ def create_function(c: Cursor, *, or_replace: bool = False) -> ast.CreateFunctio
     return ast.CreateFunction(function, parameters, returns, called, language, c.string(), or_replace, absent)
 
 
-def drop_function(c: Cursor) -> ast.DropFunction:
+def drop(c: Cursor) -> ast.DropFunction | ast.DropAggregate:
+    node = ast.DropFunction if c.tags[c.at - 1] == "K_FUNCTION" else ast.DropAggregate
     exists = if_exists(c)
-    function = function_name(c)
-    return ast.DropFunction(function, types_in_parentheses(c) if c.tags[c.at] == "(" else None, exists)
+    return node(function_name(c), types_in_parentheses(c) if c.tags[c.at] == "(" else None, exists)
 
 
 def create_aggregate(c: Cursor, *, or_replace: bool = False) -> ast.CreateAggregate:
@@ -59,9 +59,3 @@ def create_aggregate(c: Cursor, *, or_replace: bool = False) -> ast.CreateAggreg
     return ast.CreateAggregate(
         aggregate, argument_types, state_function, state_type, final_function, initial, or_replace, absent
     )
-
-
-def drop_aggregate(c: Cursor) -> ast.DropAggregate:
-    exists = if_exists(c)
-    aggregate = function_name(c)
-    return ast.DropAggregate(aggregate, types_in_parentheses(c) if c.tags[c.at] == "(" else None, exists)
