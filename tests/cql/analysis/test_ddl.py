@@ -92,8 +92,7 @@ def test_every_definition_of_the_grammar_is_known() -> None:
         for name, node in vars(ast).items()
         if name.startswith(("Create", "Alter", "Drop"))
         and isinstance(node, type)
-        and name not in ("AlterColumnType", "AlterFieldType", "AlterColumnMask", "AlterColumnConstraints")
-        and name not in ("DropColumns", "DropCompactStorage")
+        and name != "DropColumns"
         and not name.endswith(("Role", "Identity"))
     }
     assert definitions == handled

@@ -312,15 +312,13 @@ def _alter_table(
         case ast.SetTableProperties(properties):
             accepted, memtable = portable(_checked(properties))
             return changes.AlterTableOptions(*where, accepted, if_exists, memtable)
-        case ast.AlterColumnType():
+        case ast.Unsupported.TYPE:
             raise InvalidRequest("Altering column types is no longer supported")
-        case ast.AlterColumnMask(_, is_masked):
-            if is_masked:
-                raise NotSupported("MASKED WITH")
+        case ast.Unsupported.MASKED | ast.Unsupported.CHECK:
+            raise NotSupported(statement.alteration.value)
+        case ast.Unsupported.DROP_MASKED:
             return None
-        case ast.AlterColumnConstraints():
-            raise NotSupported("CHECK")
-        case ast.DropCompactStorage():
+        case ast.Unsupported.DROP_COMPACT_STORAGE:
             raise InvalidRequest("DROP COMPACT STORAGE is disabled. Enable in cassandra.yaml to use.")
 
 
@@ -468,7 +466,7 @@ def _alter_type(statement: ast.AlterType, schema: Schema, in_use: str | None) ->
             )
         case ast.RenameFields(renames, if_field_exists):
             return changes.RenameFields(keyspace, name.name, renames, if_exists, if_field_exists)
-        case ast.AlterFieldType():
+        case ast.Unsupported():
             raise InvalidRequest("Altering field types is no longer supported")
 
 

@@ -94,12 +94,14 @@ class CreateTableLike:
     if_not_exists: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AlterColumnType:
-    """``ALTER column TYPE type``, which Cassandra parses and refuses."""
+class Unsupported(StrEnum):
+    """Alterations of tables and types that OuroDB doesn't carry out, whichever column or field they name."""
 
-    column: str
-    type: TypeName
+    TYPE = "TYPE"
+    MASKED = "MASKED WITH"
+    DROP_MASKED = "DROP MASKED"
+    CHECK = "CHECK"
+    DROP_COMPACT_STORAGE = "DROP COMPACT STORAGE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,45 +134,13 @@ class RenameColumns:
 
 
 @dataclass(frozen=True, slots=True)
-class AlterColumnMask:
-    """``ALTER [IF EXISTS] column MASKED WITH ...``, or ``DROP MASKED`` when not ``is_masked``."""
-
-    column: str
-    is_masked: bool
-    if_exists: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class AlterColumnConstraints:
-    """``ALTER [IF EXISTS] column CHECK ...``, or ``DROP CHECK`` when not ``is_checked``."""
-
-    column: str
-    is_checked: bool
-    if_exists: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class DropCompactStorage:
-    """``DROP COMPACT STORAGE``."""
-
-
-@dataclass(frozen=True, slots=True)
 class SetTableProperties:
     """``WITH name = value AND ...``."""
 
     properties: Properties
 
 
-TableAlteration: TypeAlias = (
-    AlterColumnType
-    | AddColumns
-    | DropColumns
-    | RenameColumns
-    | AlterColumnMask
-    | AlterColumnConstraints
-    | DropCompactStorage
-    | SetTableProperties
-)
+TableAlteration: TypeAlias = AddColumns | DropColumns | RenameColumns | SetTableProperties | Unsupported
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,14 +169,6 @@ class CreateType:
 
 
 @dataclass(frozen=True, slots=True)
-class AlterFieldType:
-    """``ALTER field TYPE type``, which Cassandra parses and refuses."""
-
-    field: str
-    type: TypeName
-
-
-@dataclass(frozen=True, slots=True)
 class AddField:
     """``ADD [IF NOT EXISTS] field type``."""
 
@@ -223,7 +185,7 @@ class RenameFields:
     if_exists: bool = False
 
 
-TypeAlteration: TypeAlias = AlterFieldType | AddField | RenameFields
+TypeAlteration: TypeAlias = AddField | RenameFields | Unsupported
 
 
 @dataclass(frozen=True, slots=True)

@@ -110,7 +110,7 @@ def _table_alteration(c: Cursor) -> ast.TableAlteration:
     if c.accept("K_DROP"):
         if c.tags[c.at] == "K_COMPACT" and c.tags[c.at + 1] == "K_STORAGE":
             c.at += 2
-            return ast.DropCompactStorage()
+            return ast.Unsupported.DROP_COMPACT_STORAGE
         return _drop_columns(c)
     if c.accept("K_RENAME"):
         exists = if_exists(c)
@@ -120,21 +120,22 @@ def _table_alteration(c: Cursor) -> ast.TableAlteration:
     raise c.no_viable()
 
 
-def _alter_column(c: Cursor) -> ast.TableAlteration:
+def _alter_column(c: Cursor) -> ast.Unsupported:
     exists = if_exists(c)
-    altered = column(c)
+    column(c)
     if not exists and c.accept("K_TYPE"):
-        return ast.AlterColumnType(altered, type_name(c))
+        type_name(c)
+        return ast.Unsupported.TYPE
     if c.accept("K_DROP"):
         if c.accept("K_CHECK"):
-            return ast.AlterColumnConstraints(altered, False, exists)
+            return ast.Unsupported.CHECK
         c.expect("K_MASKED")
-        return ast.AlterColumnMask(altered, False, exists)
+        return ast.Unsupported.DROP_MASKED
     if _mask(c):
-        return ast.AlterColumnMask(altered, True, exists)
+        return ast.Unsupported.MASKED
     if not _constraints(c):
         raise c.no_viable()
-    return ast.AlterColumnConstraints(altered, True, exists)
+    return ast.Unsupported.CHECK
 
 
 def _added_column(c: Cursor) -> ast.ColumnDefinition:
@@ -180,9 +181,10 @@ def _alter_type(c: Cursor) -> ast.AlterType:
 
 def _type_alteration(c: Cursor) -> ast.TypeAlteration:
     if c.accept("K_ALTER"):
-        field = name(c)
+        name(c)
         c.expect("K_TYPE")
-        return ast.AlterFieldType(field, type_name(c))
+        type_name(c)
+        return ast.Unsupported.TYPE
     if c.accept("K_ADD"):
         absent = if_not_exists(c)
         return ast.AddField(*name_and_type(c), absent)
