@@ -58,9 +58,7 @@ REFUSED = {
     ast.AlterRole: "ALTER ROLE cassandra WITH PASSWORD = 'x'",
     ast.DropRole: "DROP ROLE cassandra",
     ast.GrantRole: "GRANT cassandra TO walker",
-    ast.RevokeRole: "REVOKE cassandra FROM walker",
     ast.GrantPermissions: "GRANT SELECT ON own.t TO walker",
-    ast.RevokePermissions: "REVOKE SELECT ON own.t FROM walker",
     ast.ListPermissions: "LIST ALL PERMISSIONS OF cassandra",
 }
 ALLOWED = {
@@ -72,6 +70,8 @@ ALLOWED = {
     ast.ListSuperusers: "LIST SUPERUSERS",
 }
 OTHERS = [
+    "REVOKE cassandra FROM walker",
+    "REVOKE SELECT ON own.t FROM walker",
     "SELECT a.k FROM own.t a JOIN own.t b ON a.k = b.k",
     "EXPLAIN SELECT a.k FROM own.t a JOIN own.t b ON a.k = b.k",
     "SELECT * FROM system_auth.roles",

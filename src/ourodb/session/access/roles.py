@@ -40,9 +40,7 @@ ROLE_STATEMENTS: Final = (
     ast.AlterRole,
     ast.DropRole,
     ast.GrantRole,
-    ast.RevokeRole,
     ast.GrantPermissions,
-    ast.RevokePermissions,
     ast.ListRoles,
     ast.ListUsers,
     ast.ListSuperusers,
@@ -106,11 +104,10 @@ class RoleStatements:
                 self._alter(user, statement, answer)
             case ast.DropRole():
                 self._drop(user, statement, answer)
-            case ast.GrantRole(role, grantee) | ast.RevokeRole(role, grantee):
+            case ast.GrantRole(role, grantee, revokes):
                 _check_privilege(user, AUTHORIZE, resources.of_role(role))
-                change = GrantRole if isinstance(statement, ast.GrantRole) else RevokeRole
-                self._submit(change(role, grantee), answer)
-            case ast.GrantPermissions() | ast.RevokePermissions():
+                self._submit((RevokeRole if revokes else GrantRole)(role, grantee), answer)
+            case ast.GrantPermissions():
                 self._grant_or_revoke(user, statement, keyspace, answer)
             case ast.ListPermissions():
                 rows = self._permissions(user, statement, keyspace)
@@ -213,13 +210,9 @@ class RoleStatements:
     # Rights
 
     def _grant_or_revoke(
-        self,
-        user: User,
-        statement: ast.GrantPermissions | ast.RevokePermissions,
-        keyspace: str | None,
-        answer: Answer,
+        self, user: User, statement: ast.GrantPermissions, keyspace: str | None, answer: Answer
     ) -> None:
-        role, grants = statement.grantee, isinstance(statement, ast.GrantPermissions)
+        role, grants = statement.grantee, not statement.revokes
         resource = resources.named(statement.resource, keyspace, self._metadata.view.schema)
         said = self._authorized(user, statement.permissions, resource, role)
         had = self._access.grants.get((role, resource), ())

@@ -69,12 +69,10 @@ Statement: TypeAlias = (
     | AlterRole
     | DropRole
     | GrantRole
-    | RevokeRole
     | ListRoles
     | ListUsers
     | ListSuperusers
     | GrantPermissions
-    | RevokePermissions
     | ListPermissions
     | AddIdentity
     | DropIdentity

@@ -56,14 +56,11 @@ class DropRole:
 
 @dataclass(frozen=True, slots=True)
 class GrantRole:
+    """GRANT or REVOKE of a role."""
+
     role: str
     grantee: str
-
-
-@dataclass(frozen=True, slots=True)
-class RevokeRole:
-    role: str
-    grantee: str
+    revokes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +111,6 @@ class JmxResource:
     """ALL MBEANS, MBEAN 'name', or MBEANS 'pattern'."""
 
     name: str | None = None
-    pattern: bool = False
 
 
 Resource: TypeAlias = DataResource | RoleResource | FunctionResource | JmxResource
@@ -122,20 +118,12 @@ Resource: TypeAlias = DataResource | RoleResource | FunctionResource | JmxResour
 
 @dataclass(frozen=True, slots=True)
 class GrantPermissions:
-    """GRANT; permissions are upper case, in the order written, None for ALL."""
+    """GRANT or REVOKE; permissions are upper case, in the order written, None for ALL."""
 
     permissions: tuple[str, ...] | None
     resource: Resource
     grantee: str
-
-
-@dataclass(frozen=True, slots=True)
-class RevokePermissions:
-    """REVOKE; permissions are upper case, in the order written, None for ALL."""
-
-    permissions: tuple[str, ...] | None
-    resource: Resource
-    grantee: str
+    revokes: bool = False
 
 
 @dataclass(frozen=True, slots=True)

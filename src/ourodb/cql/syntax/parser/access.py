@@ -172,21 +172,19 @@ def add_identity(c: Cursor) -> ast.AddIdentity:
     return ast.AddIdentity(added, identity(c), absent)
 
 
-def grant_or_revoke(
-    c: Cursor,
-) -> ast.GrantPermissions | ast.GrantRole | ast.RevokePermissions | ast.RevokeRole:
-    grants = c.tags[c.at] == "K_GRANT"
+def grant_or_revoke(c: Cursor) -> ast.GrantPermissions | ast.GrantRole:
+    revokes = c.tags[c.at] == "K_REVOKE"
     c.at += 1
-    before_grantee = "K_TO" if grants else "K_FROM"
+    before_grantee = "K_FROM" if revokes else "K_TO"
     if not _permissions_ahead(c):
         role = role_name(c)
         c.expect(before_grantee)
-        return (ast.GrantRole if grants else ast.RevokeRole)(role, role_name(c))
+        return ast.GrantRole(role, role_name(c), revokes)
     permissions = _permissions(c)
     c.expect("K_ON")
     resource = _resource(c)
     c.expect(before_grantee)
-    return (ast.GrantPermissions if grants else ast.RevokePermissions)(permissions, resource, role_name(c))
+    return ast.GrantPermissions(permissions, resource, role_name(c), revokes)
 
 
 def list_access(c: Cursor) -> ast.ListPermissions | ast.ListRoles | ast.ListUsers | ast.ListSuperusers:
@@ -234,10 +232,8 @@ def _resource(c: Cursor) -> ast.Resource:
     if c.accept("K_KEYSPACE"):
         return ast.DataResource(keyspace_name(c))
     if c.tags[c.at] in ("K_MBEAN", "K_MBEANS") and following == STRING:
-        pattern = c.accept("K_MBEANS")
-        if not pattern:
-            c.expect("K_MBEAN")
-        return ast.JmxResource(c.string(), pattern)
+        c.at += 1
+        return ast.JmxResource(c.string())
     if c.tags[c.at] == "K_ROLE" and (following in NAME_TAGS or following == STRING):
         c.at += 1
         return ast.RoleResource(role_name(c))
