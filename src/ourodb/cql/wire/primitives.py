@@ -150,15 +150,9 @@ class Reader:
         return self.take(count, "a byte array preceded by its 4 bytes length")
 
     def value(self, version: int) -> Value:
-        """[value]: before v4 every negative length is null."""
+        """[value]"""
         count = self.int32()
-        if count >= 0:
-            return self.take(count, "a value")
-        if count == -1 or version < 4:
-            return None
-        if count == -2:
-            return UNSET
-        raise ProtocolError(f"Invalid ByteBuf length {count}")
+        return self.take(count, "a value") if count >= 0 else no_value(version, count)
 
     def consistency(self) -> int:
         """[consistency]"""
@@ -207,6 +201,15 @@ class Reader:
         if count > count_max:
             raise ProtocolError(f"Too many {what}: {count}, at most {count_max} are accepted")
         return count
+
+
+def no_value(version: int, length: int) -> Value:
+    """The [value] with a negative length; before v4 each is null."""
+    if length == -1 or version < 4:
+        return None
+    if length == -2:
+        return UNSET
+    raise ProtocolError(f"Invalid ByteBuf length {length}")
 
 
 def unknown_consistency(code: int) -> ProtocolError:

@@ -30,7 +30,7 @@ from ourodb.cql.wire.codes import (
     QUERY_VALUES,
     SERIAL,
 )
-from ourodb.cql.wire.primitives import UNSET, Reader, Value, unknown_consistency
+from ourodb.cql.wire.primitives import Reader, Value, no_value, unknown_consistency
 from ourodb.errors import ProtocolError
 from ourodb.limits import REGISTER_EVENTS_MAX, STEP_UNITS
 from ourodb.time_slices import SlicedWork
@@ -217,17 +217,9 @@ def read_values(version: int, body: bytes, offset: int, count: int) -> tuple[lis
             values.append(body[start:offset])
         else:
             offset = start
-            values.append(_no_value(version, size))
+            values.append(no_value(version, size))
         count -= 1
     return values, offset
-
-
-def _no_value(version: int, size: int) -> Value:
-    if size == -1 or version < 4:
-        return None
-    if size == -2:
-        return UNSET
-    raise ProtocolError(f"Invalid ByteBuf length {size}")
 
 
 def _named_values(version: int, body: bytes, offset: int, count: int) -> tuple[list[Value], list[str], int]:
@@ -252,17 +244,15 @@ def _read_tail(parameters: QueryParameters, flags: int, reader: Reader) -> None:
     if flags & QUERY_TIMESTAMP:
         timestamp = reader.int64()
         if timestamp == TIMESTAMP_NONE:
-            raise _timestamp_out_of_bound(timestamp)
+            greatest = (1 << 63) - 1
+            raise ProtocolError(
+                f"Out of bound timestamp, must be in [{-greatest}, {greatest}] (got {timestamp})"
+            )
         parameters.timestamp_us = timestamp
     if flags & QUERY_KEYSPACE:
         parameters.keyspace = reader.string()
     if flags & QUERY_NOW:
         parameters.now_s = reader.int32() & 0xFFFFFFFF
-
-
-def _timestamp_out_of_bound(timestamp: int) -> ProtocolError:
-    least, greatest = -(1 << 63) + 1, (1 << 63) - 1
-    return ProtocolError(f"Out of bound timestamp, must be in [{least}, {greatest}] (got {timestamp})")
 
 
 def decode_query(version: int, body: bytes) -> Query:
