@@ -1,12 +1,11 @@
 """Executes a SELECT: from a bound command to one page of result rows.
 
-``read_row`` is the fast path for one row by its full key from this node's store: one ``get`` and one encoding.
-
-Everything else is a ``Read``. Each call of its ``step`` does one slice of work and returns PAUSE, or None when the page
-is complete, so a long scan never blocks the loop. A read consumes a stream of live rows, filters and groups them, and
-stops at the page size, at LIMIT or at a limit in bytes. Pages end between result rows, so with GROUP BY between groups;
-the next page starts after the last row that went into this one. A full page carries a paging state even if no row
-follows, as in Cassandra: some programs take a full page as the sign to continue, and would start over without a state.
+A ``Read`` builds any page; only one row by its full key needs none (``session.reads``). Each call of its ``step`` does
+one slice of work and returns PAUSE, or None when the page is complete, so a long scan never blocks the loop. A read
+consumes a stream of live rows, filters and groups them, and stops at the page size, at LIMIT or at a limit in bytes.
+Pages end between result rows, so with GROUP BY between groups; the next page starts after the last row that went into
+this one. A full page carries a paging state even if no row follows, as in Cassandra: some programs take a full page as
+the sign to continue, and would start over without a state.
 
 If nothing is left to test, sort or group by, the stream copies plain rows in runs (``storage.runs``): a page takes the
 result rows as they are, and aggregates take their columns, or the subtotals of replicas (``totals``).
@@ -25,7 +24,7 @@ Sources: Apache Cassandra 5, ``SelectStatement.process``, ``GroupMaker``, ``Data
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final, TypeAlias
 
@@ -37,13 +36,13 @@ from ourodb.coordinator.totals import WholeGroup
 from ourodb.coordinator.views import ViewRows
 from ourodb.cql.analysis.selection.selectable import GroupState
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan, encode_group
-from ourodb.cql.wire.primitives import Value
+from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan
+from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.schema.model import Table
 from ourodb.storage.keys import Slice, after_row, next_position
 from ourodb.storage.last import last_positions
-from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
+from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.rows import TableRows
 from ourodb.storage.runs import CopiedRows, Copying
 from ourodb.storage.tombstones import TooManyTombstones
@@ -58,7 +57,7 @@ PARTITIONS_PER_STEP: Final = 64
 """How many partitions a read opens before it pauses."""
 
 
-ChooseRows: TypeAlias = Callable[[ReadCommand], TableRows | ReplicatedRows | FoundRows | ViewRows]
+RowSource: TypeAlias = TableRows | ReplicatedRows | FoundRows | ViewRows
 
 
 def rows_wanted(command: ReadCommand) -> int:
@@ -73,30 +72,6 @@ def rows_wanted(command: ReadCommand) -> int:
         return limits.CHUNK_ROWS_MAX
     page = command.page_size or limits.CHUNK_ROWS_MAX
     return min(page, command.limit, limits.CHUNK_ROWS_MAX - 1) + 1
-
-
-def read_row(
-    plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, rows: TableRows
-) -> bytes | Wait | None:
-    """The result row of a plan with ``point``; None when there is no such row.
-
-    Returns:
-        Wait: fetch its key, then ask again.
-    Raises:
-        InvalidRequest: a value is missing or wrong.
-    """
-    point = plan.point
-    assert point is not None
-    position, clustering_key = point.key(values, options)
-    return encoded_row(plan, rows.get_row(position, clustering_key, options.now_s))
-
-
-def encoded_row(plan: SelectPlan, row: LiveRow | Wait | None) -> bytes | Wait | None:
-    """The result row of a plan with ``point``."""
-    assert plan.point is not None
-    if row is None or row.__class__ is Wait:
-        return row
-    return plan.point.encode(row)  # type: ignore[arg-type]
 
 
 def tombstone_failure(
@@ -157,31 +132,26 @@ class Read:
     def __init__(
         self,
         plan: SelectPlan,
-        values: Sequence[Value],
+        command: ReadCommand,
         options: ExecuteOptions,
-        choose_rows: ChooseRows,
+        rows: RowSource,
         seal: PagingSeal,
         address: bytes = LOOPBACK,
-        command: ReadCommand | None = None,
     ) -> None:
         """
         Args:
-            choose_rows: where the rows of the command are to be read; may refuse.
             address: this node's, packed; a failure names it.
-            command: the plan with these values and options, if they are bound already.
         Raises:
-            InvalidRequest: a value is missing or wrong, or the paging state is of another table or partition.
+            InvalidRequest: the paging state is of another table or partition.
         """
-        if command is None:
-            command = plan.bind(values, options)
         self.rows: list[bytes] = []
         self.paging_state: bytes | None = None
         self._plan = plan
         self._command = command
-        self._table_rows = rows = choose_rows(command)
+        self._table_rows = rows
         found_in = rows.replicas if isinstance(rows, (FoundRows, ViewRows)) else rows
         self._replicas = found_in if isinstance(found_in, ReplicatedRows) else None
-        self._watch = self._table_rows.watch()
+        self._watch = found_in.watch()
         self._seal = seal
         self._address = address
         self._consistency = options.consistency
@@ -250,24 +220,21 @@ class Read:
         Raises:
             ReadFailure: a bound was reached.
         """
+        command = self._command
         more: Pause | None = None
         try:
-            more = self._step()
+            if command.groups is not None:
+                more = self._step_groups(command)
+            else:
+                more = self._step_plain(command) if self._is_plain else self._step_rows(command)
+        except TooManyTombstones as error:
+            raise tombstone_failure(self._plan.table, error, self._consistency, self._address) from None
         finally:
             if more is None:
                 self.close()
         if more is None:
             self.warnings += self._watch.warnings(self._table_rows.keys, self._live_rows, self._plan.text)
         return more
-
-    def _step(self) -> Pause | None:
-        command = self._command
-        try:
-            if command.groups is not None:
-                return self._step_groups(command)
-            return self._step_plain(command) if self._is_plain else self._step_rows(command)
-        except TooManyTombstones as error:
-            raise tombstone_failure(self._plan.table, error, self._consistency, self._address) from None
 
     # Streams
 
@@ -280,7 +247,7 @@ class Read:
         resume_after = None
         if state is not None and (state.position < start or (end is not None and state.position >= end)):
             raise InvalidRequest(OF_ANOTHER_PARTITION)
-        if command.from_end:
+        if self._plan.checked.is_from_end:
             return self._from_end(command, start, end, state)
         if state is not None:
             start = state.position
@@ -321,7 +288,9 @@ class Read:
         command, after = self._command, state.clustering_key
         assert after is not None
         self._resumed = state
-        return self._read(state.position, after_row(command.slices, after, command.reverse), False)
+        return self._read(
+            state.position, after_row(command.slices, after, self._plan.checked.is_reversed), False
+        )
 
     def _read(
         self, position: bytes, slices: Sequence[Slice], static_alone: bool
@@ -330,7 +299,7 @@ class Read:
             position,
             self._command.now_s,
             slices,
-            reverse=self._command.reverse,
+            reverse=self._plan.checked.is_reversed,
             static_alone=static_alone,
             pause_every=limits.ROWS_PER_STEP,
             watch=self._watch,
@@ -367,7 +336,7 @@ class Read:
         for index, position in enumerate(positions):
             if isinstance(rows, ReplicatedRows):
                 following = positions[index : index + limits.RANGES_AT_ONCE_MAX]
-                rows.expect(following, command.now_s, command.slices, command.reverse)
+                rows.expect(following, command.now_s, command.slices, self._plan.checked.is_reversed)
             yield from self._read(position, command.slices, command.static_alone)
             if not (index + 1) % PARTITIONS_PER_STEP:
                 yield PAUSE
@@ -447,7 +416,7 @@ class Read:
                 continue
             encoded = encode(row)
             if sort is not None:
-                self._sorted.append((sort.of(row), encoded))
+                self._sorted.append((sort(row), encoded))
             else:
                 self.rows.append(encoded)
             self._took(row, len(encoded))
@@ -485,7 +454,7 @@ class Read:
 
     def _step_groups(self, command: ReadCommand) -> Pause | None:
         test = command.test
-        prefix = command.group_prefix
+        prefix = self._plan.checked.group_prefix
         function = command.group_function
         for row in self._stream:
             if isinstance(row, Pause):
@@ -521,7 +490,7 @@ class Read:
                 partition.done = True
         if self._whole is not None:
             self._live_rows += self._whole.rows
-            self.rows.append(encode_group([state.result() for state in self._whole.states]))
+            self.rows.append(encode_row([state.result() for state in self._whole.states]))
             if len(self.rows[0]) >= self._bytes_left and not self._pages_end():
                 raise self._too_large()
         elif self._group is not None:
@@ -530,7 +499,7 @@ class Read:
                 self._more_pages()
         elif prefix < 0:
             assert command.groups is not None
-            self.rows.append(encode_group([new_state().result() for new_state in command.groups]))
+            self.rows.append(encode_row([new_state().result() for new_state in command.groups]))
         self._sort_out(command.limit)
         return None
 
@@ -540,7 +509,7 @@ class Read:
             assert command.groups is not None
             group = self._group = [new_state() for new_state in command.groups]
             if command.sort is not None:
-                self._sorted.append((command.sort.of(row), b""))
+                self._sorted.append((command.sort(row), b""))
         for state in group:
             state.add(row)
 
@@ -548,7 +517,7 @@ class Read:
         group = self._group
         assert group is not None
         assert self._last is not None
-        encoded = encode_group([state.result() for state in group])
+        encoded = encode_row([state.result() for state in group])
         self._group = None
         if command.sort is not None:
             self._sorted[-1] = (self._sorted[-1][0], encoded)
