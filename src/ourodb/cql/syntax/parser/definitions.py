@@ -43,20 +43,13 @@ def definition(c: Cursor) -> ast.Statement:
     return reader(c)
 
 
-def _create_keyspace(c: Cursor) -> ast.CreateKeyspace:
-    absent = if_not_exists(c)
+def _keyspace(c: Cursor) -> ast.CreateKeyspace | ast.AlterKeyspace:
+    creates = c.tags[c.at - 2] == "K_CREATE"
+    conditional = if_not_exists(c) if creates else if_exists(c)
     keyspace = keyspace_name(c)
     c.expect("K_WITH")
     read, sharding = keyspace_properties(c)
-    return ast.CreateKeyspace(keyspace, read, absent, sharding)
-
-
-def _alter_keyspace(c: Cursor) -> ast.AlterKeyspace:
-    exists = if_exists(c)
-    keyspace = keyspace_name(c)
-    c.expect("K_WITH")
-    read, sharding = keyspace_properties(c)
-    return ast.AlterKeyspace(keyspace, read, exists, sharding)
+    return (ast.CreateKeyspace if creates else ast.AlterKeyspace)(keyspace, read, conditional, sharding)
 
 
 def _create_table(c: Cursor) -> ast.CreateTable | ast.CreateTableLike:
@@ -117,7 +110,7 @@ def _table_alteration(c: Cursor) -> ast.TableAlteration:
     if c.accept("K_DROP"):
         if c.tags[c.at] == "K_COMPACT" and c.tags[c.at + 1] == "K_STORAGE":
             c.at += 2
-            return ast.DropCompactStorage()
+            return ast.Unsupported.DROP_COMPACT_STORAGE
         return _drop_columns(c)
     if c.accept("K_RENAME"):
         exists = if_exists(c)
@@ -127,21 +120,22 @@ def _table_alteration(c: Cursor) -> ast.TableAlteration:
     raise c.no_viable()
 
 
-def _alter_column(c: Cursor) -> ast.TableAlteration:
+def _alter_column(c: Cursor) -> ast.Unsupported:
     exists = if_exists(c)
-    altered = column(c)
+    column(c)
     if not exists and c.accept("K_TYPE"):
-        return ast.AlterColumnType(altered, type_name(c))
+        type_name(c)
+        return ast.Unsupported.TYPE
     if c.accept("K_DROP"):
         if c.accept("K_CHECK"):
-            return ast.AlterColumnConstraints(altered, False, exists)
+            return ast.Unsupported.CHECK
         c.expect("K_MASKED")
-        return ast.AlterColumnMask(altered, False, exists)
+        return ast.Unsupported.DROP_MASKED
     if _mask(c):
-        return ast.AlterColumnMask(altered, True, exists)
+        return ast.Unsupported.MASKED
     if not _constraints(c):
         raise c.no_viable()
-    return ast.AlterColumnConstraints(altered, True, exists)
+    return ast.Unsupported.CHECK
 
 
 def _added_column(c: Cursor) -> ast.ColumnDefinition:
@@ -187,9 +181,10 @@ def _alter_type(c: Cursor) -> ast.AlterType:
 
 def _type_alteration(c: Cursor) -> ast.TypeAlteration:
     if c.accept("K_ALTER"):
-        field = name(c)
+        name(c)
         c.expect("K_TYPE")
-        return ast.AlterFieldType(field, type_name(c))
+        type_name(c)
+        return ast.Unsupported.TYPE
     if c.accept("K_ADD"):
         absent = if_not_exists(c)
         return ast.AddField(*name_and_type(c), absent)
@@ -212,7 +207,7 @@ def _drop(
 
 
 _CREATE: dict[str, Callable[[Cursor], ast.Statement]] = {
-    "K_KEYSPACE": _create_keyspace,
+    "K_KEYSPACE": _keyspace,
     "K_COLUMNFAMILY": _create_table,
     "K_TYPE": _create_type,
     "K_INDEX": dependents.create_index,
@@ -227,7 +222,7 @@ _CREATE: dict[str, Callable[[Cursor], ast.Statement]] = {
 }
 
 _ALTER: dict[str, Callable[[Cursor], ast.Statement]] = {
-    "K_KEYSPACE": _alter_keyspace,
+    "K_KEYSPACE": _keyspace,
     "K_COLUMNFAMILY": _alter_table,
     "K_TYPE": _alter_type,
     "K_MATERIALIZED": dependents.alter_view,
@@ -242,8 +237,8 @@ _DROP: dict[str, Callable[[Cursor], ast.Statement]] = {
     "K_INDEX": _drop(ast.DropIndex, lambda c: qualified_name(c, "index")),
     "K_MATERIALIZED": dependents.drop_view,
     "K_TRIGGER": dependents.drop_trigger,
-    "K_FUNCTION": functions.drop_function,
-    "K_AGGREGATE": functions.drop_aggregate,
+    "K_FUNCTION": functions.drop,
+    "K_AGGREGATE": functions.drop,
     "K_ROLE": _drop(ast.DropRole, role_name),
     "K_USER": _drop(ast.DropRole, access.user_name),
     "K_IDENTITY": _drop(ast.DropIdentity, access.identity),
