@@ -191,5 +191,5 @@ def _run(server: Server, options: Options, phase: Phase, is_whole: bool = True) 
         raise BenchError(f"{result.missing:,} reads found fewer rows than were written")
     latencies = Histogram()
     for histogram in result.latencies.values():
-        latencies.add(histogram.sparse())
+        latencies.add(histogram)
     return Turn(result.scanned or result.operations, result.elapsed_s, theirs_s, ours_s, latencies, errors)

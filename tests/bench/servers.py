@@ -62,8 +62,8 @@ class Sums:
     def histogram(self) -> Histogram:
         merged = Histogram()
         for interval in self.intervals:
-            for sparse in interval.latencies.values():
-                merged.add(sparse)
+            for histogram in interval.latencies.values():
+                merged.add(histogram)
         return merged
 
     def errors(self) -> dict[str, int]:

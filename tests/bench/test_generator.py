@@ -79,9 +79,9 @@ def test_a_stall_at_a_fixed_rate_counts_for_all_that_was_due_in_it() -> None:
     histogram = sums.histogram()
     assert histogram.total == 500
     waited = sum(
-        sum(count for bucket, count in sparse[0].items() if bounds_of(bucket)[1] > 40 * MILLISECOND)
+        sum(count for bucket, count in one.counts.items() if bounds_of(bucket)[1] > 40 * MILLISECOND)
         for interval in sums.intervals
-        for sparse in interval.latencies.values()
+        for one in interval.latencies.values()
     )
     # Those due more than 40 ms before the end of the stall; from when they were sent, it would be two.
     assert waited >= 350

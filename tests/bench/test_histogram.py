@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ourodb.bench.histogram import BUCKETS, VALUE_MAX, Histogram, bounds_of, bucket_of
+from ourodb.bench.histogram import VALUE_MAX, Histogram, bounds_of, bucket_of
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +29,7 @@ def of(values: list[int]) -> Histogram:
 
 def test_buckets_follow_each_other_without_gap_or_overlap() -> None:
     end = -1
-    for bucket in range(BUCKETS):
+    for bucket in range(bucket_of(VALUE_MAX) + 1):
         least, greatest = bounds_of(bucket)
         assert least == end + 1
         assert bucket_of(least) == bucket_of(greatest) == bucket
@@ -67,10 +67,8 @@ def test_what_processes_counted_apart_adds_up() -> None:
         apart[number % 2].record(value)
     merged = Histogram()
     for histogram in apart:
-        merged.add(histogram.take())
-        assert (histogram.total, histogram.greatest, histogram.sparse()) == (0, 0, ({}, 0))
-    assert merged.sparse() == together.sparse()
-    assert merged.total == together.total
+        merged.add(histogram)
+    assert merged == together
 
 
 def test_values_out_of_range_are_counted_at_the_bounds() -> None:
@@ -98,7 +96,7 @@ def test_correction_adds_what_a_closed_loop_left_out(interval: int, values: list
         while omitted >= interval:
             expected.append(omitted)
             omitted -= interval
-    assert corrected.sparse() == of(expected).sparse()
+    assert corrected == of(expected)
 
 
 def test_a_stall_shows_after_the_correction() -> None:

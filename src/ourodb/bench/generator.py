@@ -21,14 +21,15 @@ import select
 import ssl
 import sys
 import time
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
 from ourodb.bench.client import RECEIVE_BYTES, Client, connect
 from ourodb.bench.following import STARTUP, Ways, ring_of
-from ourodb.bench.histogram import Histogram, Sparse
+from ourodb.bench.histogram import Histogram
 from ourodb.bench.options import BenchError, Options
 from ourodb.bench.partitions import Scans, batch_body
 from ourodb.bench.workload import BATCH, INSERT, KIND_NAMES, PAGE, READ, SLICE, Operation, Source, Statements
@@ -87,11 +88,11 @@ class Phase(NamedTuple):
     rate: float = 0.0
 
 
-class Interval(NamedTuple):
-    """One process's counts for one second of a phase.
+@dataclass(kw_only=True)
+class Counts:
+    """What the responses of some processes during some time add up to.
 
     Attributes:
-        second: from 0. Responses after the end of the phase count in the last second.
         latencies: by kind of operation.
         errors: by name.
         missing: rows that reads didn't find.
@@ -100,14 +101,32 @@ class Interval(NamedTuple):
         scanned: rows in the pages of scans.
     """
 
-    phase: str
+    latencies: defaultdict[int, Histogram] = field(default_factory=lambda: defaultdict(Histogram))
+    errors: Counter[str] = field(default_factory=Counter)
+    missing: int = 0
+    verified: int = 0
+    examples: list[str] = field(default_factory=list)
+    scanned: int = 0
+
+    @property
+    def operations(self) -> int:
+        return sum(histogram.total for histogram in self.latencies.values())
+
+    def merge(self, other: Counts) -> None:
+        for kind, histogram in other.latencies.items():
+            self.latencies[kind].add(histogram)
+        self.errors.update(other.errors)
+        self.missing += other.missing
+        self.verified += other.verified
+        self.examples += other.examples[: EXAMPLES_MAX - len(self.examples)]
+        self.scanned += other.scanned
+
+
+@dataclass
+class Interval(Counts):
+    """One process's counts for one second of a phase, from 0. Responses after the end count in the last second."""
+
     second: int
-    latencies: dict[int, Sparse]
-    errors: dict[str, int]
-    missing: int
-    verified: int
-    examples: list[str]
-    scanned: int
 
 
 class Channel:
@@ -268,12 +287,8 @@ class Generator:
         if interrupt >= 0:
             self._poll.register(interrupt, select.EPOLLIN)
         self._ways = Ways(self._channels, ring) if options.is_routed else None
-        self._histograms = [Histogram() for _ in KIND_NAMES]
-        self._errors: Counter[str] = Counter()
         self._latencies: list[list[int]] = [[] for _ in KIND_NAMES]
         self._unrecorded = 0
-        self._missing = self._verified = self._scanned = 0
-        self._examples: list[str] = []
         opened = (PAGE, READ, SLICE) if options.verify else (PAGE,)
         self._plain_bytes_min = [
             sys.maxsize if kind in opened else self.workload.answer_bytes_min(kind)
@@ -332,7 +347,7 @@ class Generator:
         self._backlog = 0
         self._in_flight = 0
         self._exhausted = False
-        self._second = 0
+        self._interval = Interval(0)
         self._last_answer = phase.start_ns
         self.failure = ""
 
@@ -341,8 +356,9 @@ class Generator:
             time.sleep(left / SECOND_NS)
 
     def _record(self) -> None:
-        for histogram, latencies in zip(self._histograms, self._latencies, strict=True):
+        for kind, latencies in enumerate(self._latencies):
             if latencies:
+                histogram = self._interval.latencies[kind]
                 for latency, count in Counter(latencies).items():
                     histogram.record(latency, count)
                 latencies.clear()
@@ -350,32 +366,15 @@ class Generator:
 
     def _send_report(self) -> None:
         self._record()
-        latencies = {
-            kind: histogram.take() for kind, histogram in enumerate(self._histograms) if histogram.total
-        }
-        self._report(
-            Interval(
-                self._phase.name,
-                self._second,
-                latencies,
-                dict(self._errors),
-                self._missing,
-                self._verified,
-                self._examples,
-                self._scanned,
-            )
-        )
-        self._examples = []
-        self._errors.clear()
-        self._missing = self._verified = self._scanned = 0
-        self._second += 1
+        self._report(self._interval)
+        self._interval = Interval(self._interval.second + 1)
 
     def _count_open(self) -> None:
         """Count as errors the unanswered requests, and those that were due but never sent."""
-        self._errors["NoAnswer"] += self._in_flight
+        self._interval.errors["NoAnswer"] += self._in_flight
         if not self.stopped:
-            self._errors["NotSent"] += self._backlog
-        self._errors += Counter()  # leaves out those that are 0
+            self._interval.errors["NotSent"] += self._backlog
+        self._interval.errors += Counter()  # leaves out those that are 0
 
     @property
     def _slots(self) -> int:
@@ -468,7 +467,7 @@ class Generator:
         if self._ways is not None:
             self._ways.lose(channel)
         self._in_flight -= open_count
-        self._errors["ConnectionLost"] += open_count
+        self._interval.errors["ConnectionLost"] += open_count
         channel.client.close()
 
     # Answers
@@ -534,12 +533,12 @@ class Generator:
         if kind == PAGE:
             assert isinstance(self.workload, Scans)
             rows, missing = self.workload.turn_page(key, flags, body)
-            self._scanned += rows
-            self._missing += missing
+            self._interval.scanned += rows
+            self._interval.missing += missing
         elif self._options.verify and kind in (READ, SLICE):
             self._verify(channel, slot, flags, body)
         elif len(body) < self._plain_bytes_min[kind]:
-            self._missing += 1
+            self._interval.missing += 1
 
     def _take_other(self, channel: Channel, slot: int, opcode: int, flags: int, body: bytes) -> bool:
         """Handle an error or the response to PREPARE. Return whether the slot's request is finished."""
@@ -556,7 +555,7 @@ class Generator:
             channel.wire.send(slot, PREPARE, encode_prepare(version, channel.prepared[kind]))
             return False
         name = type(message).__name__ if isinstance(message, RequestError) else f"Opcode{opcode:02X}"
-        self._errors[name] += 1
+        self._interval.errors[name] += 1
         return True
 
     def _verify(self, channel: Channel, slot: int, flags: int, body: bytes) -> None:
@@ -565,10 +564,10 @@ class Generator:
             raise BenchError("the server answered a SELECT with a result that isn't rows")
         kind, key, _ = channel.operations[slot]
         missing, wrong = self.workload.judge(kind, key, message.rows)
-        self._verified += 1
-        self._missing += missing
+        self._interval.verified += 1
+        self._interval.missing += missing
         for name, count in (("MissingRow", missing), ("WrongRow", wrong)):
             if count:
-                self._errors[name] += count
-                if len(self._examples) < EXAMPLES_MAX:
-                    self._examples.append(f"{name}: {self.workload.found_rows(key, message.rows)}")
+                self._interval.errors[name] += count
+                if len(self._interval.examples) < EXAMPLES_MAX:
+                    self._interval.examples.append(f"{name}: {self.workload.found_rows(key, message.rows)}")

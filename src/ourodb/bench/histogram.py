@@ -1,4 +1,4 @@
-"""A latency histogram with logarithmic buckets: any number of values in a fixed number of counters.
+"""A latency histogram with logarithmic buckets: any number of values in a bounded number of counters.
 
 A bucket's width is 1/128 of its values (2**7 buckets for each doubling), so every percentile is accurate to 0.8 %, from
 a nanosecond to over an hour. Histograms can be added: each process keeps its own, and the parent merges them.
@@ -8,16 +8,14 @@ Source: Gil Tene's HdrHistogram; the correction is its ``copyCorrectedForCoordin
 
 from __future__ import annotations
 
+from collections import defaultdict
+from dataclasses import dataclass, field
 from typing import Final
 
 _BITS: Final = 7
 _EXACT: Final = 1 << _BITS + 1
 VALUE_MAX: Final = (1 << 42) - 1
 """The largest value that the buckets resolve, in nanoseconds: 73 minutes."""
-BUCKETS: Final = ((42 - _BITS - 1) << _BITS) + _EXACT
-
-Sparse = tuple[dict[int, int], int]
-"""A histogram as sent between processes: (counts of the non-empty buckets, greatest value)."""
 
 
 def bucket_of(value: int) -> int:
@@ -35,20 +33,19 @@ def bounds_of(bucket: int) -> tuple[int, int]:
     return least, least + (1 << shift) - 1
 
 
+@dataclass(slots=True)
 class Histogram:
     """Counts of values, in nanoseconds.
 
     Attributes:
+        counts: of the buckets that have values.
         total: number of values.
         greatest: the greatest of them, exactly.
     """
 
-    __slots__ = ("_counts", "greatest", "total")
-
-    def __init__(self) -> None:
-        self._counts = [0] * BUCKETS
-        self.greatest = 0
-        self.total = 0
+    counts: defaultdict[int, int] = field(default_factory=lambda: defaultdict(int))
+    total: int = 0
+    greatest: int = 0
 
     def record(self, value: int, count: int = 1) -> None:
         """Count a value so many times, clamped to the histogram's range."""
@@ -59,34 +56,21 @@ class Histogram:
         elif value < 0:
             value = 0
         shift = value.bit_length() - _BITS - 1
-        self._counts[value if shift <= 0 else (shift << _BITS) + (value >> shift)] += count
+        self.counts[value if shift <= 0 else (shift << _BITS) + (value >> shift)] += count
         self.total += count
 
-    def sparse(self) -> Sparse:
-        """Return the counts in sparse form."""
-        return {bucket: count for bucket, count in enumerate(self._counts) if count}, self.greatest
-
-    def take(self) -> Sparse:
-        """Return the counts in sparse form, and reset the histogram."""
-        taken = self.sparse()
-        for bucket in taken[0]:
-            self._counts[bucket] = 0
-        self.greatest = self.total = 0
-        return taken
-
-    def add(self, sparse: Sparse) -> None:
+    def add(self, other: Histogram) -> None:
         """Add the counts of another histogram."""
-        counts, greatest = sparse
-        for bucket, count in counts.items():
-            self._counts[bucket] += count
-            self.total += count
-        self.greatest = max(self.greatest, greatest)
+        for bucket, count in other.counts.items():
+            self.counts[bucket] += count
+        self.total += other.total
+        self.greatest = max(self.greatest, other.greatest)
 
     def percentile(self, percent: float) -> int:
         """The least value that ``percent`` of all values don't exceed, rounded up to its bucket's end; 0 when empty."""
         rank = max(-int(-percent * self.total // 100), 1)
         seen = 0
-        for bucket, count in enumerate(self._counts):
+        for bucket, count in sorted(self.counts.items()):
             seen += count
             if seen >= rank:
                 return min(bounds_of(bucket)[1], self.greatest)
@@ -94,7 +78,7 @@ class Histogram:
 
     def mean(self) -> float:
         """Arithmetic mean, to the buckets' precision; 0 when empty."""
-        total = sum(count * sum(bounds_of(bucket)) / 2 for bucket, count in enumerate(self._counts) if count)
+        total = sum(count * sum(bounds_of(bucket)) / 2 for bucket, count in sorted(self.counts.items()))
         return total / self.total if self.total else 0.0
 
     def corrected(self, interval: int) -> Histogram:
@@ -104,12 +88,12 @@ class Histogram:
             interval: nanoseconds between two requests of a stream when nothing stalls.
         """
         result = Histogram()
-        result.add(self.sparse())
+        result.add(self)
         if interval <= 0:
             return result
-        for bucket, count in enumerate(self._counts):
+        for bucket, count in self.counts.items():
             value = min(bounds_of(bucket)[1], self.greatest)
-            if count and value >= 2 * interval:
+            if value >= 2 * interval:
                 result._add_omitted(value, interval, count)
         return result
 
@@ -121,6 +105,6 @@ class Histogram:
             bucket = bucket_of(min(value - step * interval, VALUE_MAX))
             last = min((value - bounds_of(bucket)[0]) // interval, steps_max)
             last = max(last, step)
-            self._counts[bucket] += count * (last - step + 1)
+            self.counts[bucket] += count * (last - step + 1)
             self.total += count * (last - step + 1)
             step = last + 1

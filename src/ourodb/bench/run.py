@@ -12,10 +12,9 @@ import os
 import platform
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from pathlib import Path
@@ -23,8 +22,7 @@ from typing import Final
 
 from ourodb.bench.client import connect
 from ourodb.bench.following import hosts_of
-from ourodb.bench.generator import EXAMPLES_MAX, SECOND_NS, Interval, Phase
-from ourodb.bench.histogram import Histogram
+from ourodb.bench.generator import SECOND_NS, Counts, Interval, Phase
 from ourodb.bench.options import BenchError, Options
 from ourodb.bench.worker import MEASURE, PRELOAD, WARM_UP, Failed, Ready, work
 from ourodb.bench.workloads import statements_of
@@ -35,43 +33,28 @@ _HEAD_START_NS: Final = 50_000_000
 _CONNECT_SECONDS_MAX: Final = 60.0
 
 
-class Second:
-    """The merged counts for one second, of the processes that have reported it so far."""
+@dataclass
+class Second(Counts):
+    """The merged counts for one second, of the ``told`` processes that have reported it so far."""
 
-    __slots__ = ("errors", "latencies", "told")
-
-    def __init__(self) -> None:
-        self.latencies: dict[int, Histogram] = {}
-        self.errors: Counter[str] = Counter()
-        self.told = 0
-
-    @property
-    def operations(self) -> int:
-        return sum(histogram.total for histogram in self.latencies.values())
+    told: int = 0
 
 
-class PhaseResult:
+class PhaseResult(Counts):
     """The merged results of one phase.
 
     Attributes:
-        latencies: by kind of operation.
         seconds: by number. Responses after the end count in the last one.
         started_ns, ended_ns: the phase's start, and the time of its last response.
-        scanned: rows in the pages of scans.
         cpu_s: processor time of all processes.
         failures: the distinct reasons why processes ended early.
     """
 
     def __init__(self, name: str, started_ns: int) -> None:
+        super().__init__()
         self.name = name
         self.started_ns = started_ns
         self.ended_ns = started_ns
-        self.latencies: dict[int, Histogram] = {}
-        self.errors: Counter[str] = Counter()
-        self.missing = 0
-        self.verified = 0
-        self.scanned = 0
-        self.examples: list[str] = []
         self.cpu_s = 0.0
         self.seconds: dict[int, Second] = {}
         self.failures: dict[str, None] = {}
@@ -81,10 +64,6 @@ class PhaseResult:
         return (self.ended_ns - self.started_ns) / SECOND_NS
 
     @property
-    def operations(self) -> int:
-        return sum(histogram.total for histogram in self.latencies.values())
-
-    @property
     def throughput(self) -> float:
         return self.operations / self.elapsed_s if self.elapsed_s else 0.0
 
@@ -92,15 +71,8 @@ class PhaseResult:
         """Merge one process's report, and return the second that it covers."""
         second = self.seconds.setdefault(interval.second, Second())
         second.told += 1
-        for kind, sparse in interval.latencies.items():
-            self.latencies.setdefault(kind, Histogram()).add(sparse)
-            second.latencies.setdefault(kind, Histogram()).add(sparse)
-        second.errors.update(interval.errors)
-        self.errors.update(interval.errors)
-        self.missing += interval.missing
-        self.verified += interval.verified
-        self.scanned += interval.scanned
-        self.examples += interval.examples[: EXAMPLES_MAX - len(self.examples)]
+        second.merge(interval)
+        self.merge(interval)
         return second
 
 

@@ -114,7 +114,7 @@ class _Live:
         task = progress.tasks[self._tasks[phase.name]]
         merged = Histogram()
         for histogram in second.latencies.values():
-            merged.add(histogram.sparse())
+            merged.add(histogram)
         figures = f"{second.operations:>9,} op/s   p99 {milliseconds(merged.percentile(99) / 1000):>9}"
         if phase.errors:
             figures += f"   [red]{sum(phase.errors.values()):,} errors[/]"
