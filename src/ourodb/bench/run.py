@@ -24,7 +24,7 @@ from ourodb.bench.client import connect
 from ourodb.bench.following import hosts_of
 from ourodb.bench.generator import SECOND_NS, Counts, Interval, Phase
 from ourodb.bench.options import BenchError, Options
-from ourodb.bench.worker import MEASURE, PRELOAD, WARM_UP, Failed, Ready, work
+from ourodb.bench.worker import MEASURE, PRELOAD, WARM_UP, Ready, work
 from ourodb.bench.workloads import statements_of
 from ourodb.errors import RequestError
 from ourodb.machine import memory_bytes
@@ -261,8 +261,8 @@ class Crew:
                     message = pipe.recv()
                 except (EOFError, OSError):
                     raise BenchError("a client process died") from None
-                if isinstance(message, Failed):
-                    raise BenchError(message.reason)
+                if isinstance(message, BenchError):
+                    raise message
                 if take(message):
                     waiting.remove(pipe)
 

@@ -2,7 +2,7 @@
 
 The parent sends each ``Phase`` after the previous one has ended, and None to make the process exit (which first ends a
 running phase). The process sends ``Ready`` once it is connected and after each phase, an ``Interval`` for each second,
-or ``Failed``.
+or the ``BenchError`` that ends it.
 """
 
 from __future__ import annotations
@@ -37,12 +37,6 @@ class Ready(NamedTuple):
     failure: str
 
 
-class Failed(NamedTuple):
-    """Reports that the process has exited with an error."""
-
-    reason: str
-
-
 def work(options: Options, process: int, pipe: Connection) -> None:
     """Run a load-generating process until the parent ends it."""
     # Ctrl-C reaches all processes of the terminal; the parent decides.
@@ -50,7 +44,7 @@ def work(options: Options, process: int, pipe: Connection) -> None:
     try:
         _serve(options, process, pipe)
     except (BenchError, RequestError) as error:
-        pipe.send(Failed(str(error)))
+        pipe.send(BenchError(str(error)))
     except (EOFError, BrokenPipeError):
         os._exit(1)  # the parent is gone
 
