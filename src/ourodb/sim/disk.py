@@ -206,12 +206,8 @@ class Disk:
 class Owner(Protocol):
     """The process that opened a store."""
 
-    def post(self, kind: int, action: Callable[[Any], None], argument: Any, data: bytes = b"") -> None:
-        """Run ``action(argument)`` in a pass of the process, if it is still alive."""
-        ...
-
     def take(self, kind: int, action: Callable[[Any], None], argument: Any, data: bytes = b"") -> None:
-        """Like ``post``, but an idle process starts the pass at once."""
+        """Run ``action(argument)`` in a pass of the process, if it is still alive."""
         ...
 
 

@@ -51,13 +51,12 @@ Segment = tuple[int, list[bytes], int]
 """(number, messages, bytes)"""
 
 
-class Process(Protocol):
+class Process(Scheduler, Protocol):
     """What links ask of the processes at their ends; see ``machine.Process``."""
 
     index: int
     address: Address
     program: Program
-    scheduler: Scheduler
     transport: SimTransport
     is_alive: bool
     is_settling: bool
@@ -88,8 +87,8 @@ class Call:
         target = network.machines.get(lane.link.address)
         if target is not None:
             network.loop.after(network.delay_ns(process.index, target.index), self._knock, target)
-        process.scheduler.after(PEER_CONNECT_MS_MAX, self._on_no_answer)
-        process.scheduler.after(PEER_HANDSHAKE_MS_MAX, self._fail)
+        process.after(PEER_CONNECT_MS_MAX, self._on_no_answer)
+        process.after(PEER_HANDSHAKE_MS_MAX, self._fail)
 
     def _knock(self, target: Host) -> None:
         """Handle the connection request at the peer's machine."""
@@ -380,7 +379,7 @@ class SimLink:
 
     def _try_again(self, delay_ms: int) -> None:
         if self._timer is None and not self.is_forgotten:
-            self._timer = self._process.scheduler.after(delay_ms, self._retry)
+            self._timer = self._process.after(delay_ms, self._retry)
 
     def _retry(self) -> None:
         """Connect all wanted lanes if one is connected already; otherwise only the first, as a probe."""

@@ -24,11 +24,12 @@ lanes of its output (``die_after``). Its timers, callbacks and unsettled writes 
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import call
 from typing import Any, Final, Protocol
 
 from ourodb import limits
 from ourodb.errors import OuroError
-from ourodb.ports import Address, Ports, Scheduler
+from ourodb.ports import Address, Ports
 from ourodb.sim.chance import Chance
 from ourodb.sim.clock import SimClock
 from ourodb.sim.disk import Disk, SimStore
@@ -348,36 +349,14 @@ def _run_timer(timer: SimTimer) -> None:
         callback()
 
 
-def _run_soon(callback: Callable[[], None]) -> None:
-    callback()
-
-
-class SimScheduler:
-    """Implements ``ports.Scheduler``. Its timers drift with the machine's clock."""
-
-    __slots__ = ("_process",)
-
-    def __init__(self, process: Process) -> None:
-        self._process = process
-
-    def soon(self, callback: Callable[[], None]) -> None:
-        self._process.post(Kind.SOON, _run_soon, callback)
-
-    def after(self, delay_ms: int, callback: Callable[[], None]) -> SimTimer:
-        process = self._process
-        timer = SimTimer(process, callback)
-        process.world.loop.after(process.machine.clock.real_ns(delay_ms * MS), timer.due)
-        return timer
-
-
 class Process:
-    """One run of a program.
+    """One run of a program. Implements ``ports.Scheduler`` for it; timers drift with the machine's clock.
 
     Attributes:
         machine, index, address: its machine, and that machine's index and address.
         number: counts the machine's processes.
         program: exists from the first pass on.
-        ports, scheduler, store, transport: its ports.
+        ports, store, transport: its ports.
         is_built: ``program`` exists.
         is_alive: it hasn't died.
         is_paused: it runs no passes.
@@ -414,11 +393,10 @@ class Process:
         self.store = SimStore(
             machine.disk, self, world.loop, world.trace, self.index, sync_period_ms=machine.sync_period_ms
         )
-        self.scheduler: Scheduler = SimScheduler(self)
         self.ports = Ports(
             clock=machine.clock,
             random=world.chance.child(f"node {self.index} run {number}"),
-            scheduler=self.scheduler,
+            scheduler=self,
             store=self.store,
             transport=self.transport,
             arm=self.arm,
@@ -463,6 +441,14 @@ class Process:
             self._inbox += [(Kind.RECEIVE, action, message, message) for message in messages]
             self._is_armed = True
             self._wake()
+
+    def soon(self, callback: Callable[[], None]) -> None:
+        self.post(Kind.SOON, call, callback)
+
+    def after(self, delay_ms: int, callback: Callable[[], None]) -> SimTimer:
+        timer = SimTimer(self, callback)
+        self._loop.after(self.machine.clock.real_ns(delay_ms * MS), timer.due)
+        return timer
 
     def arm(self) -> None:
         """Make this pass end with ``Program.settle``."""
