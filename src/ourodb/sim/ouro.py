@@ -9,7 +9,6 @@ inside, with the nodes' own code: all hints must be delivered, replicas must be 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -18,10 +17,9 @@ from ourodb.admin.ranges import lead, split
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.config import Config
 from ourodb.cql.wire.codes import Consistency
-from ourodb.cql.wire.connection import ServerConnection
 from ourodb.errors import InvalidRequest, OuroError, YetToHandOver
 from ourodb.node import Node
-from ourodb.ports import Address, Link, NodeId, Ports
+from ourodb.ports import Address, NodeId, Ports
 from ourodb.replication.consistency import replicas
 from ourodb.replication.entrance import REMOVED
 from ourodb.ring.former_member import HANDED_OVER
@@ -29,7 +27,6 @@ from ourodb.schema.changes import AddColumns, AlterKeyspace, Change, ColumnSpec,
 from ourodb.schema.keyspaces import SIMPLE
 from ourodb.schema.model import GLOBAL, Table
 from ourodb.schema.tombstone_gc import comparable_s
-from ourodb.session.dispatch import ServedSession
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.convergence import check_convergence
 from ourodb.sim.clock import EPOCH_US
@@ -77,7 +74,11 @@ class OuroProgram:
     def __init__(self, machine: Machine, ports: Ports) -> None:
         self._machine = machine
         config = config_of(machine)
-        self.node = Node(config, ports, machine.address, machine.native, SECRET)
+        self.node = node = Node(config, ports, machine.address, machine.native, SECRET)
+        self.start, self.stop, self.settle = node.start, node.stop, node.settle
+        self.receive, self.open_session = node.receive, node.open_session
+        self.peer_connected, self.peer_disconnected = node.peer_connected, node.peer_disconnected
+        self.peer_lane_lost = node.peer_lane_lost
         self.node.on_refused = self._refused
         self.node.range_logs.entries_max = machine.range_entries_max
         # With few clients and one pass for each message, writes would otherwise never be batched.
@@ -92,36 +93,10 @@ class OuroProgram:
     def is_ready(self) -> bool:
         return self.node.is_member
 
-    def start(self) -> None:
-        self.node.start()
-
-    def stop(self) -> None:
-        self.node.stop()
-
-    def settle(self) -> None:
-        self.node.settle()
-
-    def receive(self, link: Link, message: bytes) -> None:
-        self.node.receive(link, message)
-
-    def peer_connected(self, address: Address) -> None:
-        self.node.peer_connected(address)
-
-    def peer_disconnected(self, address: Address, refused: bool) -> None:
-        self.node.peer_disconnected(address, refused)
-
-    def peer_lane_lost(self, address: Address, lane: int) -> None:
-        self.node.peer_lane_lost(address, lane)
-
     def peer_refused(self, reason: str) -> None:
         if REMOVED in reason:
             # The node missed its own removal, so its log doesn't show it.
             self.node.was_removed(reason)
-
-    def open_session(
-        self, connection: ServerConnection, peer: tuple[str, int], wake: Callable[[], None]
-    ) -> ServedSession:
-        return self.node.open_session(connection, peer, wake)
 
     @property
     def epoch(self) -> int:
