@@ -122,8 +122,6 @@ class Network:
     Attributes:
         loop, trace, chance: the world's.
         machines: by address.
-        is_whole: no path is cut, and all machines have power.
-        is_impaired: some path is impaired.
         impaired: packets that an ``Impairment`` has lost or queued.
     """
 
@@ -132,8 +130,6 @@ class Network:
         self.trace = trace
         self.chance = chance
         self.machines: dict[Address, Host] = {}
-        self.is_whole = True
-        self.is_impaired = False
         self.impaired = 0
         self._healed_ns = -1
         """When a path was last healed or mended; -1 if never."""
@@ -166,7 +162,7 @@ class Network:
         delay_ns = latency.base_us * 1000 + ((word & 0xFFFF_FFFF) * (latency.jitter_us * 1000 + 1) >> 32)
         if latency.spike_one_in and (word >> 32) * latency.spike_one_in < 1 << 32:
             delay_ns += self._spike_ns(latency)
-        if self.is_impaired and path in self._impairments:
+        if path in self._impairments:
             delay_ns += self._impaired_ns(path, size)
         return delay_ns
 
@@ -198,7 +194,6 @@ class Network:
     def impair(self, paths: Iterable[Path], impairment: Impairment) -> None:
         """Degrade these paths. Impairments of one path add up."""
         for path in paths:
-            self.is_impaired = True
             self._impairments.setdefault(path, []).append(impairment)
             self.trace.note(self.loop.now_ns, WORLD, Kind.IMPAIRED, repr((path, impairment)).encode())
 
@@ -210,7 +205,6 @@ class Network:
             self._healed_ns = self.loop.now_ns
             if not left:
                 del self._impairments[path]
-                self.is_impaired = bool(self._impairments)
                 self._clogged_until_ns.pop(path, None)
                 for connection in list(self._connections.get(path, ())):
                     connection.on_mended()
@@ -221,6 +215,10 @@ class Network:
         return self.is_open(source, target) and all(
             impairment.is_mild for impairment in self._impairments.get((source, target), ())
         )
+
+    @property
+    def is_impaired(self) -> bool:
+        return bool(self._impairments)
 
     def is_path_impaired(self, source: int, target: int) -> bool:
         return (source, target) in self._impairments
@@ -258,17 +256,12 @@ class Network:
 
     def is_open(self, source: int, target: int) -> bool:
         """Whether the path delivers what is sent now."""
-        if self.is_whole:
-            return True
-        if (source, target) in self._cuts:
-            return False
-        return not self._dark or (source not in self._dark and target not in self._dark)
+        return (source, target) not in self._cuts and source not in self._dark and target not in self._dark
 
     def cut(self, paths: Iterable[Path]) -> None:
         """Drop everything that is sent on these paths."""
         for path in paths:
             self._cuts[path] = self._cuts.get(path, 0) + 1
-            self.is_whole = False
             self._tell_cut(*path)
             self.trace.note(self.loop.now_ns, WORLD, Kind.CUT, repr(path).encode())
 
@@ -280,7 +273,6 @@ class Network:
             if left:
                 self._cuts[path] = left
             self.trace.note(self.loop.now_ns, WORLD, Kind.HEALED, repr(path).encode())
-        self.is_whole = not self._cuts and not self._dark
         self._look_at_troubled()
 
     def was_broken(self, within_ns: int) -> bool:
@@ -292,11 +284,9 @@ class Network:
         """Record that a machine has gained or lost power."""
         if on:
             self._dark.pop(place, None)
-            self.is_whole = not self._cuts and not self._dark
             self._look_at_troubled()
         else:
             self._dark[place] = None
-            self.is_whole = False
             for source, target in list(self._connections):
                 if place in (source, target):
                     self._tell_cut(source, target)

@@ -144,8 +144,6 @@ class Reach:
 
     def _severed(self, core: tuple[int, ...]) -> Iterator[Path]:
         network = self._world.network
-        if network.is_whole and not network.is_impaired:
-            return
         for place in self._world.client_places():
             for index in core:
                 if not (network.is_good(place, index) and network.is_good(index, place)):
