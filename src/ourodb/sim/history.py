@@ -131,6 +131,11 @@ def may_be_seen(write: Operation | None, read: Operation) -> bool:
     )
 
 
+def may_have_missed(operation: Operation, change: Operation) -> bool:
+    """Whether an operation may have used the schema from before an already acknowledged change."""
+    return change.completed_ns <= operation.invoked_ns and operation.epochs[0] < change.epochs[1]
+
+
 def by_key(operations: Iterable[Operation]) -> dict[int, list[Operation]]:
     found: dict[int, list[Operation]] = {}
     for operation in operations:

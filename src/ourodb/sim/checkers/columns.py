@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from ourodb.sim.history import Operation, Outcome
+from ourodb.sim.history import Operation, Outcome, may_have_missed
 
 DROP: Final = "drop"
 SWAP: Final = "swap"
@@ -65,7 +65,7 @@ def _possible(
     number = write.key
     kind = SWAP if name in ("a", "b") else DROP
     relevant = [one for one in changes if one.kind == kind and (kind == SWAP or one.argument == name)]
-    missed = [one for one in relevant if _is_missed(one, write) or _is_missed(one, read)]
+    missed = [one for one in relevant if may_have_missed(write, one) or may_have_missed(read, one)]
     between = [
         one
         for one in relevant
@@ -82,11 +82,6 @@ def _possible(
     if between:
         return (None,)
     return (number, None) if maybe else (number,)
-
-
-def _is_missed(change: Operation, operation: Operation) -> bool:
-    """Whether a read or write may have used the schema from before an already acknowledged change."""
-    return change.completed_ns <= operation.invoked_ns and operation.epochs[0] < change.epochs[1]
 
 
 def _near(changes: Sequence[Operation], read: Operation) -> str:

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ourodb.sim.checkers.linearizability import TooTangled
-from ourodb.sim.history import NEVER, Operation, Outcome, events_of, may_be_seen
+from ourodb.sim.history import NEVER, Operation, Outcome, events_of, may_be_seen, may_have_missed
 
 EXISTS: Final = "exists"
 MISSING: Final = "missing"
@@ -335,7 +335,7 @@ def _check_rows(operations: list[Operation], problems: list[str], stale: list[st
             if write is None or row in read.result or _told_of("table", write) in late:
                 continue
             missed = _missed_problems(read, write, endings)
-            if missed and any(_is_unheard_of(one, write) for one in endings):
+            if missed and any(may_have_missed(write, one) for one in endings):
                 late.add(_told_of("table", write))
                 stale.append(_told_of("table", write))
             else:
@@ -357,11 +357,6 @@ def _ending_between(write: Operation, read: Operation, endings: list[Operation])
         one for one in endings if write.completed_ns < one.invoked_ns and one.completed_ns < read.invoked_ns
     )
     return next(between, None)
-
-
-def _is_unheard_of(ending: Operation, write: Operation) -> bool:
-    """Whether the write's coordinator may have missed a DROP or TRUNCATE that was already acknowledged."""
-    return ending.completed_ns <= write.invoked_ns and write.epochs[0] < ending.epochs[1]
 
 
 def _missed_problems(read: Operation, write: Operation, endings: list[Operation]) -> list[str]:
