@@ -433,11 +433,6 @@ class SimTransport:
         if not self._process.is_settling:
             self._process.arm()
 
-    def take_marked(self) -> list[Lane]:
-        """Return the marked lanes in order, and clear the marks."""
-        marked, self.marked = self.marked, []
-        return marked
-
     def connections(self) -> list[Connection]:
         """Return the outgoing connections that this process believes to be open."""
         lanes = (lane for link in self.links.values() for lane in link.lanes)

@@ -504,7 +504,8 @@ class Process:
 
     def _send(self) -> None:
         """Transmit the output of this pass."""
-        for lane in self.transport.take_marked():
+        marked, self.transport.marked = self.transport.marked, []
+        for lane in marked:
             if self._may_step():
                 lane.flush()
         unanswered, self._unanswered = self._unanswered, {}

@@ -36,7 +36,7 @@ class Invariants:
 
     def __init__(self, converge: Callable[[], Script[list[str]]]) -> None:
         """``converge`` returns the problems of the replicas after healing."""
-        self._converge = converge
+        self.on_healed = converge
         self.books = Books()
         self.has_seen_refusals = False
         self._watched: dict[int, tuple[RaftWatch, RingWatch, Conditions]] = {}
@@ -45,10 +45,6 @@ class Invariants:
         """Start watching a machine's new process, before its node starts."""
         raft = RaftWatch(self.books, machine.name, node.metadata)
         self._watched[machine.index] = raft, RingWatch(machine.name), machine.disk.conditions
-
-    def on_healed(self) -> Script[list[str]]:
-        """Return the problems found after healing and the quiet period."""
-        return self._converge()
 
     def after_step(self, index: int) -> None:
         """Check all invariants on one machine. Raises ``InvariantBroken`` if one is violated."""

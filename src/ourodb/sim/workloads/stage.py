@@ -261,23 +261,21 @@ def insist(
     values: Sequence[bytes | None],
     *,
     number: int = 0,
-    consistency: int = Consistency.QUORUM,
-    is_prepared: bool = True,
     is_answer: Callable[[Reply], bool] = lambda reply: reply.error is None,
+    **options: Any,
 ) -> Script[Reply]:
     """Retry an idempotent statement until it succeeds, and return its reply.
 
     Args:
         is_answer: decides which replies count as success; it may accept some errors.
+        options: for ``Client.execute``.
 
     Raises:
         NeverDone: every attempt failed, although the cluster is healthy.
     """
     client = stage.client(number)
     for _ in range(TRIES_MAX):
-        reply: Reply = yield client.execute(
-            statement, values, consistency=consistency, is_prepared=is_prepared
-        )
+        reply: Reply = yield client.execute(statement, values, **options)
         if is_answer(reply):
             return reply
         yield stage.sleep(0.5)
