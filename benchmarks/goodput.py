@@ -97,7 +97,7 @@ def offer(rate: float, seconds: int, timeout_ms: int) -> dict[str, Any]:
         for histogram in second.latencies.values():
             answered.add(histogram)
     in_time = sum(
-        count for bucket, count in answered.counts.items() if bounds_of(bucket)[1] <= timeout_ms * MS_NS
+        count for bucket, count in enumerate(answered.counts) if bounds_of(bucket)[1] <= timeout_ms * MS_NS
     )
     return {
         "offered": round(rate),

@@ -79,7 +79,7 @@ def test_a_stall_at_a_fixed_rate_counts_for_all_that_was_due_in_it() -> None:
     histogram = sums.histogram()
     assert histogram.total == 500
     waited = sum(
-        sum(count for bucket, count in one.counts.items() if bounds_of(bucket)[1] > 40 * MILLISECOND)
+        sum(count for bucket, count in enumerate(one.counts) if bounds_of(bucket)[1] > 40 * MILLISECOND)
         for interval in sums.intervals
         for one in interval.latencies.values()
     )

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ourodb.bench.histogram import VALUE_MAX, Histogram, bounds_of, bucket_of
+from ourodb.bench.histogram import BUCKETS, VALUE_MAX, Histogram, bounds_of, bucket_of
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +29,7 @@ def of(values: list[int]) -> Histogram:
 
 def test_buckets_follow_each_other_without_gap_or_overlap() -> None:
     end = -1
-    for bucket in range(bucket_of(VALUE_MAX) + 1):
+    for bucket in range(BUCKETS):
         least, greatest = bounds_of(bucket)
         assert least == end + 1
         assert bucket_of(least) == bucket_of(greatest) == bucket

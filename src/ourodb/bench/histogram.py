@@ -1,4 +1,4 @@
-"""A latency histogram with logarithmic buckets: any number of values in a bounded number of counters.
+"""A latency histogram with logarithmic buckets: any number of values in a fixed number of counters.
 
 A bucket's width is 1/128 of its values (2**7 buckets for each doubling), so every percentile is accurate to 0.8 %, from
 a nanosecond to over an hour. Histograms can be added: each process keeps its own, and the parent merges them.
@@ -8,14 +8,15 @@ Source: Gil Tene's HdrHistogram; the correction is its ``copyCorrectedForCoordin
 
 from __future__ import annotations
 
-from collections import defaultdict
 from dataclasses import dataclass, field
+from operator import add
 from typing import Final
 
 _BITS: Final = 7
 _EXACT: Final = 1 << _BITS + 1
 VALUE_MAX: Final = (1 << 42) - 1
 """The largest value that the buckets resolve, in nanoseconds: 73 minutes."""
+BUCKETS: Final = ((42 - _BITS - 1) << _BITS) + _EXACT
 
 
 def bucket_of(value: int) -> int:
@@ -38,12 +39,12 @@ class Histogram:
     """Counts of values, in nanoseconds.
 
     Attributes:
-        counts: of the buckets that have values.
+        counts: by bucket.
         total: number of values.
         greatest: the greatest of them, exactly.
     """
 
-    counts: defaultdict[int, int] = field(default_factory=lambda: defaultdict(int))
+    counts: list[int] = field(default_factory=lambda: [0] * BUCKETS, repr=False)
     total: int = 0
     greatest: int = 0
 
@@ -61,8 +62,7 @@ class Histogram:
 
     def add(self, other: Histogram) -> None:
         """Add the counts of another histogram."""
-        for bucket, count in other.counts.items():
-            self.counts[bucket] += count
+        self.counts = list(map(add, self.counts, other.counts))
         self.total += other.total
         self.greatest = max(self.greatest, other.greatest)
 
@@ -70,7 +70,7 @@ class Histogram:
         """The least value that ``percent`` of all values don't exceed, rounded up to its bucket's end; 0 when empty."""
         rank = max(-int(-percent * self.total // 100), 1)
         seen = 0
-        for bucket, count in sorted(self.counts.items()):
+        for bucket, count in enumerate(self.counts):
             seen += count
             if seen >= rank:
                 return min(bounds_of(bucket)[1], self.greatest)
@@ -78,7 +78,7 @@ class Histogram:
 
     def mean(self) -> float:
         """Arithmetic mean, to the buckets' precision; 0 when empty."""
-        total = sum(count * sum(bounds_of(bucket)) / 2 for bucket, count in sorted(self.counts.items()))
+        total = sum(count * sum(bounds_of(bucket)) / 2 for bucket, count in enumerate(self.counts) if count)
         return total / self.total if self.total else 0.0
 
     def corrected(self, interval: int) -> Histogram:
@@ -91,9 +91,9 @@ class Histogram:
         result.add(self)
         if interval <= 0:
             return result
-        for bucket, count in self.counts.items():
+        for bucket, count in enumerate(self.counts):
             value = min(bounds_of(bucket)[1], self.greatest)
-            if value >= 2 * interval:
+            if count and value >= 2 * interval:
                 result._add_omitted(value, interval, count)
         return result
 
