@@ -6,9 +6,9 @@ import re
 import shutil
 import threading
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from ourodb.bench.options import BenchError
 from ourodb.cql.types import CqlType, ListType, native
 from ourodb.errors import InvalidRequest, Overloaded, RequestError
 from ourodb.sql.answers import cql_type, encode_rows, encoder, outgoing
-from ourodb.sql.arrow import Relation, form_of, has_form
+from ourodb.sql.arrow import Forms, Relation, form_of, has_form
 from ourodb.sql.catalog import Catalog, read_catalog
 from ourodb.sql.cells import STRINGS, Cells
 from ourodb.sql.connections import RingConnections
@@ -29,7 +29,6 @@ from ourodb.sql.messages import Answer, NotUnderstood, Question, too_long
 from ourodb.sql.postgresql import install
 from ourodb.sql.reading import SOURCE, Statement, read
 from ourodb.sql.results import Head, Results, Rows
-from ourodb.sql.rules import Forms
 
 STATEMENTS_MAX: Final = 500
 """Compiled statements that are cached."""
@@ -118,14 +117,9 @@ class Task:
             if self._connection is not None and (self.is_over or self.makes_way):
                 self._connection.interrupt()
 
-    def run(self, connection: Any, sql: str, values: Sequence[Any]) -> None:
-        """Start a query; DuckDB computes its rows as they are fetched. Raises as ``check``, and DuckDB's errors."""
-        self.check()
-        connection.execute(sql, list(values))
-
     @contextmanager
     def interrupting(self, connection: Any) -> Iterator[None]:
-        """Let ``look`` interrupt this connection during the block. Raises as ``run``."""
+        """Let ``look`` interrupt this connection during the block. Raises as ``check``, and DuckDB's errors."""
         self._connection = connection
         try:
             yield
@@ -168,7 +162,7 @@ class Engine:
         self._connections = RingConnections(address, password)
         self._lock = threading.Lock()
         self._catalog: tuple[int, Catalog] = (-1, {})
-        self._statements: OrderedDict[tuple[str, str, int], tuple[Statement, Columns]] = OrderedDict()
+        self._statements = lru_cache(STATEMENTS_MAX)(self._compile)
         self._results = Results(Path(folder, RESULTS) if folder else None, self._fetched_max // RESULTS_PARTS)
         settings = {**_SETTINGS, "memory_limit": f"{memory_mb}MB"}
         if folder:
@@ -289,23 +283,15 @@ class Engine:
     # Statements
 
     def _compiled(self, question: Question) -> tuple[Statement, Columns]:
-        named = question.text, question.keyspace, question.epoch
-        with self._lock:
-            found = self._statements.get(named)
-            if found is not None:
-                self._statements.move_to_end(named)
-                return found
-        catalog = self._known(question.epoch)
+        return self._statements(question.text, question.keyspace, question.epoch)
+
+    def _compile(self, text: str, keyspace: str, epoch: int) -> tuple[Statement, Columns]:
+        catalog = self._known(epoch)
         try:
-            statement = read(question.text, question.keyspace, catalog)
-            columns = _EXPLAINED if statement.explains else self._columns(statement)
+            statement = read(text, keyspace, catalog)
+            return statement, _EXPLAINED if statement.explains else self._columns(statement)
         except RequestError as error:
             raise NotUnderstood(error) from None
-        with self._lock:
-            self._statements[named] = statement, columns
-            if len(self._statements) > STATEMENTS_MAX:
-                self._statements.popitem(last=False)
-        return statement, columns
 
     def _columns(self, statement: Statement) -> Columns:
         """Return the result's columns, found by describing the query over empty tables."""
@@ -356,20 +342,24 @@ def _forms(relations: Sequence[Relation], statement: Statement, bound: Sequence[
 
 
 def _run(
-    task: Task, connection: Any, statement: Statement, columns: Columns, forms: Forms, values: Sequence[Any]
+    task: Task, connection: Any, statement: Statement, columns: Columns, forms: Forms, values: list[Any]
 ) -> None:
-    """Run the query in DuckDB; if its decimals overflow, retry with exact arithmetic. Raises as ``Task.run``."""
+    """Start the query; DuckDB computes its rows as they are fetched. If decimals overflow, retry with exact arithmetic.
 
-    def text(*, is_exact: bool = False) -> str:
-        made = statement.meaning.sql(forms, is_exact=is_exact)
-        return made if statement.explains else outgoing(made, columns)
+    Raises as ``Task.check``, and DuckDB's errors.
+    """
+
+    def start(*, is_exact: bool) -> None:
+        text = statement.meaning.sql(forms, is_exact=is_exact)
+        task.check()
+        connection.execute(text if statement.explains else outgoing(text, columns), values)
 
     try:
-        task.run(connection, text(), values)
+        start(is_exact=False)
     except (duckdb.OutOfRangeException, duckdb.ConversionException) as error:
         if "DECIMAL" not in str(error) and "INT128" not in str(error):
             raise
-        task.run(connection, text(is_exact=True), values)
+        start(is_exact=True)
 
 
 def _in_order(statement: Statement, question: Question) -> Sequence[bytes | None]:
