@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import msgspec
 import pytest
 from tests.cluster.metadata.changes import (
     applied,
@@ -172,7 +173,9 @@ def test_another_copy_is_to_lead() -> None:
     heir = before.nodes[2]
     after = grown(view, LeadRange(1, heir)).ranges
     assert after[1].nodes == (heir, before.nodes[0], before.nodes[1])
-    assert after[1] == replace(before, nodes=after[1].nodes), "its copies take it for another range"
+    assert after[1] == msgspec.structs.replace(before, nodes=after[1].nodes), (
+        "its copies take it for another range"
+    )
     assert {**after, 1: before} == view.ranges
     assert grown(view, LeadRange(1, before.nodes[0])).ranges is view.ranges
     (other,) = view.members.keys() - set(before.nodes)

@@ -5,10 +5,10 @@ If these failed, nodes would fill up unevenly, copies would fail together, or ra
 
 from __future__ import annotations
 
-from dataclasses import replace
 from types import MappingProxyType
 from uuid import UUID
 
+import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -38,7 +38,7 @@ def replicated(copies: int) -> dict[str, Replication]:
 
 def carried_out(ranges: list[Range], changes: list[tuple[int, tuple[NodeId, ...]]]) -> list[Range]:
     by_id = dict(changes)
-    return [replace(one, nodes=by_id.get(one.id, one.nodes)) for one in ranges]
+    return [msgspec.structs.replace(one, nodes=by_id.get(one.id, one.nodes)) for one in ranges]
 
 
 def test_a_node_that_has_come_gets_its_share_and_no_more_moves() -> None:

@@ -22,7 +22,7 @@ from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import JOIN
 from ourodb.cluster.topology.placement import Ring
-from ourodb.cluster.topology.ranges import Range, first_ranges, led_by, spread
+from ourodb.cluster.topology.ranges import Range, first_ranges, spread
 from ourodb.cluster.topology.spreading import plan
 from ourodb.cluster.topology.strategies import parts_of
 from ourodb.errors import InvalidRequest
@@ -98,8 +98,7 @@ def with_leader(view: ClusterView, command: LeadRange) -> ClusterView:
     node = NodeId(command.node)
     if found.nodes[0] == node:
         return view
-    led = replace(found, nodes=led_by(node, found.nodes))
-    return replace(view, ranges=MappingProxyType({**view.ranges, found.id: led}))
+    return replace(view, ranges=MappingProxyType({**view.ranges, found.id: found.with_leader(node)}))
 
 
 def move_of_copy(view: ClusterView, number: int, giver: int, receiver: int) -> PlaceRanges:
@@ -244,7 +243,7 @@ def evenly_led(view: ClusterView) -> ClusterView:
     ranges = [one for one in view.ranges.values() if not one.target_replicas]
     leaders = spread([one.nodes for one in ranges])
     led = {
-        one.id: replace(one, nodes=led_by(leader, one.nodes))
+        one.id: one.with_leader(leader)
         for one, leader in zip(ranges, leaders, strict=True)
         if leader not in (None, one.nodes[0])
     }

@@ -7,7 +7,6 @@ be added with defaults; anything else is a new version.
 from __future__ import annotations
 
 import zlib
-from operator import attrgetter
 from types import MappingProxyType
 from typing import Final
 from uuid import UUID
@@ -42,21 +41,6 @@ class _Move(msgspec.Struct, frozen=True):
     skipped: tuple[NodeId, ...] = ()
 
 
-class _Range(msgspec.Struct, array_like=True, frozen=True):
-    id: int
-    keyspace: str
-    start: bytes
-    end: bytes | None
-    nodes: tuple[NodeId, ...]
-    generation: int
-    target_replicas: tuple[NodeId, ...] = ()
-    incoming: tuple[NodeId, ...] = ()
-    since: int = 0
-    parent: int = 0
-    born: int = 0
-    forced: int = 0
-
-
 class _Access(msgspec.Struct, frozen=True):
     roles: list[Role]
     grants: list[tuple[str, str, tuple[str, ...]]]
@@ -79,14 +63,13 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     suspects: list[tuple[NodeId, tuple[NodeId, ...]]] = []
     is_healing_paused: bool = False
     operations: tuple[Operation, ...] = ()
-    ranges: list[_Range] = []
+    ranges: list[Range] = []
     next_range: int = 1
     knows: int = 0
     access: _Access | None = None
     put_off: tuple[Wish, ...] = ()
 
 
-_fields_of_range = attrgetter(*_Range.__struct_fields__)
 # The hook is for the options of a replication, which are a read-only mapping.
 _encoder = msgspec.msgpack.Encoder(enc_hook=dict, order="deterministic")
 _decoder = msgspec.msgpack.Decoder(_View)
@@ -111,7 +94,7 @@ def encode_view(view: ClusterView) -> bytes:
         suspects=sorted(view.suspects.items()),
         is_healing_paused=view.is_healing_paused,
         operations=view.operations,
-        ranges=[_Range(*_fields_of_range(one)) for one in view.ranges.values()],
+        ranges=list(view.ranges.values()),
         next_range=view.next_range,
         knows=view.feature_level,
         access=_written_access(view.access) if view.access else None,
@@ -204,7 +187,7 @@ def decode_view(encoded: bytes) -> ClusterView:
         suspects=MappingProxyType(dict(read.suspects)),
         is_healing_paused=read.is_healing_paused,
         operations=read.operations,
-        ranges=MappingProxyType({one.id: Range(*msgspec.structs.astuple(one)) for one in read.ranges}),
+        ranges=MappingProxyType({one.id: one for one in read.ranges}),
         next_range=read.next_range,
         feature_level=read.knows,
         access=_read_access(read.access),

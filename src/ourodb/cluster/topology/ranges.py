@@ -13,7 +13,9 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+
+import msgspec
+from msgspec.structs import replace
 
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, ReplicaSet, Ring
@@ -25,9 +27,8 @@ from ourodb.schema.model import Replication
 _BOUND = struct.Struct(">Q")
 
 
-@dataclass(frozen=True, slots=True)
-class Range:
-    """The positions ``[start, end)`` of a keyspace.
+class Range(msgspec.Struct, array_like=True, frozen=True):
+    """The positions ``[start, end)`` of a keyspace. Snapshots store it as it is: the order of the fields never changes.
 
     Attributes:
         id: from 1 up, never reused; also the number of the range's log.
@@ -69,6 +70,10 @@ class Range:
     def final_replicas(self) -> tuple[NodeId, ...]:
         """The replicas once any change in progress is over; the first is the preferred leader."""
         return self.target_replicas or self.nodes
+
+    def with_leader(self, node: NodeId | None) -> Range:
+        """The range with this replica as its preferred leader."""
+        return replace(self, nodes=led_by(node, self.nodes))
 
     def is_left_to(self, node: NodeId) -> bool:
         """Whether it was forced, and this node is its only replica."""
