@@ -71,18 +71,12 @@ class Draws:
 
 @dataclass
 class Disk:
-    """What survives a crash.
-
-    Attributes:
-        drops: what is deleted with a snapshot: all that may be ("keep_from"), all that it stands for ("snapshot"), or
-            "nothing". A driver may do either.
-    """
+    """What survives a crash."""
 
     term: int = 0
     vote: NodeId | None = None
     snapshot: Snapshot | None = None
     entries: dict[int, Entry] = field(default_factory=dict)
-    drops: str = "keep_from"
 
     @classmethod
     def of(cls, stored: Stored) -> Disk:
@@ -112,9 +106,7 @@ class Disk:
             self.entries = {at: entry for at, entry in self.entries.items() if at < effect.truncate_from}
         if effect.snapshot is not None:
             self.snapshot = effect.snapshot
-            if effect.keep_from is not None and self.drops != "nothing":
-                first = effect.keep_from if self.drops == "keep_from" else effect.snapshot.index + 1
-                self.entries = {at: entry for at, entry in self.entries.items() if at >= first}
+            self.entries = {at: entry for at, entry in self.entries.items() if at > effect.snapshot.index}
         for entry in effect.entries:
             assert entry.index == self.last_index + 1, f"entry {entry.index} after {self.last_index}"
             self.entries[entry.index] = entry

@@ -135,14 +135,12 @@ def show_message(message: Message) -> str:
 
 def show_effect(effect: Effect) -> str:
     match effect:
-        case Persist(term, vote, truncate_from, entries, snapshot, keep_from):
+        case Persist(term, vote, truncate_from, entries, snapshot):
             parts = [f"term {term}", f"vote {vote or '-'}"]
             if truncate_from is not None:
                 parts.append(f"truncate from {truncate_from}")
             if snapshot is not None:
                 parts.append(f"snapshot {show_snapshot(snapshot)}")
-            if keep_from is not None:
-                parts.append(f"keep from {keep_from}")
             if entries:
                 parts.append(show_entries(entries))
             return f"persist {', '.join(parts)}"

@@ -49,7 +49,6 @@ class Chaos:
                 may_rest=may_rest,
             )
             machine.syncs_later = machine.overlaps and rng.random() < 0.7
-            machine.disk.drops = rng.choice(["keep_from", "snapshot", "nothing"])
             machine.start(0)
         self.blank = [me for me in ids if me not in voters]
         # Some runs have many faults of one kind, some none: both find what an even mixture hides.
@@ -222,7 +221,7 @@ class Chaos:
         me = self.blank.pop()
         machine = self.group.machines[me]
         disk = source.disk
-        if machine.disk != Disk(drops=machine.disk.drops) or source.index == 0:
+        if machine.disk != Disk() or source.index == 0:
             return
         entries = tuple(entry for index, entry in disk.entries.items() if index <= source.index)
         machine.crash()

@@ -43,15 +43,14 @@ def voters_of(history: list[Entry]) -> tuple[NodeId, ...]:
 
 @st.composite
 def stored(draw: st.DrawFn) -> tuple[list[Entry], Log]:
-    """A history and a log that a driver may have on disk of it: from any snapshot, with any entries before its end."""
+    """A history and a log that a driver may have on disk of it: from any snapshot."""
     history = draw(histories())
     snapshot_index = draw(st.integers(0, len(history)))
     if snapshot_index == 0:
         return history, Log(None, history)
-    first = draw(st.integers(0, snapshot_index))
     term = history[snapshot_index - 1].term
     snapshot = Snapshot(snapshot_index, term, voters_of(history[:snapshot_index]), b"")
-    return history, Log(snapshot, history[first:])
+    return history, Log(snapshot, history[snapshot_index:])
 
 
 def check(log: Log, history: list[Entry], kept_from: int) -> None:

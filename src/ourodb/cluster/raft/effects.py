@@ -31,9 +31,7 @@ class Persist:
         term, vote: replace those on disk.
         truncate_from: first delete all entries on disk from this index on.
         entries: then add these; they continue what is left.
-        snapshot: replaces the one on disk.
-        keep_from: with a snapshot: entries below this index are needed no more. They may be deleted now, later or
-            never; None: there are none.
+        snapshot: replaces the one on disk, and the entries up to its index.
     """
 
     term: int
@@ -41,7 +39,6 @@ class Persist:
     truncate_from: int | None
     entries: tuple[Entry, ...]
     snapshot: Snapshot | None
-    keep_from: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

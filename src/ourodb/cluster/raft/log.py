@@ -30,8 +30,7 @@ class Stored:
 
     Attributes:
         term, vote: of the last ``Persist``; 0 and None for a new machine.
-        entries: none, or gapless from one that the snapshot includes, or from the one after it, to at least the
-            snapshot's.
+        entries: gapless, from the one after the snapshot.
     """
 
     term: int
@@ -72,15 +71,6 @@ class Log:
         if snapshot is not None:
             self._base_index, self._base_term = snapshot.index, snapshot.term
         self._entries: list[Entry] = []
-        if entries and snapshot is not None and entries[0].index <= snapshot.index <= entries[-1].index:
-            assert entries[snapshot.index - entries[0].index].term == snapshot.term
-            # The term of the entry before the first isn't known, unless it is the very first.
-            first = entries[0]
-            if first.index == 1:
-                self._base_index = self._base_term = 0
-            else:
-                self._base_index, self._base_term = first.index, first.term
-                entries = entries[1:]
         self.voters: tuple[NodeId, ...] = ()
         self.voters_index = 0
         self.append(entries)

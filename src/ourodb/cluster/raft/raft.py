@@ -430,8 +430,7 @@ class Raft:
         if index <= self._log.snapshot_index:
             return Output([])
         snapshot = self._log.compact(index, data, trailing_max)
-        keep_from = self._log.base_index + 1
-        return Output([Persist(self.term, self._vote, None, (), snapshot, keep_from)])
+        return Output([Persist(self.term, self._vote, None, (), snapshot)])
 
     # --- elections
 
