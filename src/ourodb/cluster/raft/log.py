@@ -63,13 +63,13 @@ class Log:
         voters_index: of the entry that names them, or of a snapshot that includes it.
     """
 
-    __slots__ = ("_base_index", "_base_term", "_entries", "snapshot", "voters", "voters_index")
+    __slots__ = ("_base_term", "_entries", "base_index", "snapshot", "voters", "voters_index")
 
     def __init__(self, snapshot: Snapshot | None, entries: Sequence[Entry]) -> None:
         self.snapshot = snapshot
-        self._base_index = self._base_term = 0
+        self.base_index = self._base_term = 0
         if snapshot is not None:
-            self._base_index, self._base_term = snapshot.index, snapshot.term
+            self.base_index, self._base_term = snapshot.index, snapshot.term
         self._entries: list[Entry] = []
         self.voters: tuple[NodeId, ...] = ()
         self.voters_index = 0
@@ -77,12 +77,8 @@ class Log:
         self._find_voters()
 
     @property
-    def base_index(self) -> int:
-        return self._base_index
-
-    @property
     def last_index(self) -> int:
-        return self._base_index + len(self._entries)
+        return self.base_index + len(self._entries)
 
     @property
     def last_term(self) -> int:
@@ -94,22 +90,22 @@ class Log:
 
     def term_at(self, index: int) -> int | None:
         """Term of the entry at ``index``; None when it is no longer, or not yet, known."""
-        if index == self._base_index:
+        if index == self.base_index:
             return self._base_term
-        if self._base_index < index <= self.last_index:
-            return self._entries[index - self._base_index - 1].term
+        if self.base_index < index <= self.last_index:
+            return self._entries[index - self.base_index - 1].term
         return None
 
     def between(self, first: int, last: int) -> tuple[Entry, ...]:
         """The entries at [first, last], all of which are kept."""
-        assert self._base_index < first
+        assert self.base_index < first
         assert last <= self.last_index
-        return tuple(self._entries[first - self._base_index - 1 : last - self._base_index])
+        return tuple(self._entries[first - self.base_index - 1 : last - self.base_index])
 
     def batch(self, first: int, room: int) -> tuple[Entry, ...]:
         """Entries from ``first`` on, as many as go into so many bytes, at least one if there is one."""
         last = first - 1
-        for entry in self._entries[first - self._base_index - 1 :]:
+        for entry in self._entries[first - self.base_index - 1 :]:
             room -= len(entry.payload) + ENTRY_BYTES
             if room < 0 and last >= first:
                 break
@@ -118,7 +114,7 @@ class Log:
 
     def bytes_after(self, index: int) -> int:
         """Payloads of the entries after ``index``."""
-        return sum(len(entry.payload) for entry in self._entries[max(0, index - self._base_index) :])
+        return sum(len(entry.payload) for entry in self._entries[max(0, index - self.base_index) :])
 
     def last_at_most(self, index: int, term: int) -> int:
         """The last entry at or before ``index`` whose term is at most ``term``.
@@ -128,7 +124,7 @@ class Log:
         ``base_index`` says: somewhere in what isn't kept. Source: etcd raft, ``findConflictByTerm``.
         """
         index = min(index, self.last_index)
-        while index >= self._base_index:
+        while index >= self.base_index:
             found = self.term_at(index)
             assert found is not None
             if found <= term:
@@ -150,7 +146,7 @@ class Log:
     def truncate_from(self, index: int) -> None:
         """Drop the entries from ``index`` on, and the voters with them."""
         assert self.snapshot_index < index
-        del self._entries[index - self._base_index - 1 :]
+        del self._entries[index - self.base_index - 1 :]
         if index <= self.voters_index:
             self._find_voters()
 
@@ -158,7 +154,7 @@ class Log:
         """Forget all entries: the snapshot stands for them."""
         self._entries.clear()
         self.snapshot = snapshot
-        self._base_index, self._base_term = snapshot.index, snapshot.term
+        self.base_index, self._base_term = snapshot.index, snapshot.term
         self._find_voters()
 
     def snapshot_at(self, index: int, data: bytes) -> Snapshot:
@@ -180,23 +176,23 @@ class Log:
         room = limits.RAFT_TRAILING_BYTES_MAX
         if trailing_max is None:
             trailing_max = limits.RAFT_TRAILING_ENTRIES_MAX
-        while base > self._base_index and kept < trailing_max:
-            room -= len(self._entries[base - self._base_index - 1].payload)
+        while base > self.base_index and kept < trailing_max:
+            room -= len(self._entries[base - self.base_index - 1].payload)
             if room < 0:
                 break
             base -= 1
             kept += 1
         base_term = self.term_at(base)
         assert base_term is not None
-        del self._entries[: base - self._base_index]
-        self._base_index, self._base_term = base, base_term
+        del self._entries[: base - self.base_index]
+        self.base_index, self._base_term = base, base_term
         self.snapshot = snapshot
         return snapshot
 
     def voters_at(self, index: int) -> tuple[tuple[NodeId, ...], int]:
         """The voters as of ``index``, which isn't before the snapshot, and the index of what names them."""
         for at in range(index, self.snapshot_index, -1):
-            entry = self._entries[at - self._base_index - 1]
+            entry = self._entries[at - self.base_index - 1]
             if entry.kind is EntryKind.VOTERS:
                 return decode_voters(entry.payload), at
         return (() if self.snapshot is None else self.snapshot.voters), self.snapshot_index

@@ -74,6 +74,7 @@ class Raft:
         leader: of this term, if known; may be the machine itself. A voter forgets a leader that it hasn't heard for one
             to two election timeouts; a non-voter has no timer and keeps it.
         commit: index of the last entry known to be committed.
+        learners: those named in the last ``teach``.
         may_rest: as the leader, stop heartbeats while the group is idle. An owner that clears this has to ``wake`` a
             machine that rests.
     """
@@ -85,7 +86,6 @@ class Raft:
         "_handlers",
         "_heard_ms",
         "_leadership",
-        "_learners",
         "_log",
         "_me",
         "_overlaps",
@@ -98,6 +98,7 @@ class Raft:
         "_votes",
         "commit",
         "leader",
+        "learners",
         "may_rest",
         "role",
         "term",
@@ -144,7 +145,7 @@ class Raft:
         self._votes: set[NodeId] = set()
         self._leadership: Leadership | None = None
         self._rounds = Rounds()
-        self._learners: tuple[NodeId, ...] = ()
+        self.learners: tuple[NodeId, ...] = ()
         self._election_at_ms: int | None = None
         self._pending = Pending(stored, self._log.last_index)
         self._handlers: dict[type, Callable[[int, NodeId, Any], None]] = {
@@ -172,11 +173,6 @@ class Raft:
     def has_settled_voters(self) -> bool:
         """Whether the newest change of voters is committed."""
         return self._log.voters_index <= self.commit
-
-    @property
-    def learners(self) -> tuple[NodeId, ...]:
-        """The learners named in the last ``teach``."""
-        return self._learners
 
     @property
     def last_index(self) -> int:
@@ -365,7 +361,7 @@ class Raft:
         They replace those of the last call. The log doesn't name learners, since they decide nothing: the owner tells
         each machine that may lead. A learner that becomes a voter may stay in the list.
         """
-        self._learners = learners
+        self.learners = learners
         leadership = self._rouse(now_ms)
         if leadership is not None:
             leadership.teach(now_ms, learners)
@@ -478,7 +474,7 @@ class Raft:
             self._log,
             self._timing,
             self._rounds,
-            self._learners,
+            self.learners,
             now_ms,
             self._send_as_leader,
             overlaps=self._overlaps,
