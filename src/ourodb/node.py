@@ -32,7 +32,7 @@ from ourodb.cluster.gossip.features import NEWEST, RELEASE_2, Features
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.gossip import Output as GossipOutput
 from ourodb.cluster.gossip.skew import Skews
-from ourodb.cluster.gossip.state import ASKS, COPYING, FEATURE_LEVEL, HANDS_OVER, RESTORED
+from ourodb.cluster.gossip.state import ASKS, COPYING, FEATURE_LEVEL, HANDS_OVER, HINTS, RESTORED, VIEWS_BUILT
 from ourodb.cluster.identity import Removed, load_identity, mark_clean_stop, renew_counter_incarnation
 from ourodb.cluster.metadata.commands import NewMember, NodeCopied
 from ourodb.cluster.metadata.metadata import VERBS as METADATA_VERBS
@@ -662,7 +662,9 @@ class Node:
         self.repairs.start(is_restored=self.is_restored)
         moves = self.metadata.moves
         moves.applied_epoch = lambda node: gossip.state_of(node).epoch
-        moves.hints_of = lambda node: self.hints.total if node == me.id else gossip.state_of(node).hints
+        moves.hints_of = lambda node: (
+            self.hints.total if node == me.id else gossip.state_of(node).number(HINTS)
+        )
         moves.hands_over = lambda node: bool(gossip.state_of(node).text(HANDS_OVER))
         self.metadata.placing.all_know = lambda level: not self.features.members_without(level)
         self.metadata.admissions.refusal = self._refusal_of
@@ -836,7 +838,9 @@ class Node:
         for node, member in view.members.items():
             if (member.tokens and member.native[1]) or node == self.peers.me:
                 said = None if self.gossip is None else self.gossip.state_of(node)
-                since, built = (self.generation, 0) if said is None else (said.generation, said.views_built)
+                since, built = (
+                    (self.generation, 0) if said is None else (said.generation, said.number(VIEWS_BUILT))
+                )
                 infos[node] = node_info(view, member, generation=since, views_built=built)
         return infos.pop(self.peers.me), list(infos.values())
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from ourodb.admin.answers import OnAnswer, no_keyspace, no_table
 from ourodb.cluster.gossip.features import RELEASE_3
-from ourodb.cluster.gossip.state import REPAIR, NodeState
+from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
 from ourodb.errors import InvalidRequest
 from ourodb.node import Node
 from ourodb.ports import NodeId
@@ -61,7 +61,7 @@ def repairs_report(node: Node) -> dict[str, Any]:
             "done": told.done if is_known else 0,
             "waiting": told.waiting if is_known else 0,
             "rows_mended": told.mended if is_known else 0,
-            "compared_s": (node.repairs.compared_s if is_me else state.compared_s) or None,
+            "compared_s": (node.repairs.compared_s if is_me else state.number(COMPARED)) or None,
             "missed_s": node.repairs.missed.since(id) or None,
         }
     return {

@@ -12,7 +12,7 @@ from ourodb.admin.answers import no_keyspace, no_table
 from ourodb.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.admin.repair import warnings_of_copies
 from ourodb.admin.vitals import vitals_of
-from ourodb.cluster.gossip.state import COPYING
+from ourodb.cluster.gossip.state import COMPARED, COPYING, HINTS, LOAD_BYTES
 from ourodb.cluster.metadata.moving import awaited_for
 from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.topology.model import Member
@@ -96,8 +96,8 @@ def members_report(node: Node, owned: Mapping[NodeId, float]) -> list[dict[str, 
             load_bytes, epoch = node.load_bytes(), view.epoch
             compared_s, hints_kept = node.repairs.compared_s, node.hints.total
         elif state is not None:
-            load_bytes, epoch = state.load_bytes, state.epoch
-            compared_s, hints_kept = state.compared_s, state.hints
+            load_bytes, epoch = state.number(LOAD_BYTES), state.epoch
+            compared_s, hints_kept = state.number(COMPARED), state.number(HINTS)
         members.append(
             {
                 **_named(member),

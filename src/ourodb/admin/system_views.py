@@ -10,6 +10,7 @@ from typing import Any
 from uuid import UUID
 
 from ourodb.admin.metrics import quantile_ms, sized_tables, tallies_of
+from ourodb.cluster.gossip.state import LOAD_BYTES
 from ourodb.node import Node
 from ourodb.observe.metrics import CONDITIONAL_WRITE, READ, SCAN, SERIAL_READ, WRITE, Tally
 from ourodb.schema.index_classes import IndexKind, kind_of
@@ -95,7 +96,7 @@ class Monitoring:
                 "status": "NORMAL" if member.tokens else "BOOT",
                 "generation": None if state is None else state.generation,
                 "heartbeat": None if state is None else state.beat,
-                "load": None if state is None else str(float(state.load_bytes)),
+                "load": None if state is None else str(float(state.number(LOAD_BYTES))),
             }
 
     def _hints(self) -> Values:

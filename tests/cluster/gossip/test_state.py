@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ourodb.cluster.gossip.state import Delta, NodeState, OversizedState
+from ourodb.cluster.gossip.state import HINTS, LOAD_BYTES, Delta, NodeState, OversizedState
 from ourodb.limits import GOSSIP_FIELDS_MAX, GOSSIP_STATE_BYTES_MAX, GOSSIP_TEXT_LENGTH_MAX
 
 NAMES = ("epoch", "load_bytes", "words", "of_a_later_version")
@@ -101,10 +101,10 @@ def test_small_changes_of_load_are_not_told_and_small_numbers_are_exact() -> Non
     own = NodeState.of_new_process(1)
     assert own.change({"load_bytes": 1_000_000, "hints": 0})
     assert not own.change({"load_bytes": 1_001_000})
-    assert own.load_bytes == 1_000_000
+    assert own.number(LOAD_BYTES) == 1_000_000
     assert own.change({"load_bytes": 1_100_000})
     for before, after in pairwise([0, 1, 2, 1, 0]):
-        assert own.hints == before
+        assert own.number(HINTS) == before
         assert own.change({"hints": after})
     assert not own.change({"hints": 0, "load_bytes": 1_100_000})
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from ourodb.cluster.gossip.gossip import Gossip
+from ourodb.cluster.gossip.state import FEATURE_LEVEL
 from ourodb.cluster.topology.model import Member
 from ourodb.ports import NodeId
 
@@ -54,5 +55,5 @@ class Features:
         return [
             f"{member.peer[0]}:{member.peer[1]}"
             for node, member in self._members().items()
-            if node not in states or states[node].feature_level < level
+            if node not in states or states[node].number(FEATURE_LEVEL) < level
         ]

@@ -33,6 +33,7 @@ from ourodb.limits import (
 EPOCH: Final = "epoch"
 LOAD_BYTES: Final = "load_bytes"
 HINTS: Final = "hints"
+"""The size of its store, and how many hints it holds for other nodes."""
 STOPPING: Final = "stopping"
 REQUESTS: Final = "requests_per_s"
 ANSWER: Final = "answer_us"
@@ -42,6 +43,7 @@ DISK_FREE_BYTES: Final = "disk_free_bytes"
 MEMORY_BYTES: Final = "memory_bytes"
 """Its release, free disk space, and resident memory: for display (``admin.vitals``)."""
 LEADS: Final = "leads"
+"""The term in which it leads the metadata log; 0 when it doesn't."""
 COPYING: Final = "copying"
 """Its streaming progress in a move, as text for display."""
 HANDS_OVER: Final = "hands_over"
@@ -51,7 +53,7 @@ REPAIR: Final = "repair"
 MISSED: Final = "missed"
 """The nodes that missed writes whose hints this node has lost, and since when."""
 COMPARED: Final = "compared_s"
-"""The time up to which all its data has been compared with the other replicas."""
+"""The time up to which all its data has been compared with the other replicas; 0: some of it never was."""
 FEATURE_LEVEL: Final = "knows"
 """Its feature level (``cluster.gossip.features``); release 1 doesn't send it."""
 ASKS: Final = "asks"
@@ -125,57 +127,22 @@ class NodeState:
     @property
     def epoch(self) -> int:
         """The last entry of the metadata log that the node has applied; 0 when not known."""
-        return self._number(EPOCH)
-
-    @property
-    def load_bytes(self) -> int:
-        """The approximate size of its store."""
-        return self._number(LOAD_BYTES)
-
-    @property
-    def hints(self) -> int:
-        """The approximate number of hints that it holds for other nodes."""
-        return self._number(HINTS)
-
-    @property
-    def requests_per_s(self) -> int:
-        """The approximate request rate of its clients."""
-        return self._number(REQUESTS)
-
-    @property
-    def answer_us(self) -> int:
-        """The latency of its clients' requests; 0 when there are none."""
-        return self._number(ANSWER)
-
-    @property
-    def leads(self) -> int:
-        """The term in which it leads the metadata log; 0 when it doesn't."""
-        return self._number(LEADS)
-
-    @property
-    def compared_s(self) -> int:
-        """The time up to which all its data was compared with other replicas; 0: some of it never was."""
-        return self._number(COMPARED)
-
-    @property
-    def views_built(self) -> int:
-        """Up to which incarnation it has built all materialized views."""
-        return self._number(VIEWS_BUILT)
-
-    @property
-    def feature_level(self) -> int:
-        """Its feature level (``cluster.gossip.features``)."""
-        return self._number(FEATURE_LEVEL)
+        return self.number(EPOCH)
 
     @property
     def is_stopping(self) -> bool:
         """Whether it has announced a clean stop."""
-        return bool(self._number(STOPPING))
+        return bool(self.number(STOPPING))
 
     @classmethod
     def of_new_process(cls, generation: int) -> NodeState:
         """A node's own state at its start. It has STOPPING already, so there is always room to set that."""
         return cls(generation, 0, 1, {STOPPING: (1, 0)})
+
+    def number(self, name: str) -> int:
+        """A field that is a number; 0 when there is none."""
+        value = self.fields.get(name, (0, 0))[1]
+        return value if isinstance(value, int) else 0
 
     def text(self, name: str) -> str:
         """A field that is text; empty when there is none."""
@@ -241,10 +208,6 @@ class NodeState:
         """Reset the state to unknown."""
         self.generation = self.beat = self.version = 0
         self.fields = {}
-
-    def _number(self, name: str) -> int:
-        value = self.fields.get(name, (0, 0))[1]
-        return value if isinstance(value, int) else 0
 
     def _is_news(self, name: str, value: Value) -> bool:
         if name not in self.fields:

@@ -14,6 +14,7 @@ from uuid import UUID
 
 from ourodb import limits
 from ourodb.cluster.gossip.gossip import Gossip
+from ourodb.cluster.gossip.state import LEADS
 from ourodb.cluster.metadata.amnesia import Amnesia
 from ourodb.cluster.metadata.catch_up import CatchUp, Waiters
 from ourodb.cluster.metadata.commands import (
@@ -280,13 +281,13 @@ class Metadata:
         Voters ignore gossip here: it may be a second old, and the leader may be gone since.
         """
         states = gossip.states
-        if self.leads or states[me].leads:
+        if self.leads or states[me].number(LEADS):
             gossip.update(leads=self.leads)
         if me in self.voters:
             return
-        leading = [node for node in self.voters if up.get(node) and states[node].leads]
+        leading = [node for node in self.voters if up.get(node) and states[node].number(LEADS)]
         if leading:
-            self._consensus.hint_leader(max(leading, key=lambda node: states[node].leads))
+            self._consensus.hint_leader(max(leading, key=lambda node: states[node].number(LEADS)))
 
     def heal_after(self, seconds: int) -> None:
         """Suspect members that have been down for this long; 0: never."""

@@ -12,7 +12,7 @@ from typing import Final
 
 from ourodb.cluster.gossip.features import RELEASE_2
 from ourodb.cluster.gossip.gossip import Gossip
-from ourodb.cluster.gossip.state import NodeState
+from ourodb.cluster.gossip.state import FEATURE_LEVEL, NodeState
 from ourodb.cluster.identity import note_former_peers
 from ourodb.errors import OuroError
 from ourodb.ports import Store
@@ -59,4 +59,4 @@ class FormerPeers:
 
     def _possible(self) -> list[NodeState]:
         """The members that are of release 1, or haven't been heard."""
-        return [state for state in self._gossip.states.values() if state.feature_level < RELEASE_2]
+        return [state for state in self._gossip.states.values() if state.number(FEATURE_LEVEL) < RELEASE_2]

@@ -176,7 +176,7 @@ class Repairs:
         self._is_wish_over = not wish.since_s or is_done
         self.missed.hear({state.text(MISSED) for state in others})
         for node, state in gossip.states.items():
-            self.missed.is_over(node, state.compared_s)
+            self.missed.is_over(node, state.number(COMPARED))
         behind = tuple(filter(self.missed.since, gossip.states))
         if behind != self._behind:
             self._tell_whether_behind(self._peers.me in behind)
