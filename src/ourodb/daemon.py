@@ -343,7 +343,7 @@ class Daemon:
         self._watching = asyncio.ensure_future(acceptance.watch(self._end))
         node.processor.journal.write = self.audit.write
         node.reads.monitor(Monitoring(node, self.store).rows)
-        self.restoring = Restoring(node, node.features.members_without)
+        self.restoring = Restoring(node, node.members_without)
         # A node that has just started considers all others down.
         await self._wait_for(lambda: all(node.peers.up.get(id) for id in node.view.members), HEAR_OF_OTHERS_S)
         await acceptance.settled()

@@ -28,7 +28,7 @@ import structlog
 from ourodb import limits
 from ourodb.auth.demands import demands, lacking, refusal
 from ourodb.cluster.gossip.common_time import CommonTime
-from ourodb.cluster.gossip.features import NEWEST, RELEASE_2, Features
+from ourodb.cluster.gossip.features import NEWEST, RELEASE_2
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.gossip import Output as GossipOutput
 from ourodb.cluster.gossip.skew import Skews
@@ -651,14 +651,13 @@ class Node:
         )
         gossip.update(**ANNOUNCED, **{FEATURE_LEVEL: NEWEST})
         gossip.update(**{ASKS: demands(config)})
-        self.features = Features(self.gossip, lambda: self.view.members, lambda: self.view.feature_level)
-        self.processor.compiler.members_without = self.features.members_without
-        self.processor.roles.members_without = self.features.members_without
+        self.processor.compiler.members_without = self.members_without
+        self.processor.roles.members_without = self.members_without
         self.former_peers = FormerPeers(store, gossip, self.identity.had_former_peers)
         self.processor.preparing.has_former_peers = self.former_peers.are_there
         self.range_store.quiescence.all_vouch = self.former_peers.are_gone
         self.hints.on_lost = self.repairs.missed.note
-        self.repairs.members_without = self.features.members_without
+        self.repairs.members_without = self.members_without
         self.repairs.start(is_restored=self.is_restored)
         moves = self.metadata.moves
         moves.applied_epoch = lambda node: gossip.state_of(node).epoch
@@ -666,7 +665,7 @@ class Node:
             self.hints.total if node == me.id else gossip.state_of(node).number(HINTS)
         )
         moves.hands_over = lambda node: bool(gossip.state_of(node).text(HANDS_OVER))
-        self.metadata.placing.all_know = lambda level: not self.features.members_without(level)
+        self.metadata.placing.all_know = lambda level: not self.members_without(level)
         self.metadata.admissions.refusal = self._refusal_of
         self.metadata.heal_after(config.heal_after)
         self.is_member = True
@@ -831,6 +830,17 @@ class Node:
         self.processor.listeners.tell_status(is_up, member)
 
     # What parts ask of the whole
+
+    def members_without(self, level: int) -> list[str]:
+        """The addresses of the members that aren't known to have a feature level (``cluster.gossip.features``)."""
+        if self.view.feature_level >= level:
+            return []
+        assert self.gossip is not None
+        return [
+            f"{member.peer[0]}:{member.peer[1]}"
+            for node, member in self.view.members.items()
+            if node not in self.gossip.states or self.gossip.states[node].number(FEATURE_LEVEL) < level
+        ]
 
     def infos(self) -> tuple[NodeInfo, list[NodeInfo]]:
         """Return the system tables' data for this node, and for the other members that clients can use."""

@@ -99,7 +99,7 @@ def add_user(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
     name, password = asked.get("name"), asked.get("password")
     if not isinstance(name, str) or not isinstance(password, str) or not name or not password:
         raise InvalidRequest('a user has a "name" and a "password"')
-    if former := node.features.members_without(RELEASE_2):
+    if former := node.members_without(RELEASE_2):
         raise InvalidRequest(
             f"some nodes run a version of OuroDB without users; upgrade {', '.join(former)} first"
         )

@@ -36,7 +36,7 @@ def repair(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
         raise no_table(name, table, keyspace.tables if keyspace else ())
     if keyspace is not None and not is_compared(keyspace):
         raise InvalidRequest(f"keyspace {name} has one replica of its rows: there is nothing to compare")
-    if former := node.features.members_without(RELEASE_3):
+    if former := node.members_without(RELEASE_3):
         raise InvalidRequest(
             f"some nodes run a version that can't compare replicas; upgrade {', '.join(former)} first"
         )

@@ -133,7 +133,7 @@ class Restoring:
     """Handles the restore requests that reach one node."""
 
     def __init__(self, node: Node, members_without: Callable[[int], list[str]]) -> None:
-        """The node must be a member. ``members_without`` is as of ``Features``."""
+        """The node must be a member. ``members_without`` is as of ``Node``."""
         self._members_without = members_without
         self._old_keys = RestoredKeys()
         self._metadata = node.metadata

@@ -50,7 +50,7 @@ def as_all_know(
     """The change in a form that all members can apply, and warnings about what that form lacks.
 
     Args:
-        members_without: ``Features.members_without``.
+        members_without: ``Node.members_without``.
         now_us: a timestamp later than that of any acknowledged write.
     """
     if isinstance(change, AddField) and members_without(RELEASE_2):

@@ -8,6 +8,6 @@ probed directly. Gossip decides nothing: the metadata log says which nodes are m
     state                   one node's versioned fields, and how deltas merge
     messages, columns       SYN, ACK and ACK2 as bytes
     liveness, phi           UP and DOWN; the failure detector
-    features                the feature levels of the releases, and which members lack one
+    features                the feature levels of the releases
     skew, common_time       clock offsets; the median clock
 """

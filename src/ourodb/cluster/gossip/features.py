@@ -9,13 +9,7 @@ RELEASE_1.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from typing import Final
-
-from ourodb.cluster.gossip.gossip import Gossip
-from ourodb.cluster.gossip.state import FEATURE_LEVEL
-from ourodb.cluster.topology.model import Member
-from ourodb.ports import NodeId
 
 RELEASE_1: Final = 0
 """Commit 438a012: keyspaces on the ring. Its nodes announce no level."""
@@ -28,32 +22,3 @@ FIRST_ROLE: Final = 6
 """The view's level after a change of roles that precedes ``AllKnow``. Release 2 applies the log so, and therefore
 every release that shares a log with it has to. At this level ranges move, but nothing else of RELEASE_2 is on.
 """
-
-
-class Features:
-    """The members' feature levels, as far as this node knows them.
-
-    Args:
-        members: returns the current members.
-        decided: returns the view's feature level.
-    """
-
-    __slots__ = ("_decided", "_gossip", "_members")
-
-    def __init__(
-        self, gossip: Gossip, members: Callable[[], Mapping[NodeId, Member]], decided: Callable[[], int]
-    ) -> None:
-        self._gossip = gossip
-        self._members = members
-        self._decided = decided
-
-    def members_without(self, level: int) -> list[str]:
-        """The addresses of the members that aren't known to have a feature level."""
-        if self._decided() >= level:
-            return []
-        states = self._gossip.states
-        return [
-            f"{member.peer[0]}:{member.peer[1]}"
-            for node, member in self._members().items()
-            if node not in states or states[node].number(FEATURE_LEVEL) < level
-        ]
