@@ -14,7 +14,7 @@ RAFT, which wants no reply, is in ``consensus``.
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -117,10 +117,6 @@ class Joined(msgspec.Struct, frozen=True, omit_defaults=True):
 
 Body = TypeVar("Body", Propose, Settled, Pull, Pulled, AwaitEpoch, Join, Joined)
 
-_BODIES: Final = (Propose, Settled, Pull, Pulled, AwaitEpoch, Join, Joined)
-_decoders: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
-    kind: msgspec.msgpack.Decoder(kind) for kind in _BODIES
-}
 encode_body: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -131,7 +127,6 @@ def decode_body(kind: type[Body], body: bytes) -> Body:
         ProtocolError: it isn't one.
     """
     try:
-        decoded: Body = _decoders[kind].decode(body)
+        return msgspec.msgpack.decode(body, type=kind)
     except (msgspec.MsgspecError, RecursionError) as error:
         raise ProtocolError(f"a body that can't be read ({kind.__name__}): {error}") from error
-    return decoded
