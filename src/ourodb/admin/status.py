@@ -373,9 +373,9 @@ def _range(node: Node, one: TokenRange) -> dict[str, Any]:
         "start": str(one.start),
         "end": str(one.end),
         "share": one.share,
-        "primary": one.primary,
+        "primary": one.replicas.primary,
         "acting_primary": acting,
-        "secondaries": list(one.secondaries),
+        "secondaries": list(one.replicas.secondaries),
     }
 
 

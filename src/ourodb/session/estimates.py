@@ -144,7 +144,7 @@ class Estimates:
             view.placements(keyspace)[0].token_ranges()
             or view.ring.placement(keyspace.replication).token_ranges()
         )
-        return _unwrapped((part.start, part.end) for part in ranges if part.primary == self._me)
+        return _unwrapped((part.start, part.end) for part in ranges if part.replicas.primary == self._me)
 
     def _local_primary(self, view: ClusterView) -> list[TokenSlice]:
         """The token ranges that end at this node's tokens on a ring of only its data centre."""

@@ -96,7 +96,7 @@ def primary_ownership(ring: Ring, replication: Replication) -> dict[NodeId, floa
     owned = dict.fromkeys(ring.members, 0)
     for token_range in ring.placement(replication).token_ranges():
         if token_range.replicas.nodes:
-            owned[token_range.primary] += tokens_between(token_range.start, token_range.end)
+            owned[token_range.replicas.primary] += tokens_between(token_range.start, token_range.end)
     return {node: count / TOKENS for node, count in owned.items()}
 
 

@@ -76,7 +76,7 @@ def test_a_position_has_the_replicas_of_its_range(
         for start, end in positions_of(by_token.start, by_token.end)
     )
     assert by_token.end in owner_of(members, token).tokens
-    assert replicas.primary == by_token.primary
+    assert replicas.primary == by_token.replicas.primary
     assert (replicas.primary, *replicas.secondaries) == (replicas.nodes or (0,))
 
 
@@ -190,7 +190,7 @@ def test_a_ring_without_tokens_holds_nothing(replication: Replication) -> None:
 def test_a_single_token() -> None:
     placement = Ring([member(1, [0])]).placement(simple(3))
     (only,) = placement.token_ranges()
-    assert (only.start, only.end, only.share, only.primary, only.secondaries) == (0, 0, 1, 1, ())
+    assert (only.start, only.end, only.share, only.replicas.nodes) == (0, 0, 1, (1,))
     assert everything(placement) == [
         (b"", b"\x80" + bytes(6) + b"\x01", (1,)),
         (b"\x80" + bytes(6) + b"\x01", None, (1,)),

@@ -82,14 +82,6 @@ class TokenRange:
     replicas: ReplicaSet
 
     @property
-    def primary(self) -> NodeId:
-        return self.replicas.primary
-
-    @property
-    def secondaries(self) -> tuple[NodeId, ...]:
-        return self.replicas.secondaries
-
-    @property
     def share(self) -> float:
         """The part of all tokens that is in it, 0 to 1."""
         return tokens_between(self.start, self.end) / TOKENS
