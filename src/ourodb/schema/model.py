@@ -458,6 +458,19 @@ class Schema:
         return UUID(bytes=hashlib.md5(f"ourodb schema {self.epoch}".encode()).digest(), version=3)
 
 
+def key_columns(
+    types: Mapping[str, CqlType],
+    partition: Iterable[str],
+    clustering: Iterable[str],
+    ascending: Mapping[str, bool],
+) -> list[Column]:
+    """The columns of a primary key, from the names of its two parts and what CLUSTERING ORDER says."""
+    return [Column(name, types[name], ColumnKind.PARTITION_KEY, at) for at, name in enumerate(partition)] + [
+        Column(name, types[name], ColumnKind.CLUSTERING, at, descending=not ascending.get(name, True))
+        for at, name in enumerate(clustering)
+    ]
+
+
 def arranged_columns(columns: Iterable[Column]) -> Mapping[str, Column]:
     """By name; partition key, clustering, statics, regulars, the last two by name."""
     ordered = sorted(columns, key=lambda column: (column.kind, column.position, column.name.encode()))

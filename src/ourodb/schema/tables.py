@@ -37,6 +37,7 @@ from ourodb.schema.model import (
     Table,
     arranged_columns,
     frozen_map,
+    key_columns,
 )
 from ourodb.schema.names import check_keyspace_name, check_table_name, is_system_keyspace, qualified
 from ourodb.schema.options import altered_options, new_options
@@ -277,15 +278,7 @@ def _built(schema: Schema, keyspace: Keyspace, change: CreateTable) -> Table:
             raise InvalidRequest("Cannot mix counter and non counter columns in the same table")
         if options.default_time_to_live > 0:
             raise InvalidRequest("Cannot set default_time_to_live on a table with counters")
-    ascending = dict(change.clustering_order)
-    columns = [
-        Column(name, types[name], ColumnKind.PARTITION_KEY, position)
-        for position, name in enumerate(change.partition_key)
-    ]
-    columns += [
-        Column(name, types[name], ColumnKind.CLUSTERING, position, descending=not ascending.get(name, True))
-        for position, name in enumerate(change.clustering)
-    ]
+    columns = key_columns(types, change.partition_key, change.clustering, dict(change.clustering_order))
     others = [spec for spec in change.columns if spec.name not in keys]
     columns += [
         Column(

@@ -16,7 +16,6 @@ from ourodb.errors import AlreadyExists, InvalidRequest
 from ourodb.schema.changes import Absent, AlterView, CreateView, DropView, Outcome, table_event
 from ourodb.schema.keyspaces import existing_keyspace
 from ourodb.schema.model import (
-    Column,
     ColumnKind,
     Keyspace,
     Schema,
@@ -24,6 +23,7 @@ from ourodb.schema.model import (
     View,
     arranged_columns,
     frozen_map,
+    key_columns,
 )
 from ourodb.schema.names import check_table_name, qualified
 from ourodb.schema.options import altered_options, new_options
@@ -70,17 +70,8 @@ def create_view(schema: Schema, change: CreateView) -> Outcome:
     if options.default_time_to_live:
         raise InvalidRequest(NO_TTL)
     check_table_name(keyspace.name, change.view)
-    ascending = dict(change.clustering_order)
-    keys = [
-        _key_column(base.columns[name], ColumnKind.PARTITION_KEY, position)
-        for position, name in enumerate(change.partition_key)
-    ]
-    keys += [
-        _key_column(
-            base.columns[name], ColumnKind.CLUSTERING, position, descending=not ascending.get(name, True)
-        )
-        for position, name in enumerate(change.clustering)
-    ]
+    types = {name: column.type for name, column in base.columns.items()}
+    keys = key_columns(types, change.partition_key, change.clustering, dict(change.clustering_order))
     named = {column.name for column in keys}
     others = [column for name, column in base.columns.items() if name in selected and name not in named]
     table = Table(
@@ -234,10 +225,6 @@ def _check_where(base: Table, change: CreateView) -> None:
             "Non-primary key columns can only be restricted with 'IS NOT NULL' "
             f"(got: {', '.join(illegal)} restricted illegally)"
         )
-
-
-def _key_column(column: Column, kind: ColumnKind, position: int, *, descending: bool = False) -> Column:
-    return replace(column, kind=kind, position=position, id=0, descending=descending)
 
 
 def _with_view(schema: Schema, keyspace: Keyspace, base: Table, view: View) -> Schema:
