@@ -10,7 +10,6 @@ from collections import deque
 from typing import Any, Final
 
 from ourodb.admin.metrics import quantile_ms, tallies_of
-from ourodb.cluster.gossip.state import ANSWER, REQUESTS
 from ourodb.node import Node
 from ourodb.observe.metrics import Tally
 from ourodb.ports import MS_NS
@@ -53,9 +52,9 @@ class LastHour:
         me, up = node.peers.me, node.peers.up
         requests = taken_us = 0
         for id, state in node.gossip.states.items():
-            if id != me and up.get(id) and (rate := state.number(REQUESTS)):
+            if id != me and up.get(id) and (rate := state.requests_per_s):
                 requests += rate
-                taken_us += rate * state.number(ANSWER)
+                taken_us += rate * state.answer_us
         self._samples.append((requests, taken_us))
         if len(self._samples) == SAMPLES_PER_POINT:
             self._end_point()

@@ -26,7 +26,7 @@ from ourodb.admin.status import (
     warnings_of_keyspaces,
     warnings_of_metadata,
 )
-from ourodb.cluster.gossip.state import ANSWER, REQUESTS, NodeState
+from ourodb.cluster.gossip.state import NodeState
 from ourodb.cluster.topology.placement import Placement
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cluster.topology.tokens import TOKENS, token_of, tokens_between
@@ -140,8 +140,8 @@ class Overview:
         assert node.gossip is not None
         told = node.request_rate if id == node.peers.me else node.gossip.states.get(id, NodeState())
         return {
-            "requests_per_s": told.number(REQUESTS),
-            "answer_ms": told.number(ANSWER) / 1000 if told.number(ANSWER) else None,
+            "requests_per_s": told.requests_per_s,
+            "answer_ms": told.answer_us / 1000 if told.answer_us else None,
         }
 
     def attention(self) -> list[Item]:

@@ -130,6 +130,16 @@ class NodeState:
         return self.number(EPOCH)
 
     @property
+    def requests_per_s(self) -> int:
+        """The approximate request rate of its clients."""
+        return self.number(REQUESTS)
+
+    @property
+    def answer_us(self) -> int:
+        """The latency of its clients' requests; 0 when there are none."""
+        return self.number(ANSWER)
+
+    @property
     def is_stopping(self) -> bool:
         """Whether it has announced a clean stop."""
         return bool(self.number(STOPPING))
