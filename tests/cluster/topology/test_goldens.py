@@ -67,7 +67,8 @@ def show(ring: Ring, placement: Placement, replication: Replication) -> Iterator
     for each in placement.token_ranges():
         slices = " ".join(map(slice_text, positions_of(each.start, each.end)))
         nodes = " ".join(map(str, each.replicas.secondaries))
-        yield f"  ({each.start:>20}, {each.end:>20}] {each.share:6.1%}  {each.replicas.primary} then {nodes or '-'}  {slices}"
+        primary = each.replicas.primary
+        yield f"  ({each.start:>20}, {each.end:>20}] {each.share:6.1%}  {primary} then {nodes or '-'}  {slices}"
     first = primary_ownership(ring, replication)
     for node, share in ring.ownership(replication).items():
         yield f"  node {node} holds {share:.1%}, is the primary of {first[node]:.1%}"
