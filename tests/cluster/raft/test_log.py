@@ -107,8 +107,8 @@ def test_compaction_keeps_what_it_should(
     if base < log.base_index and len(trailing) < entries_max:
         one_more = history[log.base_index - 1 : index]
         assert sum(len(entry.payload) for entry in one_more) > bytes_max
-    # And from disk again, whatever of what may be deleted the driver deleted.
-    check(Log(snapshot, history[log.base_index :]), history, kept_from=index)
+    # And from disk again.
+    check(Log(snapshot, history[index:]), history, kept_from=index)
 
 
 @given(stored(), st.integers(0, 30), st.integers(0, 60))
