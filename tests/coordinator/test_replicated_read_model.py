@@ -15,11 +15,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.coordinator.test_read_model import TABLE, Data, Query, data, queries
-from tests.cql.plan.selecting import SEAL, int_bytes, ints, options, schema_of, split_row
+from tests.cql.plan.selecting import int_bytes, ints, options, read_of, schema_of, split_row
 from tests.harness.read_path import Net
 
 from ourodb import limits
 from ourodb.coordinator.read import Read, rows_wanted
+from ourodb.coordinator.rows import ReplicatedRows
 from ourodb.cql.analysis.bound import Context
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.syntax.parser import parse
@@ -141,12 +142,11 @@ class Replicated:
 
     def _page(self, plan: SelectPlan, page_size: int, state: bytes | None) -> Read:
         node = self.net.nodes[self.draw.choice(list(self.net.nodes))]
-        read = Read(
+        read = read_of(
             plan,
             [],
             options(page_size, state),
             lambda command: node.replicated(Consistency.QUORUM, rows_wanted(command)),
-            SEAL,
         )
         while read.step() is not None:
             self.pauses += 1
@@ -193,6 +193,13 @@ def test_what_this_node_has_is_read_in_steps_too() -> None:
     assert longest <= limits.CHUNK_KEYS_PER_PASS + limits.ROWS_PER_STEP
 
 
+def fetches_of(rows: ReplicatedRows) -> list[object]:
+    """The commands of the chunks that these rows fetch from now on."""
+    commands, start = [], rows._start
+    rows._start = lambda command, route: commands.append(command) or start(command, route)
+    return commands
+
+
 def test_what_this_node_looks_at_in_vain_is_read_in_steps_too() -> None:
     """None of its partitions has a wanted row, so its chunks are empty."""
     net = Net(TABLE, 1, factor=1)
@@ -206,11 +213,11 @@ def test_what_this_node_looks_at_in_vain_is_read_in_steps_too() -> None:
         node.hold(mutation)
     slices = [keys.slice([int_bytes(7)])]
     rows = node.replicated(Consistency.ONE)
-    before = rows.fetched
+    fetched = fetches_of(rows)
     for row in rows.scan(options().now_s, slices=slices):
         assert row is PAUSE
-        assert rows.fetched - before <= 1 + limits.ROWS_PER_STEP
-        before = rows.fetched
+        assert len(fetched) <= 1 + limits.ROWS_PER_STEP
+        fetched.clear()
     stream = [*node.replicated(Consistency.ONE).scan(options().now_s, slices=slices)]
     assert len(stream) >= 4_000 // (limits.CHUNK_KEYS_PER_PASS + limits.ROWS_PER_STEP)
 
@@ -311,14 +318,14 @@ def test_rows_that_are_gone_do_not_cost_a_round_each() -> None:
             holder.hold(mutation)
     for read in ("read", "scan"):
         rows = node.replicated(Consistency.QUORUM, 2)
-        now_s = options().now_s
+        fetched, now_s = fetches_of(rows), options().now_s
         stream = rows.read(position, now_s) if read == "read" else rows.scan(now_s)
         found = 0
         for row in stream:
             found += row is not PAUSE
             net.deliver_all()
         assert found == 1
-        assert rows.fetched < 10
+        assert len(fetched) < 10
 
 
 @pytest.mark.parametrize(
@@ -371,12 +378,11 @@ def check_tombstones(net: Net, text: str, *, warned: bool, fails: bool) -> None:
     statement = parse(text)
     context = Context(schema_of(TABLE), "ks", statement.markers)
     plan = SelectPlan(statement, TABLE, net.nodes[NodeId(1)].rows.keys, context, text)  # type: ignore[arg-type]
-    read = Read(
+    read = read_of(
         plan,
         [],
         options(),
         lambda command: net.nodes[NodeId(1)].replicated(Consistency.QUORUM, rows_wanted(command)),
-        SEAL,
     )
     with pytest.raises(ReadFailure, match="p = 1 AND q = 1") if fails else nullcontext():
         while read.step() is not None:

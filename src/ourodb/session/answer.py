@@ -17,10 +17,11 @@ from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.connection import Request
 from ourodb.cql.wire.responses import encode_auth_success, encode_prepared, response_prefix
 from ourodb.errors import UNDONE, ErrorCode, Outdated, Overloaded, RequestError
+from ourodb.replication.replica.writes import as_request_error
 from ourodb.session.session import Session
 from ourodb.session.statements import PreparedStatement
 from ourodb.session.tracing import Trace
-from ourodb.time_slices import SlicedWork
+from ourodb.time_slices import SlicedWork, Slicer
 
 _UNTRACED: Final = nullcontext()
 
@@ -30,7 +31,7 @@ def _nothing() -> None:
 
 
 class Answer:
-    """The one response to the request on ``stream``.
+    """The one response to a request.
 
     Attributes:
         trace: set if the client asked for tracing.
@@ -42,6 +43,7 @@ class Answer:
         calls: calls of user-defined functions. While results are missing, ``again`` runs instead of the response.
         noted_ns: the audit log hears of the request if it takes longer than this.
         request: kept so that it can run again if the schema changes meanwhile.
+        may_catch_up: if the request doesn't fit the schema, the session catches up with that, and retries once.
         doubt: the error to report if an earlier attempt may have been applied in part; see ``Outdated``.
         may_repeat: the request is safe to run again even then.
         keyspace: the session's keyspace when the request arrived. An EXECUTE doesn't need it, and leaves it unset.
@@ -62,6 +64,7 @@ class Answer:
         "has_changed",
         "has_new_metadata",
         "keyspace",
+        "may_catch_up",
         "may_repeat",
         "noted_ns",
         "payload",
@@ -73,13 +76,13 @@ class Answer:
         "warnings",
     )  # fmt: skip
 
-    def __init__(self, session: Session, stream: int, request: Request | None = None) -> None:
+    def __init__(self, session: Session, request: Request) -> None:
         self._session = session
-        self._stream = stream
+        self._stream = request[0]
         self.keyspace: str | None
         self.request = request
         self.doubt: RequestError | None = None
-        self.may_repeat = True
+        self.may_repeat = self.may_catch_up = True
         self.skips_metadata = self.has_new_metadata = False
         self.has_changed: Callable[[], bool] | None = None
         self.since_ns = session.begun_ns
@@ -111,6 +114,11 @@ class Answer:
     def traced(self, work: SlicedWork[None]) -> SlicedWork[None]:
         """Wrap work for this request so that the trace, if there is one, covers all its slices."""
         return work if self.trace is None else self.trace.following(work)
+
+    def begin(self, slicer: Slicer, work: SlicedWork[None]) -> None:
+        """Run the work that sends the response, in slices if it is large. Raises as ``Slicer.begin``."""
+        if not slicer.begin(self.traced(work), self.fail):
+            self.will_come()
 
     def tracing(self) -> AbstractContextManager[None]:
         """A context for resuming this request after a wait. The trace, if any, records the messages sent in it."""
@@ -198,6 +206,10 @@ class Answer:
         session.connection.send(self._stream, codes.AUTH_SUCCESS, encode_auth_success())
         session.connection.authenticated()
         self._sent()
+
+    def fail(self, error: Exception) -> None:
+        """Report an error of any kind, which was raised outside the session."""
+        self.error(as_request_error(error))
 
     def error(self, error: RequestError) -> None:
         if self.calls is not None and self.calls.wanted:

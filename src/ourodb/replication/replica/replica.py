@@ -51,21 +51,24 @@ Handler = Callable[[Link, NodeId, int, int, bytes], None]
 
 
 class Acknowledgement:
-    """Answers a write once it is durable."""
+    """Answers a peer's request with its outcome: None for a write that is durable, a reply's body, or an error."""
 
-    __slots__ = ("_link", "_peers", "_request", "_verb")
+    __slots__ = ("_lane", "_link", "_peers", "_request", "_verb")
 
-    def __init__(self, peers: Peers, link: Link, verb: int, request: int) -> None:
+    def __init__(self, peers: Peers, link: Link, verb: int, request: int, lane: int = DATA_LANE) -> None:
         self._peers = peers
         self._link = link
         self._verb = verb
         self._request = request
+        self._lane = lane
 
-    def __call__(self, error: Exception | None) -> None:
-        if error is None:
-            self._peers.reply(self._link, self._verb, self._request)
+    def __call__(self, outcome: bytes | Exception | None) -> None:
+        if outcome is None:
+            self._peers.reply(self._link, self._verb, self._request, b"", self._lane)
+        elif isinstance(outcome, bytes):
+            self._peers.reply(self._link, self._verb, self._request, outcome, self._lane)
         else:
-            self._peers.fail(self._link, self._verb, self._request, encode_failure(error))
+            self._peers.fail(self._link, self._verb, self._request, encode_failure(outcome), self._lane)
 
 
 class ReadResults(Protocol):
@@ -268,7 +271,7 @@ class Replica:
             self._read_failed(verb, body, epoch, results, number, error)
             return
         if isinstance(chunk, Chunk):
-            is_fast = self._peers.has_fast_digests
+            is_fast = self._peers.has_release_3
             _give(
                 results, number, finish(digesting_of(command, chunk, is_fast)) if digest else chunk.encode()
             )
@@ -297,7 +300,7 @@ class Replica:
             return
         yield 1
         digest = digest and not command.is_of_names
-        is_fast = self._peers.has_fast_digests
+        is_fast = self._peers.has_release_3
         reply = yield from digesting_of(command, chunk, is_fast) if digest else chunk.encoding()
         _give(results, number, reply)
 
@@ -343,7 +346,7 @@ class Replica:
         epoch: int,
         again: Callable[[], None],
         refuse: Callable[[Exception], None],
-        position: bytes | None = None,
+        position: bytes,
         *,
         is_compiled: bool = True,
     ) -> bool:
@@ -354,19 +357,18 @@ class Replica:
         Args:
             epoch: the sender's.
             again: runs the request once this node has caught up.
-            position: of its partition; None: skip the check of the replicas.
+            position: of its partition.
             is_compiled: see ``Fence.check``.
         """
         try:
             rows = self._rows.known(incarnation)
             fence = self.fence
-            if position is not None:
-                if fence is not None and epoch < fence.epoch:
-                    fence.check(epoch, rows.table.keyspace, position, is_compiled=is_compiled)
-                elif epoch > self._peers.epoch and not self.holds(rows.table.keyspace, position):
-                    # This node is about to gain the range, and has to empty it first.
-                    self.park(epoch, again, refuse)
-                    return False
+            if fence is not None and epoch < fence.epoch:
+                fence.check(epoch, rows.table.keyspace, position, is_compiled=is_compiled)
+            elif epoch > self._peers.epoch and not self.holds(rows.table.keyspace, position):
+                # This node is about to gain the range, and has to empty it first.
+                self.park(epoch, again, refuse)
+                return False
         except CoordinatorBehind as error:
             refuse(error)
             return False
