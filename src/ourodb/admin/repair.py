@@ -9,7 +9,7 @@ from typing import Any
 
 from ourodb.admin.answers import OnAnswer, no_keyspace, no_table
 from ourodb.cluster.gossip.features import RELEASE_3
-from ourodb.cluster.gossip.state import REPAIR, NodeState
+from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
 from ourodb.errors import InvalidRequest
 from ourodb.node import Node
 from ourodb.ports import NodeId
@@ -36,7 +36,7 @@ def repair(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
         raise no_table(name, table, keyspace.tables if keyspace else ())
     if keyspace is not None and not is_compared(keyspace):
         raise InvalidRequest(f"keyspace {name} has one replica of its rows: there is nothing to compare")
-    if former := node.features.members_without(RELEASE_3):
+    if former := node.members_without(RELEASE_3):
         raise InvalidRequest(
             f"some nodes run a version that can't compare replicas; upgrade {', '.join(former)} first"
         )
@@ -61,7 +61,7 @@ def repairs_report(node: Node) -> dict[str, Any]:
             "done": told.done if is_known else 0,
             "waiting": told.waiting if is_known else 0,
             "rows_mended": told.mended if is_known else 0,
-            "compared_s": (node.repairs.compared_s if is_me else state.compared_s) or None,
+            "compared_s": (node.repairs.compared_s if is_me else state.number(COMPARED)) or None,
             "missed_s": node.repairs.missed.since(id) or None,
         }
     return {
