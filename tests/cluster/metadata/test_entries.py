@@ -73,7 +73,7 @@ def test_a_snapshot_takes_the_place_of_the_entries_before_it() -> None:
     store = MemoryStore()
     log = begun(store)
     log.write(Persist(1, None, None, tuple(entry(index) for index in range(2, 8)), None))
-    log.write(Persist(1, None, None, (), snapshot(5), 3))
+    log.write(Persist(1, None, None, (), snapshot(5)))
     assert reopened(store).stored == log.stored == Stored(1, None, snapshot(5), (entry(6), entry(7)))
     assert [key for key, _ in store.scan(LOG, b"", b"\xff")] == [entry_key(6), entry_key(7)]
     # A leader's, which says that all entries here are others than its own.
