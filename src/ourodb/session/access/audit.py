@@ -76,7 +76,8 @@ class Several:
 
 def without_passwords(text: str) -> str:
     """The statement with its passwords masked."""
-    return _PASSWORD.sub(r"\1'***'", text)
+    # Under overload every statement is slow, and the pattern is.
+    return _PASSWORD.sub(r"\1'***'", text) if "password" in text.casefold() else text
 
 
 def _told(error: RequestError | None, statement: str) -> str | None:
