@@ -656,7 +656,6 @@ class Node:
         self.processor.roles.members_without = self.features.members_without
         self.former_peers = FormerPeers(store, gossip, self.identity.had_former_peers)
         self.processor.preparing.has_former_peers = self.former_peers.are_there
-        self.range_store.quiescence.all_vouch = self.former_peers.are_gone
         self.hints.on_lost = self.repairs.missed.note
         self.repairs.members_without = self.features.members_without
         self.repairs.start(is_restored=self.is_restored)

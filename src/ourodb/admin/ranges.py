@@ -22,7 +22,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.node import Node
 from ourodb.ports import NodeId
 from ourodb.ranges.placement.split_point import key_type, middle
-from ourodb.ranges.replica.census import Census, CopyState, States
+from ourodb.ranges.replica.census import CopyState, States, take_census
 from ourodb.replication.consistency import quorum
 from ourodb.schema.model import KEY, Keyspace
 from ourodb.time_slices import SlicedWork
@@ -54,10 +54,10 @@ def ranges_report(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
     others = sorted({holder for one in ranges for holder in one.holders} - {me})
 
     def mine(states: Sequence[CopyState]) -> None:
-        census = Census(
-            node.peers, others, lambda theirs: done(_report(node, ranges, {**theirs, me: states}))
-        )
-        census.start(are_measured=number is None)
+        def theirs(told: States) -> None:
+            done(_report(node, ranges, {**told, me: states}))
+
+        take_census(node.peers, others, theirs, are_measured=number is None)
 
     node.range_store.states(mine, are_measured=number is None)
 
@@ -328,4 +328,4 @@ def _watch(node: Node, number: int, heir: NodeId, until_ms: int, done: OnAnswer)
     if heir == node.peers.me:
         node.range_store.states(told, are_measured=False)
     else:
-        Census(node.peers, [heir], lambda states: told(states[heir] or ())).start(are_measured=False)
+        take_census(node.peers, [heir], lambda states: told(states[heir] or ()))

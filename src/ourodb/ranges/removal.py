@@ -10,7 +10,7 @@ from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.ports import NodeId
-from ourodb.ranges.replica.census import Census, CopyState, States
+from ourodb.ranges.replica.census import CopyState, States, take_census
 from ourodb.ranges.replica.forcing import command_of, keepers, losses_of
 from ourodb.ranges.store import RangeStore
 from ourodb.replication.peers import Peers
@@ -64,7 +64,7 @@ def send_away(
 
     def ask_others(own: Sequence[CopyState]) -> None:
         others = sorted(holders - {*nodes, peers.me})
-        Census(peers, others, lambda states: force({**states, peers.me: own})).start(are_measured=False)
+        take_census(peers, others, lambda states: force({**states, peers.me: own}))
 
     holders = {node for one in view.ranges.values() if {*nodes} & {*one.holders} for node in one.holders}
     if is_dead and is_forced and holders and view.feature_level >= RELEASE_3:

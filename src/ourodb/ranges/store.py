@@ -119,7 +119,6 @@ class RangeStore:
         self._armed: dict[RangeReplica, None] = {}
         self._ending: list[Callable[[], None]] = []
         self._view = view
-        self._epoch = view.epoch
         self._applied_epoch = epoch
         self.loads = Loads(ports.clock, self.replicas)
         self._sizes = RangeSizes(ports.store, replica.slicer, stored_keys)
@@ -178,7 +177,6 @@ class RangeStore:
     def view_changed(self, view: ClusterView) -> None:
         """Start the replicas that a new view gives this node, and stop those that it takes away."""
         self._view = view
-        self._epoch = view.epoch
         me, held = self._peers.me, self._held()
         self._split_replicas.view_changed(view)
         self._follow_ledgers(view)
@@ -421,7 +419,7 @@ class RangeStore:
         if replica is not None and not self._is_to_begin(number):
             if forced == replica.forced:
                 replica.step(node, message)
-        elif replica is not None or epoch > self._epoch:
+        elif replica is not None or epoch > self._view.epoch:
             self._early[number] = [*self._early.get(number, [])[-8:], (node, forced, message)]
 
     def _ask_to_lead(self, leader: NodeId, number: int) -> None:
@@ -436,7 +434,7 @@ class RangeStore:
             return
         # The sender may have learnt before this node that it is the preferred leader.
         nodes = replica.range.final_replicas
-        is_first = node == nodes[0] or (node in nodes and epoch > self._epoch)
+        is_first = node == nodes[0] or (node in nodes and epoch > self._view.epoch)
         if is_first and node in replica.voters and self._preferred_leader.may_follow(number, node):
             log.info("the leader hands over to the preferred leader", range=number, node=node)
             replica.hand_over(node)

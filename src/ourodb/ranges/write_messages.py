@@ -34,7 +34,7 @@ class Restore(msgspec.Struct, array_like=True, tag=0):
     mutations: bytes
 
 
-class Read(msgspec.Struct, array_like=True, order=True):
+class Read(msgspec.Struct, array_like=True):
     """Rows of one partition of one table that a command depends on.
 
     Attributes:
@@ -85,6 +85,10 @@ class Command(msgspec.Struct, array_like=True, tag=1):
                 if keyspace is None or keyspace.redefined_at > self.epoch:
                     return True
         return False
+
+    def is_outdated(self, schema: Schema, job: Job | None) -> bool:
+        """The same, or its job is outdated."""
+        return self.is_redefined(schema) or (job is not None and job.is_outdated())
 
 
 class Resolve(msgspec.Struct, array_like=True, tag=2):

@@ -435,13 +435,13 @@ class TransactionJob:
         program = self._program()
         program.rows = [(row.position, row.clustering_key) for row in named]
         places = [(row.keys.table.keyspace, row.position) for row in named]
-        reads = [
-            Read(places[number], named[number].keys.table.incarnation, named[number].clustering_key)
-            for number in plan.brief.read_keys
-        ]
-        reads.sort()
-        places.sort()
-        return Command(list(dict.fromkeys(places)), reads, encode(program))
+        # A LET and an update often read the same row, by two markers.
+        wanted = {
+            (places[at], named[at].keys.table.incarnation, named[at].clustering_key)
+            for at in plan.brief.read_keys
+        }
+        reads = [Read(place, incarnation, row) for place, incarnation, row in sorted(wanted)]
+        return Command(sorted(set(places)), reads, encode(program))
 
     def _program(self) -> Statements:
         program = self._execution.program()

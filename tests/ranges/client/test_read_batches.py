@@ -17,6 +17,7 @@ from ourodb.errors import ReadFailure, ReadTimeout, StoreError
 from ourodb.node import Node
 from ourodb.peer.messages import HEADER_BYTES, POSITIONED, Verb
 from ourodb.ports import Link
+from ourodb.ranges.replica.intents import noted
 from ourodb.ranges.replica.transaction_records import Promise
 from ourodb.replication.replica.reads import RowCommand
 from ourodb.storage.families import DATA
@@ -179,14 +180,14 @@ def test_one_that_goes_wrong_says_why_and_is_not_asked_for_again(monkeypatch: py
 def test_only_those_wait_whose_partition_has_a_promise() -> None:
     """A transaction has promised something there, and nobody knows yet what became of it."""
     readers = Readers()
-    promises = readers.group.intents.promises
+    intents = readers.group.intents
     promise = Promise(("elsewhere", b""), b"changes")
     for position in readers.positions[3:5]:
-        promises[position] = {b"t" * 16: promise}
+        intents.follow([noted(intents.incarnation, position, b"t" * 16, promise)])
     readers.read()
     readers.led.world.run_for(0.2)
     assert [number for number, fetch in enumerate(readers.fetches) if not fetch.is_done] == [3, 4]
-    promises.clear()
+    intents.promises.clear()
     readers.group.read_gate.look_again()
     assert readers.led.world.run_until(readers.are_done, 1)
     assert readers.found() == ALL

@@ -19,6 +19,7 @@ from ourodb.errors import WriteTimeout
 from ourodb.peer.messages import Verb
 from ourodb.ranges.client.staleness import STALE_MS_MAX
 from ourodb.ranges.read_messages import decode_question
+from ourodb.ranges.replica.intents import noted
 from ourodb.ranges.replica.locks import Holder, Intent
 from ourodb.ranges.replica.queue import Change
 from ourodb.ranges.replica.transaction_records import Promise
@@ -71,7 +72,8 @@ class Scene:
         self.ring.run_for(0.01)
 
     def promise(self, key: int) -> None:
-        self.replica.intents.promises[self.position(key)] = {ID: Promise(("ks", b""), b"changes")}
+        intents = self.replica.intents
+        intents.follow([noted(intents.incarnation, self.position(key), ID, Promise(("ks", b""), b"changes"))])
 
     def resolve(self) -> None:
         self.replica.intents.promises.clear()

@@ -64,7 +64,7 @@ class StillWorld:
 class Condition:
     """A change that is made when its turn comes. Implements ``Making``."""
 
-    positions = (POSITION,)
+    positions = frozenset([POSITION])
     was_asked = False
 
     def make(self) -> Sequence[Mutation]:

@@ -9,8 +9,6 @@ from collections.abc import Iterable
 
 import pytest
 
-from ourodb.cluster.gossip.features import RELEASE_1
-from ourodb.cluster.gossip.state import FEATURE_LEVEL
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine
@@ -70,6 +68,8 @@ class Idle:
 def test_idle_ranges_cost_a_message_now_and_then() -> None:
     idle = Idle()
     idle.await_rest()
+    # Each node asks each leader once where its log is.
+    idle.world.run_for(1)
     before = [machine.program.node.requests_in for machine in idle.machines]
     idle.world.run_for(10)
     asked = [
@@ -78,11 +78,6 @@ def test_idle_ranges_cost_a_message_now_and_then() -> None:
     # A heartbeat and an answer, five times a second, with two others; and a little that isn't about ranges.
     assert max(asked) < 10 * 5 * 2 * 3
     assert all(copy.rests_at for copy in idle.copies(idle.machines))
-
-    # A node that doesn't know these messages would wait for ever for a leader that is gone.
-    idle.machines[0].program.node.gossip.update(**{FEATURE_LEVEL: RELEASE_1})
-    idle.world.run_for(5)
-    assert not any(copy.rests_at for copy in idle.copies(idle.machines))
 
 
 @pytest.mark.parametrize("end", [Machine.kill, Machine.pause])

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from ourodb.cluster.topology.ranges import Range
 from ourodb.ports import NodeId
 from ourodb.ranges.client.read_requests import await_intents
-from ourodb.ranges.replica.intents import Intents, ledger_table
+from ourodb.ranges.replica.intents import Intents, ledger_table, noted
 from ourodb.ranges.replica.read_gate import ReadGate
 from ourodb.ranges.replica.transaction_records import Promise, Record
 from ourodb.replication.messages import NotLeading
@@ -19,13 +19,20 @@ ID = b"t" * 16
 NODES = (NodeId(1), NodeId(2), NodeId(3))
 
 
-def test_after_a_split_only_what_is_left_is_waited_for() -> None:
+def note(intents: Intents, position: bytes, entry: Promise | Record) -> None:
+    intents.follow([noted(intents.incarnation, position, ID, entry)])
+
+
+def gate_with_intents() -> tuple[Intents, ReadGate]:
     intents = Intents(ledger_table("bank", 1))
-    gate = ReadGate(intents)
-    for position in (b"a", b"m"):
-        intents.promises[position] = {ID: Promise(("bank", b"z"), b"changes")}
-        intents._promised_us[position, ID] = 5
-    intents.records = {ID: (b"n", 7, Record([]))}
+    for position in (b"m", b"a"):
+        note(intents, position, Promise(("bank", b"z"), b"changes"))
+    return intents, ReadGate(intents)
+
+
+def test_after_a_split_only_what_is_left_is_waited_for() -> None:
+    intents, gate = gate_with_intents()
+    note(intents, b"n", Record([]))
     told: dict[str, Exception | None] = {}
     for name, start, end in (("left", b"a", b"b"), ("right", b"m", b"n"), ("both", b"a", b"n")):
         gate.when(start, end, 0, lambda error, name=name: told.__setitem__(name, error))
@@ -37,14 +44,6 @@ def test_after_a_split_only_what_is_left_is_waited_for() -> None:
     intents.promises.clear()
     gate.look_again()
     assert told["left"] is None
-
-
-def gate_with_intents() -> tuple[Intents, ReadGate]:
-    intents = Intents(ledger_table("bank", 1))
-    for position in (b"m", b"a"):
-        intents.promises[position] = {ID: Promise(("bank", b"z"), b"changes")}
-        intents._promised_us[position, ID] = 5
-    return intents, ReadGate(intents)
 
 
 def test_reads_that_wait_at_a_halted_replica_ask_another_node() -> None:

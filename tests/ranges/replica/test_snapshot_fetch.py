@@ -77,9 +77,9 @@ def test_a_copy_that_stops_while_it_fetches_rows_begins_anew(
     led.world.run_for(4)
     victim.start()
     assert led.world.run_until(
-        lambda: any(not group.is_whole and group.fetched > 8 for group in groups(victim)), 30
+        lambda: any(not group.is_whole and group._task.rows > 8 for group in groups(victim)), 30
     )
-    begun = [group.range.id for group in groups(victim) if not group.is_whole and group.fetched]
+    begun = [group.range.id for group in groups(victim) if not group.is_whole and group._task.rows]
     end(victim)
     led.world.run_for(1)
     victim.start()
@@ -99,7 +99,7 @@ def test_what_is_kept_for_a_copy_that_is_down_is_bounded() -> None:
     led.world.run_for(4)
     kept = [group for machine in led.machines[:2] for group in groups(machine)]
     assert sum(group.applied for group in groups(led.machines[0])) > sum(before) + 5 * ENTRIES_MAX
-    assert max(group.log_entries for group in kept) <= 2 * ENTRIES_MAX + 1
+    assert max(len(group._log.stored.entries) for group in kept) <= 2 * ENTRIES_MAX + 1
     led.machines[2].start()
     led.finish()
 
@@ -149,7 +149,7 @@ def test_a_copy_that_stops_while_it_fetches_rows_isnt_waited_for(monkeypatch: py
     victim.kill()
     led.world.run_for(limits.REFILL_KEPT_MS / 1000 + 2)
     kept = [group for machine in led.machines[:2] for group in groups(machine)]
-    assert max(group.log_entries for group in kept) <= 2 * ENTRIES_MAX + 1
+    assert max(len(group._log.stored.entries) for group in kept) <= 2 * ENTRIES_MAX + 1
     victim.start()
     led.finish()
 

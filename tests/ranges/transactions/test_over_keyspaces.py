@@ -160,7 +160,8 @@ def test_a_replica_that_fetches_its_rows_keeps_the_record_that_replaced_an_inten
     intents = Intents(node.range_store._ledgers["ks"])
     (range_,) = [each for each in node.view.ranges.values() if each.keyspace == "ks" and each.has(position)]
     intents.load(node.ports.store, range_)
-    assert (intents.promises, intents.records) == ({}, {transaction: (position, 20, record)})
+    kept = intents.records[transaction]
+    assert (intents.promises, kept.position, kept.at_us, kept.others) == ({}, position, 20, record.others)
 
 
 @pytest.mark.parametrize("seed", range(4))

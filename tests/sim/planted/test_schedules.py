@@ -39,9 +39,9 @@ def no_lock_at_the_last_leader(patch: pytest.MonkeyPatch) -> None:
 def commit_on_the_first_answer(patch: pytest.MonkeyPatch) -> None:
     """The first leader has the decision sent ahead, as the others do, and doesn't wait for the intents."""
 
-    def request(writes: Any, route: Any, command: Command, *rest: Any) -> Any:
+    def request(route: Any, command: Command, *rest: Any) -> Any:
         command.wants_decision = True
-        return gateway.command_request(writes, route, command, *rest)
+        return gateway.command_request(route, command, *rest)
 
     patch.setattr(participant, "command_request", request)
 
@@ -64,7 +64,9 @@ def no_empty_intent(patch: pytest.MonkeyPatch) -> None:
     """A partition that a transaction has only read is free as soon as the lock is gone."""
 
     def blocks(self: Intents, position: bytes, transaction: bytes) -> bool:
-        return any(id != transaction and each.changes for id, each in self.promises.get(position, {}).items())
+        return any(
+            id != transaction and each.promise.changes for id, each in self.promises.get(position, {}).items()
+        )
 
     patch.setattr(Intents, "blocks", blocks)
 

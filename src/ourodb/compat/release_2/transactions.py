@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
 
 from ourodb import limits
 from ourodb.compat.release_2.writes import Asking, Step, StepDone
 from ourodb.errors import InvalidRequest, OuroError, Outdated, RequestError, Unavailable, WriteTimeout
+from ourodb.ports import MICROS
 from ourodb.ranges.client.parts import check_size, leaderless
 from ourodb.ranges.client.requests import RETRY_MS
 from ourodb.ranges.client.writes import Request
@@ -22,17 +22,16 @@ from ourodb.ranges.replica.locks import Intent
 from ourodb.ranges.replica.transaction_records import Place, Promise, Record
 from ourodb.ranges.routes import RangeRoute
 from ourodb.ranges.transactions.gateway import OnOutcome, routes_of
-from ourodb.ranges.transactions.participant import ID_BYTES, Participants, checked_mutations, slices_command
+from ourodb.ranges.transactions.participant import Participants, checked_mutations, slices_command
 from ourodb.ranges.write_messages import Command, Job, Outcome, Part
 from ourodb.replication.messages import Aborted
 from ourodb.replication.peers import RequestClass
+from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import as_request_error
 from ourodb.storage.chunk import Chunk, decode_chunk
-from ourodb.storage.mutation import Mutation, decode_mutations
+from ourodb.storage.mutation import decode_mutations
 from ourodb.storage.row import Wait
 from ourodb.storage.shift import taking_place
-
-MICROS: Final = 1_000_000
 
 
 @dataclass(slots=True)
@@ -58,7 +57,7 @@ class OlderTransaction:
         self._job = job
         self._done = done
         self._until_ms = until_ms or shared.client.peers.now_ms() + limits.CAS_TIMEOUT_MS
-        self._id = shared.random.bytes(ID_BYTES)
+        self._id = shared.new_id()
         self._ranges: list[_Range] = []
         self._chunks: list[Chunk] = []
         self._now_s = 0
@@ -74,8 +73,7 @@ class OlderTransaction:
         self._lock(0)
 
     def _is_outdated(self) -> bool:
-        schema = self._shared.client.range_store.view.schema
-        return self._command.is_redefined(schema) or (self._job is not None and self._job.is_outdated())
+        return self._command.is_outdated(self._shared.client.range_store.view.schema, self._job)
 
     def _lock(self, number: int) -> None:
         if self._is_outdated():
@@ -112,7 +110,7 @@ class OlderTransaction:
                 self._abort(as_request_error(error))
                 return
             self._rows = evaluation.rows
-            self._writes = {place: _joined(changes) for place, changes in evaluation.changes.items()}
+            self._writes = {place: encode_mutations(changes) for place, changes in evaluation.changes.items()}
         if not self._writes:
             steps = [(range_, self._step(range_, Intent.HOLD)) for range_ in self._ranges]
             self._ask_all(steps, self._end_unchanged, self._abort)
@@ -129,7 +127,7 @@ class OlderTransaction:
             except InvalidRequest as error:
                 self._abort(error)
                 return
-            steps.append((range_, self._step(range_, Intent.WRITE, _joined(intents))))
+            steps.append((range_, self._step(range_, Intent.WRITE, encode_mutations(intents))))
 
         def failed(error: RequestError) -> None:
             # Whatever became of the intents, there is no record.
@@ -212,7 +210,7 @@ class OlderTransaction:
         if at_us:
             changes += [each for place in places for each in decode_mutations(self._writes.get(place, b""))]
             changes = [taking_place(change, at_us) for change in changes]
-        step = self._step(range_, Intent.SETTLE, _joined(changes))
+        step = self._step(range_, Intent.SETTLE, encode_mutations(changes))
         step.keeps_times = bool(at_us)
         return step
 
@@ -242,17 +240,13 @@ class OlderTransaction:
             )
             request.dialect, request.may_repeat = self._shared.writes.older, step.intent != Intent.WRITE
             if step.intent not in (Intent.SETTLE, Intent.GIVE_UP):
-                request.is_outdated = self._is_outdated
+                request.command, request.job = self._command, self._job
             self._shared.writes.add(request.route, request)
 
         if not steps:
             done()
         for range_, step in steps:
             ask(range_, step)
-
-
-def _joined(mutations: Sequence[Mutation]) -> bytes:
-    return b"".join([mutation.encode() for mutation in mutations])
 
 
 def _nothing(error: RequestError | None = None) -> None:

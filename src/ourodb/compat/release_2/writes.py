@@ -35,7 +35,7 @@ from ourodb.ranges.transactions.server import WriteServer
 from ourodb.ranges.write_messages import Outcome, Restore, Status, WriteAnswer, encode
 from ourodb.replication.messages import Aborted, NotLeading, encode_failure
 from ourodb.replication.replica.reads import decode_command
-from ourodb.replication.replica.replica import Handler
+from ourodb.replication.replica.replica import Handler, encode_mutations
 from ourodb.storage.mutation import decode_mutations
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows
@@ -135,7 +135,7 @@ class OlderWrites:
             body = _LEAD.pack(number, _KEEPS_TIMES) + item.mutations
         else:
             assert isinstance(item, list | tuple)
-            body = _LEAD.pack(number, 0) + b"".join([mutation.encode() for mutation in item])
+            body = _LEAD.pack(number, 0) + encode_mutations(item)
         link = self if node == self._peers.me else self._peers.links.get(node)
         return link is not None and link.send(DATA, self._peers.message(verb, body, request))
 

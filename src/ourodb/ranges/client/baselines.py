@@ -11,11 +11,12 @@ for each. After a crash there is no note, and reads at ONE wait for a leader.
 from __future__ import annotations
 
 import struct
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import RequestError
+from ourodb.errors import OuroError, RequestError
 from ourodb.ranges.client.read_requests import MomentRequest
 from ourodb.ranges.client.requests import RangeClient
 from ourodb.ranges.routes import RangeRoute
@@ -48,13 +49,16 @@ class Baselines:
         self._client.scheduler.after(LOOK_MS, self._look)
 
     def note(self) -> bytes:
-        """Encode the note for the node's next start."""
-        staleness = self._client.staleness
-        return b"".join(
-            _NOTED.pack(number, replica.range.generation, staleness.shown(replica.range))
-            for number, replica in self._client.range_store.replicas.items()
-            if staleness.has_shown(replica.range)
-        )
+        """Encode the note for the node's next start. Its replicas will answer before they apply their logs again."""
+        staleness, noted = self._client.staleness, []
+        for number, replica in self._client.range_store.replicas.items():
+            if staleness.has_shown(replica.range):
+                with suppress(OuroError):
+                    replica.save_intents()
+                    noted.append(
+                        _NOTED.pack(number, replica.range.generation, staleness.shown(replica.range))
+                    )
+        return b"".join(noted)
 
     def _look(self) -> None:
         self.start()

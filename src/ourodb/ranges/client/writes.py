@@ -13,7 +13,7 @@ writes each mutation alone. So a split never has to divide a bundle.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence, Sized
+from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -38,11 +38,12 @@ from ourodb.ranges.client.batches import Gathering
 from ourodb.ranges.client.parts import CHANGE_BYTES, Parts, apart, check_size, leaderless, unknown
 from ourodb.ranges.client.requests import RETRY_MS, RangeClient
 from ourodb.ranges.routes import RangeRoute
-from ourodb.ranges.write_messages import Bundle, Job, Restore, WriteAnswer, decode_answer, encode
+from ourodb.ranges.write_messages import Bundle, Command, Job, Restore, WriteAnswer, decode_answer, encode
 from ourodb.replication.messages import Aborted, Reason, client_code, decode_failure
 from ourodb.replication.peers import TIMEOUTS_MS, RequestClass
 from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import OnWritten
+from ourodb.schema.model import Schema
 from ourodb.storage.mutation import Mutation
 
 MESSAGE_BYTES: Final = 64 * limits.KIB
@@ -79,18 +80,18 @@ class Request:
         positions: of the partitions that have to lie in the range; those of a plain write are found when needed.
         done: called with the ``RequestError``, the ``Outcome`` of a command or a status, or else with None.
         kind: how long one leader is waited for, and how long another one is looked for.
-        job: spares this node's own server to compile a command.
+        command: the one that it carries, or is a step of; None: no change of the schema gives it another meaning.
+        job: spares this node's own server to compile the command.
         may_repeat: it does no harm if two leaders carry it out.
         may_restart: it is sent again if the leader has aborted it.
-        is_outdated: whether it may mean something else under the present schema; None: it can't.
         dialect: None: it goes in RANGE_WRITE.
     """
 
     __slots__ = (
         "asked_before",
+        "command",
         "dialect",
         "done",
-        "is_outdated",
         "is_redirected",
         "item",
         "job",
@@ -118,14 +119,18 @@ class Request:
         self.level = level
         self.kind = kind
         self.done = done
+        self.command: Command | None = None
         self.job: Job | None = None
         self.may_repeat = False
         self.may_restart = False
-        self.is_outdated: Callable[[], bool] | None = None
         self.dialect: WriteDialect | None = None
         self.asked_before = NodeId(0)
         self.is_redirected = False
         self.until_ms = 0
+
+    def is_outdated(self, schema: Schema) -> bool:
+        """Whether its command may mean something else under this schema."""
+        return self.command is not None and self.command.is_outdated(schema, self.job)
 
 
 class RangeWrites(Gathering[Request]):
@@ -147,14 +152,19 @@ class RangeWrites(Gathering[Request]):
         """That of requests which begin now."""
         return None if self.client.range_store.view.feature_level >= RELEASE_3 else self.older
 
-    def write(self, route: RangeRoute, mutations: Sequence[Mutation], level: int, done: OnWritten) -> None:
-        """Write mutations of one range, all or none.
+    def admit(self, routes: Iterable[RangeRoute], level: int) -> None:
+        """Check that a write to these ranges may begin.
 
         Raises:
-            Unavailable, InvalidRequest, Overloaded: nothing was begun.
+            Unavailable, InvalidRequest, Overloaded: it may not.
         """
-        self.client.check(route, level, write=True)
+        for route in routes:
+            self.client.check(route, level, write=True)
         self.client.peers.check_room()
+
+    def write(self, route: RangeRoute, mutations: Sequence[Mutation], level: int, done: OnWritten) -> None:
+        """Write mutations of one range, all or none. Raises as ``admit``; then nothing was begun."""
+        self.admit((route,), level)
         self._write(route, mutations, level, done)
 
     def write_bundle(self, route: RangeRoute, mutations: list[Mutation], level: int, done: OnWritten) -> None:
@@ -162,8 +172,7 @@ class RangeWrites(Gathering[Request]):
 
         After any error but ``WriteTimeout``, none of them was written.
         """
-        self.client.check(route, level, write=True)
-        self.client.peers.check_room()
+        self.admit((route,), level)
         encoded = encode_mutations(mutations)
         if len(encoded) > CHANGE_BYTES:
             # A statement's constants make its mutations larger than its requests.
@@ -171,15 +180,13 @@ class RangeWrites(Gathering[Request]):
             return
         request = Request(route, Bundle(encoded), (), level, RequestClass.WRITE, done)
         request.may_restart = True
-        self.submit(request)
+        self._submit(request)
 
     def write_apart(
         self, changes: Mapping[RangeRoute, Sequence[Mutation]], level: int, done: OnWritten
     ) -> None:
         """Write mutations of several ranges; some may take place without the others. Raises as ``write``."""
-        for route in changes:
-            self.client.check(route, level, write=True)
-        self.client.peers.check_room()
+        self.admit(changes, level)
         parts = [(route, part) for route, mutations in changes.items() for part in apart(mutations)]
         told = done if len(parts) == 1 else Parts(len(parts), level, done)
         for route, part in parts:
@@ -187,10 +194,9 @@ class RangeWrites(Gathering[Request]):
 
     def restore(self, route: RangeRoute, mutation: Mutation, level: int, done: OnWritten) -> None:
         """Write a mutation from a backup, with the timestamps that it has. Raises as ``write``."""
-        self.client.check(route, level, write=True)
-        self.client.peers.check_room()
+        self.admit((route,), level)
         kind = _kind(1, check_size((mutation,)))
-        self.submit(Request(route, Restore(mutation.encode()), (mutation.position,), level, kind, done))
+        self._submit(Request(route, Restore(mutation.encode()), (mutation.position,), level, kind, done))
 
     def spread(self, routes: Sequence[RangeRoute], level: int, done: OnWritten) -> None:
         """Have the log of each range name this node's epoch. After ``done``, no leader goes by an older schema."""
@@ -199,10 +205,10 @@ class RangeWrites(Gathering[Request]):
             self._write(route, (), level, told)
 
     def _write(self, route: RangeRoute, mutations: Sequence[Mutation], level: int, done: OnWritten) -> None:
-        self.submit(Request(route, mutations, (), level, _kind(len(mutations), check_size(mutations)), done))
+        self._submit(Request(route, mutations, (), level, _kind(len(mutations), check_size(mutations)), done))
 
-    def submit(self, request: Request) -> None:
-        """Send a write of mutations, or a status, in the words that all members know."""
+    def _submit(self, request: Request) -> None:
+        """Send a write of mutations in the words that all members know."""
         request.dialect = self.dialect
         self.add(request.route, request)
 
@@ -223,7 +229,7 @@ class RangeWrites(Gathering[Request]):
             request.done(leaderless(request.level))
             return
         routing = self.client.fetches.routing
-        if request.is_outdated is not None and routing.is_redefined(request.route) and request.is_outdated():
+        if request.is_outdated(self.client.range_store.view.schema) and routing.is_redefined(request.route):
             # Also if the keyspace is gone, and has no route to look up.
             request.done(Outdated())
             return
@@ -243,7 +249,7 @@ class RangeWrites(Gathering[Request]):
             positions = [mutation.position for mutation in item]
             if any(fetches.writes.rows.is_altered(mutation.incarnation, before.epoch) for mutation in item):
                 raise Outdated
-        elif request.is_outdated is not None and request.is_outdated():
+        elif request.is_outdated(self.client.range_store.view.schema):
             raise Outdated
         routes = {fetches.routing.present(before, position) for position in positions}
         if len(routes) > 1:

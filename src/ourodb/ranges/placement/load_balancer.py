@@ -19,7 +19,7 @@ from ourodb.ports import NodeId
 from ourodb.ranges.placement.load import Loads
 from ourodb.ranges.placement.replica_changes import Submit
 from ourodb.ranges.placement.sampled_keys import SampledKeys, bound_between
-from ourodb.ranges.replica.census import Census, States
+from ourodb.ranges.replica.census import States, take_census
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.replication.peers import Peers
 
@@ -134,13 +134,13 @@ class LoadBalancer:
         others = {node for number in rates for node in self._heirs(number)}
         if others:
             self._is_busy = True
-            Census(self._peers, sorted(others), self._counted).start(are_measured=False)
+            take_census(self._peers, sorted(others), self._counted)
 
     def _rates(self) -> dict[int, float]:
         return {
             number: self._loads.per_second(number)
             for number, replica in self._replicas.items()
-            if replica.leads and not replica.range.target_replicas and not replica.lacks_split
+            if replica.may_split
         }
 
     def _heirs(self, number: int) -> list[NodeId]:

@@ -79,12 +79,7 @@ class Splitting:
 
     def _can_split(self, number: int) -> bool:
         replica = self._replicas.get(number)
-        return (
-            replica is not None
-            and replica.leads
-            and not replica.range.target_replicas
-            and not replica.lacks_split
-        )
+        return replica is not None and replica.may_split
 
     def _waits(self, number: int) -> bool:
         replica = self._replicas.get(number)

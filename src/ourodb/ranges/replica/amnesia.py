@@ -27,7 +27,7 @@ from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FROM_SNAPSHOT
 from ourodb.cluster.topology.ranges import Range
 from ourodb.ports import NodeId, Scheduler
-from ourodb.ranges.replica.snapshot_source import SnapshotRequest, SourceCall, decode_given
+from ourodb.ranges.replica.snapshot_source import SnapshotRequest, ask_source, decode_given
 from ourodb.replication.peers import Peers
 
 log = structlog.get_logger()
@@ -62,8 +62,7 @@ class Memory:
         """Whether all nodes of a range were restored, and none has fully recovered. A range that is split off now may
         then have started elsewhere before the snapshots were taken.
         """
-        others = [node for node in range_.nodes if node != me]
-        return self.hears(FROM_SNAPSHOT, me) and all(self.hears(FROM_SNAPSHOT, node) for node in others)
+        return all(self.hears(FROM_SNAPSHOT, node) for node in (me, *range_.nodes))
 
     def hears(self, name: str, node: NodeId) -> bool:
         """Whether a node's gossip state has this field set."""
@@ -120,8 +119,8 @@ class Amnesia:
             )
         if knowing:
             node, run = knowing[self._looks % len(knowing)], self._run
-            call = SourceCall(node, partial(self._answered, run, node), lambda why: self._later(run))
-            call.send(peers, SnapshotRequest(range_.id, 0, leads=True))
+            wanted = SnapshotRequest(range_.id, 0, leads=True)
+            ask_source(peers, node, wanted, partial(self._answered, run, node), lambda why: self._later(run))
         else:
             self._later(self._run)
 

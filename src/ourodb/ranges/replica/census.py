@@ -7,12 +7,14 @@ node that doesn't answer in time is reported as unknown.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
 
-from ourodb.peer.messages import FAILED, Verb
-from ourodb.ports import DATA, NodeId
+from ourodb.peer.messages import Verb
+from ourodb.ports import NodeId
+from ourodb.replication.asking import Heard, ask
 from ourodb.replication.peers import Peers, RequestClass
 
 NOT_WHOLE: Final = (0, 0)
@@ -54,52 +56,29 @@ encode_states = msgspec.msgpack.Encoder().encode
 _decode_states = msgspec.msgpack.Decoder(list[CopyState]).decode
 
 
-class Census:
-    """One request to several nodes. Implements ``Operation``."""
+def take_census(
+    peers: Peers, nodes: Sequence[NodeId], done: Callable[[States], None], *, are_measured: bool = False
+) -> None:
+    """Ask those of these other nodes that are up, and call ``done`` once, later.
 
-    def __init__(self, peers: Peers, nodes: Sequence[NodeId], done: Callable[[States], None]) -> None:
-        """
-        Args:
-            nodes: other than this one.
-            done: called once, later.
-        """
-        self.started_ms = 0
-        self._peers = peers
-        self._done = done
-        self._states: dict[NodeId, Sequence[CopyState] | None] = dict.fromkeys(nodes)
-        self._awaited: set[NodeId] = set()
+    Args:
+        are_measured: ask for the sizes of their replicas, too.
+    """
+    states: dict[NodeId, Sequence[CopyState] | None] = dict.fromkeys(nodes)
+    awaited: set[NodeId] = set()
 
-    def start(self, *, are_measured: bool) -> None:
-        """Ask the nodes that are up.
+    def told(node: NodeId, heard: Heard) -> None:
+        if isinstance(heard, bytes):
+            states[node] = _decode_states(heard)
+        awaited.remove(node)
+        if not awaited:
+            done(states)
 
-        Args:
-            are_measured: ask for the sizes of their replicas, too.
-        """
-        peers = self._peers
-        request = peers.begin(RequestClass.WRITE, self)
-        message = peers.message(Verb.COPIES, bytes([are_measured]), request)
-        for node in self._states:
-            link = peers.links.get(node)
-            if peers.up.get(node) and link is not None and link.send(DATA, message):
-                self._awaited.add(node)
-        if not self._awaited:
-            peers.end(request)
-            peers.later(self.on_expired)
-
-    def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
-        if node in self._awaited and not flags & FAILED:
-            self._states[node] = _decode_states(body)
-        return self.on_lost(node)
-
-    def on_lost(self, node: NodeId) -> bool:
-        if node in self._awaited:
-            self._awaited.remove(node)
-            if not self._awaited:
-                self.on_expired()
-        return not self._awaited
-
-    def on_expired(self) -> None:
-        self._done(self._states)
-
-    def on_tick(self, waited_ms: int) -> bool:
-        return True
+    body = bytes([are_measured])
+    for node in states:
+        if peers.up.get(node) and ask(
+            peers, RequestClass.WRITE, node, Verb.COPIES, body, partial(told, node)
+        ):
+            awaited.add(node)
+    if not awaited:
+        peers.later(partial(done, states))

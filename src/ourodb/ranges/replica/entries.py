@@ -13,7 +13,6 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from ourodb.cluster.raft.messages import Entry
-from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.mutation import Mutation, decode_mutations
 from ourodb.storage.rows import Rows
 
@@ -74,11 +73,4 @@ def changes_of(entry: Entry) -> list[Mutation]:
 
 def still_there(mutations: Iterable[Mutation], rows: Rows) -> list[Mutation]:
     """The mutations whose tables haven't been dropped."""
-    found = []
-    for mutation in mutations:
-        try:
-            rows.known(mutation.incarnation)
-        except UnknownIncarnation:
-            continue
-        found.append(mutation)
-    return found
+    return [mutation for mutation in mutations if rows.has(mutation.incarnation)]

@@ -1,12 +1,13 @@
 """The intents and records that transactions over several ranges leave in them until they are resolved.
 
-An *intent* (``Promise``) has the changes for one partition, and the key of an earlier partition (``record_place``).
+An *intent* (``Promise``) has the changes for one partition, and the key of an earlier partition.
 There a *record* says that the transaction committed, at the timestamp of the record's row. Both are rows of the
 *ledger*, a table that no client sees, under the position of their partition. So they are in the log and on all
 replicas, and move and split with the range like other rows.
 
-Every replica also has them in memory: other reads and writes of a partition with an intent wait until the transaction's
-outcome is known.
+Every replica has them in memory: other reads and writes of a partition with an intent wait until the transaction's
+outcome is known. Most live for a few entries, and never reach the store: after a restart the log brings them back. A
+replica saves those that it has before it compacts its log, and before another replica or a new range reads its rows.
 """
 
 from __future__ import annotations
@@ -20,7 +21,14 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.types import BLOB
 from ourodb.cql.types import UUID as UUID_TYPE
 from ourodb.ports import Store, Write
-from ourodb.ranges.replica.transaction_records import Promise, Record, decode, encode
+from ourodb.ranges.replica.transaction_records import (
+    Place,
+    Promise,
+    Record,
+    decode_promise,
+    decode_record,
+    encode,
+)
 from ourodb.schema.model import Column, ColumnKind, Table, TableOptions
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import ROW_BYTE, TableKeys
@@ -34,7 +42,8 @@ _ID_BYTES: Final = 17
 """The size of a transaction's id in a key, with the byte that says that it isn't null."""
 _LENGTH_BYTES: Final = 4
 _SHAPE: Final = UniformShape([1])
-_STRUCK: Final = encode_row(Row(deletion=(1, 0)))
+_ENTRY_AT: Final[int] = _SHAPE.values_offset + _LENGTH_BYTES
+"""Where a row has its entry, which is never empty: the length of an array, then the tag, which is 0 for an intent."""
 
 
 def ledger_keys(table: Table) -> TableKeys:
@@ -63,10 +72,6 @@ def ledger_table(keyspace: str, first: int) -> Table:
     )
 
 
-Noted = tuple[bytes, bytes, bytes]
-"""A change of the ledger: the position, the rest of the key, and the record."""
-
-
 def noted(incarnation: int, position: bytes, transaction: bytes, entry: Promise | Record) -> Mutation:
     """Return the change that puts an intent or a record into the ledger."""
     payload = encode(entry)
@@ -74,13 +79,44 @@ def noted(incarnation: int, position: bytes, transaction: bytes, entry: Promise 
     return Mutation(incarnation, position, [(_suffix(transaction), record)])
 
 
-def struck(incarnation: int, position: bytes, transaction: bytes) -> Mutation:
-    """Return the change that removes an intent or a record from the ledger."""
-    return Mutation(incarnation, position, [(_suffix(transaction), _STRUCK)])
+def struck(incarnation: int, position: bytes, transaction: bytes, at_us: int = 1) -> Mutation:
+    """Return the change that removes an intent or a record from the ledger.
+
+    Args:
+        at_us: if the change keeps its time: not before the row's, since a replica that fetches rows merges both.
+    """
+    return Mutation(incarnation, position, [(_suffix(transaction), encode_row(Row(deletion=(at_us, 0))))])
 
 
 def _suffix(transaction: bytes) -> bytes:
     return ROW_BYTE + b"\x20" + transaction
+
+
+class Noted:
+    """An intent or a record in memory. It is decoded when it is first needed, which at a follower is mostly never."""
+
+    __slots__ = ("_promise", "position", "row")
+
+    def __init__(self, position: bytes, row: bytes) -> None:
+        self.position = position
+        self.row = row
+        self._promise: Promise | None = None
+
+    @property
+    def at_us(self) -> int:
+        """When the intent was written, or the transaction committed."""
+        return greatest_timestamp(self.row)
+
+    @property
+    def promise(self) -> Promise:
+        if self._promise is None:
+            self._promise = decode_promise(self.row[_ENTRY_AT:])
+        return self._promise
+
+    @property
+    def others(self) -> list[Place]:
+        """Those of a ``Record``."""
+        return decode_record(self.row[_ENTRY_AT:]).others
 
 
 class Intents:
@@ -88,84 +124,88 @@ class Intents:
 
     Attributes:
         promises: the intents, by position, then by transaction.
-        records: by transaction: the record's position, its commit timestamp (us), and the record.
+        records: by transaction.
     """
 
-    __slots__ = ("_promised_us", "_start", "incarnation", "promises", "records")
+    __slots__ = ("_saved", "_start", "incarnation", "promises", "records")
 
     def __init__(self, table: Table) -> None:
         self.incarnation = table.incarnation
         self._start = self.incarnation.to_bytes(4, "big")
-        self.promises: dict[bytes, dict[bytes, Promise]] = {}
-        self._promised_us: dict[tuple[bytes, bytes], int] = {}
-        """When, by position and transaction."""
-        self.records: dict[bytes, tuple[bytes, int, Record]] = {}
+        self.promises: dict[bytes, dict[bytes, Noted]] = {}
+        self.records: dict[bytes, Noted] = {}
+        self._saved: dict[tuple[bytes, bytes], bytes] = {}
+        """The rows that the store has, as of ``_rows``; empty where it may have one that is to go."""
+
+    def _rows(self) -> dict[tuple[bytes, bytes], bytes]:
+        """The content as rows of the ledger, by position and transaction."""
+        groups = (self.records, *self.promises.values())
+        return {(each.position, id): each.row for group in groups for id, each in group.items()}
 
     def load(self, store: Store, range_: Range) -> None:
         """Replace the content with the ledger's rows in the store."""
         self.promises.clear()
-        self._promised_us.clear()
         self.records.clear()
+        self._saved.clear()
         end = (self.incarnation + 1).to_bytes(4, "big") if range_.end is None else self._start + range_.end
         for key, record in store.scan(DATA, self._start + range_.start, end):
             self._follow(key[4 : -1 - _ID_BYTES], key[-_ID_BYTES + 1 :], record)
+        self._saved.update(self._rows())
+
+    def save(self, store: Store) -> None:
+        """Make the ledger's rows in the store equal to those in memory. Raises as ``Store.apply``.
+
+        They are not merged, and leave no tombstones: every replica applies the log in order, and nothing else writes
+        there.
+        """
+        rows = self._rows()
+        writes: list[Write] = [
+            (DATA, self._start + key[0] + _suffix(key[1]), rows.get(key))
+            for key in {**self._saved, **rows}
+            if self._saved.get(key) != rows.get(key)
+        ]
+        if writes:
+            store.apply(writes)
+        self._saved = rows
 
     def keep(self, range_: Range) -> None:
-        """Drop what lies outside the range: after a split the new range's replica has it."""
+        """Drop what lies outside the range, and is saved: after a split the new range's replica has it."""
         for position in [each for each in self.promises if not range_.has(each)]:
-            for transaction in self.promises.pop(position):
-                del self._promised_us[position, transaction]
-        for transaction in [id for id, (position, _, _) in self.records.items() if not range_.has(position)]:
-            del self.records[transaction]
+            del self.promises[position]
+        self.records = {id: each for id, each in self.records.items() if range_.has(each.position)}
+        self._saved = {key: row for key, row in self._saved.items() if range_.has(key[0])}
 
-    def split(self, mutations: Sequence[Mutation]) -> tuple[Sequence[Mutation], list[Noted]]:
-        """Divide changes that are about to be applied into those of clients' rows and those of the ledger.
+    def others(self, mutations: Sequence[Mutation]) -> list[Mutation]:
+        """Return the changes of clients' rows."""
+        return [mutation for mutation in mutations if mutation.incarnation != self.incarnation]
 
-        The ledger's are not merged, and leave no tombstones: every replica applies the log in order, and nothing else
-        writes there.
-        """
-        merged: list[Mutation] = []
-        entries: list[Noted] = []
-        for mutation in mutations:
-            if mutation.incarnation != self.incarnation:
-                merged.append(mutation)
-            else:
-                for suffix, record in mutation.writes:
-                    entries.append((mutation.position, suffix, record))
-        return merged, entries
-
-    def writes(self, entries: Sequence[Noted]) -> list[Write]:
-        """Return the store's writes for changes of the ledger."""
-        return [
-            (DATA, b"%b%b%b" % (self._start, position, suffix), None if record[1] & DELETION else record)
-            for position, suffix, record in entries
-        ]
-
-    def follow(self, entries: Sequence[Noted]) -> bool:
-        """Take in changes of the ledger that were applied; return whether one has ended an intent."""
+    def follow(self, mutations: Sequence[Mutation]) -> bool:
+        """Take in the changes of the ledger among these; return whether one has ended an intent."""
         is_gone = False
-        for position, suffix, record in entries:
-            is_gone |= self._follow(position, suffix[-_ID_BYTES + 1 :], record)
+        for mutation in mutations:
+            if mutation.incarnation == self.incarnation:
+                for suffix, record in mutation.writes:
+                    is_gone |= self._follow(mutation.position, suffix[-_ID_BYTES + 1 :], record)
         return is_gone
 
-    def _follow(self, position: bytes, transaction: bytes, record: bytes) -> bool:
-        # The row has one column, and an entry is never empty.
-        entry = None if record[1] & DELETION else decode(record[_SHAPE.values_offset + _LENGTH_BYTES :])
-        if isinstance(entry, Promise):
-            self.promises.setdefault(position, {})[transaction] = entry
-            self._promised_us[position, transaction] = greatest_timestamp(record)
+    def _follow(self, position: bytes, transaction: bytes, row: bytes) -> bool:
+        is_deletion = row[1] & DELETION
+        if not is_deletion and not row[_ENTRY_AT + 1]:
+            self.promises.setdefault(position, {})[transaction] = Noted(position, row)
             return False
-        if entry is not None:
-            self.records[transaction] = position, greatest_timestamp(record), entry
-        elif transaction in self.records and self.records[transaction][0] == position:
-            del self.records[transaction]
         # A record replaces an intent in its row, as a deletion does.
-        left = self.promises.get(position, {})
-        was_there = left.pop(transaction, None) is not None
-        self._promised_us.pop((position, transaction), None)
-        if was_there and not left:
+        left = self.promises.get(position)
+        was_promised = left is not None and left.pop(transaction, None) is not None
+        if was_promised and not left:
             del self.promises[position]
-        return was_there
+        if not is_deletion:
+            self.records[transaction] = Noted(position, row)
+        elif transaction in self.records and self.records[transaction].position == position:
+            del self.records[transaction]
+        elif not was_promised:
+            # The store has rows that weren't loaded: those of a range that is being split off.
+            self._saved[position, transaction] = b""
+        return was_promised
 
     def blocks(self, position: bytes, transaction: bytes) -> bool:
         """Whether another transaction has an intent on a partition."""
@@ -177,7 +217,7 @@ class Intents:
         if self.promises:
             for position in positions:
                 there = self.promises.get(position)
-                if there is not None and any(promise.changes for promise in there.values()):
+                if there is not None and any(each.promise.changes for each in there.values()):
                     return True
         return False
 
@@ -190,9 +230,6 @@ class Intents:
         return any(
             start <= position
             and (end is None or position < end)
-            and any(
-                promise.changes and (not at_us or self._promised_us[position, transaction] < at_us)
-                for transaction, promise in there.items()
-            )
+            and any((not at_us or each.at_us < at_us) and each.promise.changes for each in there.values())
             for position, there in self.promises.items()
         )

@@ -9,7 +9,6 @@ A lock expires if its transaction doesn't come back, but not while an entry of t
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
 
@@ -58,11 +57,13 @@ class Holder:
         self.positions = positions
 
 
-@dataclass(slots=True)
 class _Grant:
-    number: int
-    until_ms: int
-    positions: set[bytes] = field(default_factory=set)
+    __slots__ = ("number", "positions", "until_ms")
+
+    def __init__(self, number: int, positions: frozenset[bytes]) -> None:
+        self.number = number
+        self.positions = positions
+        self.until_ms = 0
 
 
 class Locks:
@@ -143,9 +144,10 @@ class Locks:
         if grant is None:
             self._last += 1
             # The number includes the term, so no other leader accepts it.
-            grant = self._grants[holder.transaction] = _Grant(self._term << 32 | self._last, 0)
+            grant = self._grants[holder.transaction] = _Grant(self._term << 32 | self._last, holder.positions)
+        else:
+            grant.positions |= holder.positions
         grant.until_ms = self.now_ms() + HELD_MS
-        grant.positions |= holder.positions
         for position in holder.positions:
             self._holders[position] = holder.transaction
         return grant.number
@@ -154,6 +156,12 @@ class Locks:
         """Whether the transaction still has its grant, and the grant covers these partitions."""
         grant = self._grants.get(holder.transaction)
         return grant is not None and grant.number == holder.grant and holder.positions <= grant.positions
+
+    def has_lost(self, holder: Holder) -> bool:
+        """Whether the transaction comes too late for what it wants."""
+        if holder.intent is Intent.TAKE:
+            return self.is_gone(holder.transaction)
+        return (holder.intent is Intent.WRITE or holder.intent is Intent.HOLD) and not self.has(holder)
 
     def keep(self, transaction: bytes) -> None:
         """Keep a transaction's locks from expiring, since an entry of it is in flight."""

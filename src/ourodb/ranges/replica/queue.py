@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from ourodb.errors import OuroError, Overloaded
@@ -33,7 +33,7 @@ class Making(Protocol):
     """
 
     @property
-    def positions(self) -> Collection[bytes]: ...
+    def positions(self) -> frozenset[bytes]: ...
 
     def make(self) -> Sequence[Mutation] | None:
         """Return the mutations to commit; None: there are none, and this object finishes the request itself.
@@ -114,11 +114,13 @@ class Change:
         return bool(self.least_us) and not self.mutations and self.holder is None
 
     @property
-    def positions(self) -> set[bytes]:
+    def positions(self) -> frozenset[bytes]:
         """The positions of its partitions."""
         if self.making is not None:
-            return set(self.making.positions)
-        found = {mutation.position for mutation in self.mutations}
+            return self.making.positions
+        if self.holder is not None and not self.mutations:
+            return self.holder.positions
+        found = frozenset([mutation.position for mutation in self.mutations])
         return found if self.holder is None else found | self.holder.positions
 
 
@@ -157,56 +159,86 @@ class Changes:
         size, now_ms = 0, self.locks.now_ms()
         while self._waiting and size < ENTRY_BYTES:
             change = self._waiting.popleft()
-            if change.is_simple and not blocked and not self.locks:
-                # The fast path: nearly all changes are simple, and there may be thousands.
-                for mutation in change.mutations:
-                    now.add(mutation.position)
-                    size += encoded_bytes(mutation)
-                chosen.append(change)
-                continue
-            if change.until_ms and change.until_ms < now_ms:
-                change.tell(Overloaded("Too many change the same rows at the same time; nothing was written"))
-                continue
-            positions = change.positions
-            if change.holder is not None:
-                if self._answer(change, change.holder, positions, blocked, now):
+            # Nearly all changes are simple, and there may be thousands.
+            if blocked or self.locks or not change.is_simple:
+                if self._refuses(change, now_ms):
                     continue
-                if change.holder.intent not in (Intent.WRITE, Intent.SETTLE):
+                positions = change.positions
+                if self._must_wait(change, positions, blocked, now):
                     held.append(change)
-                    blocked |= positions
+                    blocked.update(positions)
                     continue
-                if change.holder.intent is Intent.WRITE and self._passes_a_lock(
-                    change, change.holder, positions
-                ):
-                    held.append(change)
-                    blocked |= positions
+                if not self._take_turn(change):
                     continue
-                # Those before it wait for this transaction, or for what others hold.
-                self.locks.keep(change.holder.transaction)
-            elif positions & blocked or (self.locks and self._waits(change, positions, b"")):
-                held.append(change)
-                blocked |= positions
-                continue
-            if change.making is not None:
-                busy = [each for each in positions if each in now or each in self._touched]
-                if busy:
-                    if change.holder is None and not change.waited_for:
-                        change.waited_for = min(busy)
-                        self.locks.on_wait(change.waited_for)
-                    held.append(change)
-                    blocked |= positions
-                    continue
-                if not self._decide(change, change.making):
-                    continue
-            now |= positions
+                now.update(positions)
             chosen.append(change)
             for mutation in change.mutations:
+                now.add(mutation.position)
                 size += encoded_bytes(mutation)
         self.put_back(held)
         return chosen
 
-    def _decide(self, change: Change, making: Making) -> bool:
-        """Return whether a change is to be proposed, now that its turn has come."""
+    def _refuses(self, change: Change, now_ms: int) -> bool:
+        """Refuse a change that has waited too long, or whose transaction has lost its locks."""
+        if change.until_ms and change.until_ms < now_ms:
+            change.tell(Overloaded("Too many change the same rows at the same time; nothing was written"))
+        elif change.holder is not None and self.locks.has_lost(change.holder):
+            change.tell(Aborted("the transaction was too slow, or another node leads now"))
+        else:
+            return False
+        return True
+
+    def _must_wait(
+        self, change: Change, positions: frozenset[bytes], blocked: set[bytes], now: set[bytes]
+    ) -> bool:
+        """Whether a change's turn is still to come.
+
+        Args:
+            blocked: the partitions of the changes before it that wait.
+            now: those of the changes that are chosen.
+        """
+        holder = change.holder
+        if holder is None:
+            if not blocked.isdisjoint(positions) or self._waits(change, positions, b""):
+                return True
+        elif holder.intent is Intent.TAKE:
+            is_behind = bool(self._first_busy(positions, now)) or not blocked.isdisjoint(positions)
+            return is_behind or self._waits(change, positions, holder.transaction)
+        elif holder.intent is Intent.GIVE_UP:
+            return bool(self._first_busy(positions, now))
+        elif holder.intent is Intent.HOLD:
+            return False
+        elif holder.intent is Intent.WRITE and self._passes_a_lock(change, holder, positions):
+            return True
+        else:
+            # Those before it wait for this transaction, or for what others hold.
+            self.locks.keep(holder.transaction)
+        busy = b"" if change.making is None else self._first_busy(positions, now)
+        if busy and holder is None and not change.waited_for:
+            change.waited_for = busy
+            self.locks.on_wait(busy)
+        return bool(busy)
+
+    def _first_busy(self, positions: frozenset[bytes], now: set[bytes]) -> bytes:
+        """The first of these partitions that a chosen change or an entry in flight is about; empty: none."""
+        first = b""
+        for position in positions:
+            if position in now or position in self._touched:
+                first = min(first or position, position)
+        return first
+
+    def _take_turn(self, change: Change) -> bool:
+        """Return whether a change is to be proposed, now that its turn has come. One that needs no entry ends here."""
+        holder, making = change.holder, change.making
+        if holder is not None and holder.intent is not Intent.WRITE and holder.intent is not Intent.SETTLE:
+            if holder.intent is Intent.TAKE:
+                change.grant = self.locks.take(holder)
+            elif holder.intent is Intent.GIVE_UP:
+                self.locks.give_up(holder.transaction)
+            change.tell(None)
+            return False
+        if making is None:
+            return True
         try:
             made = making.make()
         except OuroError as error:
@@ -218,39 +250,15 @@ class Changes:
         change.mutations = made
         return True
 
-    def _answer(
-        self, change: Change, holder: Holder, positions: set[bytes], blocked: set[bytes], now: set[bytes]
-    ) -> bool:
-        """Answer a transaction's request, if it needs no entry and doesn't have to wait."""
-        locks = self.locks
-        if (holder.intent in (Intent.WRITE, Intent.HOLD) and not locks.has(holder)) or (
-            holder.intent is Intent.TAKE and locks.is_gone(holder.transaction)
-        ):
-            change.tell(Aborted("the transaction was too slow, or another node leads now"))
-            return True
-        if holder.intent is Intent.HOLD:
-            change.tell(None)
-            return True
-        is_busy = bool(positions & now) or any(position in self._touched for position in positions)
-        if holder.intent is Intent.GIVE_UP and not is_busy:
-            locks.give_up(holder.transaction)
-            change.tell(None)
-            return True
-        if holder.intent is Intent.TAKE and not is_busy and not positions & blocked:
-            if not self._waits(change, positions, holder.transaction):
-                change.grant = locks.take(holder)
-                change.tell(None)
-                return True
-        return False
-
-    def _passes_a_lock(self, change: Change, holder: Holder, positions: set[bytes]) -> bool:
+    def _passes_a_lock(self, change: Change, holder: Holder, positions: frozenset[bytes]) -> bool:
         """A gateway of release 2 locks only the partitions that a batch reads, and then writes to others, too."""
-        others = positions.difference(holder.positions)
-        return bool(others) and self._waits(change, others, holder.transaction)
+        return positions is not holder.positions and self._waits(
+            change, positions - holder.positions, holder.transaction
+        )
 
-    def _waits(self, change: Change, positions: set[bytes], transaction: bytes) -> bool:
+    def _waits(self, change: Change, positions: frozenset[bytes], transaction: bytes) -> bool:
         """Whether another transaction holds one of these partitions."""
-        if self.locks.let(positions, transaction):
+        if not self.locks or self.locks.let(positions, transaction):
             return False
         if not change.waited_for:
             change.waited_for = self.locks.held_at

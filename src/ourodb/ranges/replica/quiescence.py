@@ -4,14 +4,11 @@ The leader of an idle range sends no heartbeats, and its followers have no timer
 tells each other node, in one message, which of the ranges that it leads rest, and where their logs end
 (``QuiescenceHeartbeat``). When a node falls silent, the replicas that relied on it are woken, a few in each loop pass:
 followers find out whether there is a leader, and leaders which followers still answer.
-
-A follower on a node that doesn't know these messages would wait for ever for a dead leader. So no range rests before
-every member has announced that it knows them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, Protocol
 
 from ourodb.cluster.raft.leadership import Timing
@@ -54,26 +51,15 @@ class RestingReplica(Protocol):
         """End the rest."""
         ...
 
-    def let_rest(self, *, may_rest: bool) -> None:
-        """Set whether the replica may rest while it is idle."""
-        ...
-
 
 class Quiescence:
-    """Tracks the resting replicas of one node, and exchanges the heartbeats for them.
-
-    Attributes:
-        may_rest: every member knew these heartbeats at the last check.
-        all_vouch: returns whether they do now; the node sets it.
-    """
+    """Tracks the resting replicas of one node, and exchanges the heartbeats for them."""
 
     def __init__(self, replicas: Mapping[int, RestingReplica], peers: Peers, ports: Ports) -> None:
         """
         Args:
             replicas: the replicas, by range id.
         """
-        self.may_rest = False
-        self.all_vouch: Callable[[], bool] = lambda: False
         self._replicas = replicas
         self._peers = peers
         self._ports = ports
@@ -92,19 +78,10 @@ class Quiescence:
         return {Verb.VOUCH: self._on_message}
 
     def look(self) -> list[int]:
-        """Check whether ranges may rest; called about once a second, since members and their versions change.
+        """Return the ranges whose replicas here were awake at some time since the last call.
 
-        Returns:
-            The ranges whose replicas here were awake at some time since the last call. Periodic work that looks only at
-            these costs nothing for idle ranges.
+        Periodic work that looks only at these costs nothing for idle ranges.
         """
-        may_rest = self.all_vouch()
-        if may_rest != self.may_rest:
-            self.may_rest = may_rest
-            for replica in self._replicas.values():
-                replica.let_rest(may_rest=may_rest)
-            if not may_rest:
-                self._wake(self._at_rest)
         stirred, self._stirred = self._stirred, {}
         return [*stirred, *self.awake()]
 

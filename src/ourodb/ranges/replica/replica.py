@@ -19,7 +19,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
 
 import msgspec
 import structlog
@@ -42,7 +41,7 @@ from ourodb.cluster.raft.messages import (
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
-from ourodb.ports import NodeId, Ports
+from ourodb.ports import MICROS, NodeId, Ports
 from ourodb.ranges.replica.amnesia import Amnesia
 from ourodb.ranges.replica.census import UNBORN
 from ourodb.ranges.replica.entries import Head, State, changes_of, head_of, still_there
@@ -69,8 +68,6 @@ from ourodb.storage.past import Past, known_since
 from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()
-
-MICROS: Final = 1_000_000
 
 
 class RangeReplica:
@@ -145,7 +142,8 @@ class RangeReplica:
         """Called when the rows are complete for a range that was split off from this one."""
         self.is_awaited: Callable[[bytes], bool] = lambda position: True
         """Whether a position lies in a range that was split off and is still to start from the rows here."""
-        self._applied = 0
+        self.applied = 0
+        """Index of the last applied entry."""
         self._position = (-1, 0)
         """The cached ``position``."""
         self.applied_us = 0
@@ -167,21 +165,16 @@ class RangeReplica:
         return self._raft is not None and self._raft.role is Role.LEADER
 
     @property
-    def applied(self) -> int:
-        """Index of the last applied entry."""
-        return self._applied
-
-    @property
     def position(self) -> tuple[int, int]:
         """Index and term of the last applied entry."""
-        if self._position[0] != self._applied:
-            self._position = self._applied, self._log.term_at(self._applied) or 0
+        if self._position[0] != self.applied:
+            self._position = self.applied, self._log.term_at(self.applied) or 0
         return self._position
 
     @property
     def unapplied(self) -> int:
         """How many entries of the log aren't applied yet."""
-        return 0 if self._raft is None else self._raft.last_index - self._applied
+        return 0 if self._raft is None else self._raft.last_index - self.applied
 
     def lag(self, node: NodeId) -> int | None:
         """How many entries a follower lacks, as far as the leader knows; None: this replica doesn't lead."""
@@ -199,20 +192,9 @@ class RangeReplica:
         return self.state is ReplicaState.UNBORN
 
     @property
-    def fetched(self) -> int:
-        """How many records the running fetch has received."""
-        return self._task.rows if isinstance(self._task, SnapshotFetch) else 0
-
-    @property
     def hangs(self) -> bool:
         """Whether an fsync is overdue; until it ends, this replica proposes nothing."""
         return self._driver.hangs
-
-    @property
-    def log_entries(self) -> int:
-        """How many entries the log keeps."""
-        snapshot = self._log.snapshot
-        return 0 if snapshot is None else self._log.last_index - snapshot.index
 
     @property
     def log_bytes(self) -> int:
@@ -325,7 +307,7 @@ class RangeReplica:
             self._log.replace(Stored(1, None, first, ()))
         snapshot = self._log.snapshot
         assert snapshot is not None
-        self._applied = snapshot.index
+        self.applied = snapshot.index
         self._position = (-1, 0)
         self._stamp, self.epoch_applied, self.epoch_fetched, self.forced = State.decode(snapshot.data)
         self._epoch_noted = self.epoch_applied
@@ -344,7 +326,7 @@ class RangeReplica:
             Timing(),
             self._now_ms,
             overlaps=True,
-            may_rest=self._quiescence.may_rest,
+            may_rest=True,
             needs_all=self.has_forgotten
             or (stamp is not None and self._snapshot_fetches.memory.is_everyones(self.range, self._me)),
         )
@@ -461,11 +443,6 @@ class RangeReplica:
         if self._raft is not None:
             self._driver.feed(self._raft.wake(self._now_ms, self.range.holders))
 
-    def let_rest(self, *, may_rest: bool) -> None:
-        """Set whether the group may quiesce while it is idle."""
-        if self._raft is not None:
-            self._raft.may_rest = may_rest
-
     def _look_at_rest(self) -> None:
         rests_at = None if self._raft is None else self._raft.rests_at
         if rests_at != self.rests_at:
@@ -507,10 +484,14 @@ class RangeReplica:
         """Whether the replica runs, so that its rows reflect all applied entries."""
         return self.state is ReplicaState.RUNNING
 
+    def save_intents(self) -> None:
+        """Have the rows in the store include the intents and records (``Intents.save``); only while it runs."""
+        self.intents.save(self._ports.store)
+
     def snapshot(self) -> Snapshot:
         """Return a Raft snapshot as of the last applied entry."""
         assert self._raft is not None
-        return self._raft.snapshot_at(self._applied, self._snapshot_data)
+        return self._raft.snapshot_at(self.applied, self._snapshot_data)
 
     @property
     def _snapshot_data(self) -> bytes:
@@ -522,7 +503,7 @@ class RangeReplica:
         """Return applied entries after ``index`` for a replica that fetches rows; None: they are compacted."""
         if self._raft is None:
             return None
-        return self._retention.give(to, index, bytes_max, self._raft, self._applied, self._now_ms)
+        return self._retention.give(to, index, bytes_max, self._raft, self.applied, self._now_ms)
 
     # Messages and requests
 
@@ -538,7 +519,7 @@ class RangeReplica:
         if isinstance(message, InstallSnapshot) and raft.lacks(message):
             self._fetch_rows(message.snapshot.index, sender)
             return
-        if isinstance(message, Append) and message.entries and self._retention.is_crowded(self._applied):
+        if isinstance(message, Append) and message.entries and self._retention.is_crowded(self.applied):
             # The leader resends the new entries; its commit index is what lets this log be compacted.
             known = tuple(entry for entry in message.entries if entry.index <= self._log.last_index)
             message = msgspec.structs.replace(message, entries=known)
@@ -622,7 +603,7 @@ class RangeReplica:
         if (
             not self._changes
             or not self._driver.is_idle
-            or (self.leads and self._retention.is_crowded(self._applied))
+            or (self.leads and self._retention.is_crowded(self.applied))
         ):
             return
         if raft is None or not self.leads:
@@ -656,7 +637,7 @@ class RangeReplica:
     @property
     def is_current(self) -> bool:
         """Whether this replica leads, and has applied all entries of earlier terms."""
-        return self.leads and self._log.term_at(self._applied) == self.term
+        return self.leads and self._log.term_at(self.applied) == self.term
 
     @property
     def last_us(self) -> int:
@@ -692,6 +673,11 @@ class RangeReplica:
         """Whether this replica leads, and no entry names the epoch of the range's last split yet."""
         return self.leads and self.range.since > self._epoch_noted
 
+    @property
+    def may_split(self) -> bool:
+        """Whether this replica leads, and neither a move nor a split of the range is in progress."""
+        return self.leads and not self.range.target_replicas and not self.lacks_split
+
     def _refuse(self, concerns: Callable[[Change], bool] = lambda change: True) -> None:
         """Fail all waiting reads, and the matching changes that aren't proposed yet, with ``NotLeading``."""
         self._changes.refuse(self.leader, concerns)
@@ -716,6 +702,8 @@ class RangeReplica:
         return self._driver.now_ms
 
     def _write(self, effect: Persist) -> None:
+        if effect.snapshot is not None:
+            self.save_intents()
         self._log.write(effect)
         if effect.truncate_from is not None or effect.snapshot is not None:
             self._retention.weigh()
@@ -751,7 +739,7 @@ class RangeReplica:
         elif self._changes and self._driver.is_idle:
             self._arm(self)
         if self.can_give:
-            self._forget_up_to(raft, self._retention.needless(raft, self._applied, self._now_ms))
+            self._forget_up_to(raft, self._retention.needless(raft, self.applied, self._now_ms))
         self._look_at_rest()
 
     def _note(self, entry: Entry) -> None:
@@ -772,7 +760,7 @@ class RangeReplica:
                 self._driver.put_back(Apply(tuple(entries)))
                 return
             entries.popleft()
-            self._applied = max(self._applied, entry.index)
+            self.applied = max(self.applied, entry.index)
             self._changes.end(entry.index, entry.term, self.leader)
             if entry.index == self.at_index.awaited:
                 self.at_index.reached(entry.term)
@@ -789,16 +777,18 @@ class RangeReplica:
             # A range that was split off since, and has started here, takes changes only from its own log.
             has, is_awaited = self.range.has, self.is_awaited
             mutations = [each for each in mutations if has(each.position) or is_awaited(each.position)]
-        merged, entries = self.intents.split(mutations)
+        merged = self.intents.others(mutations)
         if not self._rows.apply_plain_keeping_past(merged):
             wait = self._rows.apply_keeping_past(still_there(merged, self._rows), head.stamp // MICROS)
             if wait is not None:
                 self._ports.store.fetch(DATA, wait.key, self._driver.pause())
                 return False
-        if entries:
-            self._ports.store.apply(self.intents.writes(entries))
-            if self.intents.follow(entries):
-                self.read_gate.look_again()
+        has_resolved = len(merged) < len(mutations) and self.intents.follow(mutations)
+        if head.epoch > self.epoch_applied or head.epoch < self.range.since:
+            # A range that is split off starts from the store.
+            self.save_intents()
+        if has_resolved:
+            self.read_gate.look_again()
         self.applied_us = max(self.applied_us, head.stamp)
         before, self.epoch_applied = self.epoch_applied, max(self.epoch_applied, head.epoch)
         if self.range.since and before < head.epoch:
@@ -810,7 +800,7 @@ class RangeReplica:
         """Compact the older half of the log, since the node's logs together are too large."""
         raft = self._raft
         if raft is not None and self.can_give:
-            self._forget_up_to(raft, self._retention.older_half(raft, self._applied, self._now_ms))
+            self._forget_up_to(raft, self._retention.older_half(raft, self.applied, self._now_ms))
 
     def _forget_up_to(self, raft: Raft, index: int) -> None:
         snapshot = self._log.snapshot

@@ -31,16 +31,15 @@ from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, Snapshot
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError, RequestError
-from ourodb.ports import MICROS, Clock, NodeId, Scheduler, Store
+from ourodb.ports import MICROS, Clock, NodeId, Scheduler, Store, value_of
 from ourodb.ranges.replica.amnesia import Memory
 from ourodb.ranges.replica.census import NOT_WHOLE
 from ourodb.ranges.replica.entries import State, changes_of, head_of, still_there
-from ourodb.ranges.replica.snapshot_source import SnapshotChunk, SnapshotRequest, SourceCall, decode_given
+from ourodb.ranges.replica.snapshot_source import SnapshotChunk, SnapshotRequest, ask_source, decode_given
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import Writes
 from ourodb.ring.streaming.source import following
-from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.chunk import decode_chunk
 from ourodb.storage.clearing import Clearing
 from ourodb.storage.families import METADATA
@@ -66,9 +65,8 @@ def mark_of(number: int) -> bytes:
 
 def unfinished(store: Store, number: int) -> int | None:
     """The ``least`` index of a range's unfinished fetch; None: its rows are complete."""
-    key = mark_of(number)
-    found = next(store.scan(METADATA, key, key + b"\x00"), None)
-    return None if found is None else int.from_bytes(found[1], "big")
+    found = value_of(store, METADATA, mark_of(number))
+    return None if found is None else int.from_bytes(found, "big")
 
 
 def finish(entries: EntryLog, range_: Range, snapshot: Snapshot) -> None:
@@ -237,7 +235,7 @@ class SnapshotFetch:
         def answered(body: bytes) -> None:
             pace.add(partial(self.answered, run, wanted, body))
 
-        SourceCall(self._source, answered, partial(self.failed, run)).send(peers, wanted)
+        ask_source(peers, self._source, wanted, answered, partial(self.failed, run))
 
     def failed(self, run: int, why: str) -> None:
         """Ask the next replica, since the source doesn't answer or refuses."""
@@ -324,7 +322,7 @@ class SnapshotFetch:
         def written(error: RequestError | None) -> None:
             if run != self._run:
                 return
-            if wanted.incarnation and self._is_gone(wanted.incarnation):
+            if wanted.incarnation and not rows.has(wanted.incarnation):
                 # The table was dropped. The entries that came with its chunk are requested again.
                 self._next_table()
             elif error is not None or rows.batches_lost != batches_lost:
@@ -364,10 +362,3 @@ class SnapshotFetch:
     def _next_table(self) -> None:
         self._tables.popleft()
         self._start, self._slices = self._range.start, None
-
-    def _is_gone(self, incarnation: int) -> bool:
-        try:
-            self._shared.rows.known(incarnation)
-        except UnknownIncarnation:
-            return True
-        return False

@@ -14,14 +14,15 @@ import msgspec
 from ourodb import limits
 from ourodb.cluster.raft.messages import Entry, Snapshot
 from ourodb.errors import OuroError
-from ourodb.peer.messages import FAILED, Verb
+from ourodb.peer.messages import Verb
 from ourodb.ports import BULK, MICROS, Clock, Link, NodeId
-from ourodb.replication.messages import decode_failure, encode_failure
+from ourodb.ranges.replica.intents import LEDGERS
+from ourodb.replication.asking import Heard, ask
+from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
 from ourodb.ring.streaming.source import read_chunk
-from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.chunk import Chunk
 from ourodb.storage.keys import Slice
 from ourodb.storage.rows import Rows
@@ -88,6 +89,10 @@ class SourceReplica(Protocol):
         """Call ``done`` once a majority has confirmed that the replica leads, or with an error."""
         ...
 
+    def save_intents(self) -> None:
+        """Put the intents and transaction records among the rows."""
+        ...
+
     def snapshot(self) -> Snapshot:
         """Return a Raft snapshot as of the last applied entry."""
         ...
@@ -105,42 +110,23 @@ decode_given = msgspec.msgpack.Decoder(SnapshotChunk).decode
 _decode_wanted = msgspec.msgpack.Decoder(SnapshotRequest).decode
 
 
-class SourceCall:
-    """One request in flight to a source. Implements ``Operation``."""
+def ask_source(
+    peers: Peers,
+    source: NodeId,
+    wanted: SnapshotRequest,
+    answered: Callable[[bytes], None],
+    failed: Callable[[str], None],
+) -> None:
+    """Send a request; ``failed`` is called at once if the source can't be reached."""
 
-    def __init__(
-        self, source: NodeId, answered: Callable[[bytes], None], failed: Callable[[str], None]
-    ) -> None:
-        self.started_ms = 0
-        self._source = source
-        self._answered = answered
-        self._failed = failed
-
-    def send(self, peers: Peers, wanted: SnapshotRequest) -> None:
-        """Send the request; ``failed`` is called at once if the source can't be reached."""
-        link = peers.links.get(self._source)
-        request = peers.begin(RequestClass.STREAM, self)
-        if link is None or not link.send(BULK, peers.message(Verb.REFILL, encode(wanted), request)):
-            peers.end(request)
-            self._failed("the source can't be reached")
-
-    def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
-        if flags & FAILED:
-            self._failed(decode_failure(body)[1])
+    def told(heard: Heard) -> None:
+        if isinstance(heard, bytes):
+            answered(heard)
         else:
-            self._answered(body)
-        return True
+            failed(heard if isinstance(heard, str) else "the source doesn't answer")
 
-    def on_expired(self) -> None:
-        self._failed("the source doesn't answer")
-
-    def on_lost(self, node: NodeId) -> bool:
-        if node == self._source:
-            self._failed("the source went down")
-        return node == self._source
-
-    def on_tick(self, waited_ms: int) -> bool:
-        return False
+    if not ask(peers, RequestClass.STREAM, source, Verb.REFILL, encode(wanted), told):
+        failed("the source can't be reached")
 
 
 class SnapshotSource:
@@ -199,11 +185,13 @@ class SnapshotSource:
             return SnapshotChunk(
                 self._epoch(), replica.applied, entries, replica.snapshot(), leads=wanted.leads
             )
-        try:
-            rows = self._rows.known(wanted.incarnation)
-        except UnknownIncarnation:
+        if not self._rows.has(wanted.incarnation):
             # The table was dropped, and has no rows.
             return SnapshotChunk(self._epoch(), replica.applied, entries, rows=Chunk([]).encode())
+        if wanted.incarnation >= LEDGERS:
+            replica.save_intents()
         now_s = self._clock.wall_us() // MICROS
-        chunk = read_chunk(rows, wanted.start, wanted.end, wanted.slices, now_s)
+        chunk = read_chunk(
+            self._rows.known(wanted.incarnation), wanted.start, wanted.end, wanted.slices, now_s
+        )
         return SnapshotChunk(self._epoch(), replica.applied, entries, rows=chunk.encode())

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Sequence
-
 import msgspec
 
 Place = tuple[str, bytes]
@@ -33,14 +30,6 @@ class Record(msgspec.Struct, array_like=True, tag=1):
     others: list[Place]
 
 
-def record_place(partitions: Sequence[Place], place: Place) -> Place:
-    """Where the intent of one of a transaction's partitions has its record.
-
-    That is the first partition in the same keyspace, and for that one the first of all.
-    """
-    head = partitions[bisect_left(partitions, (place[0], b""))]
-    return partitions[0] if head == place else head
-
-
 encode = msgspec.msgpack.Encoder().encode
-decode = msgspec.msgpack.Decoder(Promise | Record).decode
+decode_promise = msgspec.msgpack.Decoder(Promise).decode
+decode_record = msgspec.msgpack.Decoder(Record).decode

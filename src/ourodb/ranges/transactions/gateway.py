@@ -12,6 +12,7 @@ from ourodb.ranges.replica.transaction_records import Place
 from ourodb.ranges.routes import RangeRoute
 from ourodb.ranges.write_messages import Command, Job, Outcome
 from ourodb.replication.peers import RequestClass
+from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.row import Wait
@@ -79,7 +80,7 @@ class Gateway:
     def write_all(self, changes: Mapping[Place, Sequence[Mutation]], level: int, done: OnWritten) -> None:
         """Write mutations of several ranges, all or none. Raises as ``run``."""
         check_size([mutation for mutations in changes.values() for mutation in mutations])
-        writes = {place: b"".join([each.encode() for each in changes[place]]) for place in sorted(changes)}
+        writes = {place: encode_mutations(changes[place]) for place in sorted(changes)}
 
         def told(outcome: Outcome | RequestError) -> None:
             done(outcome if isinstance(outcome, RequestError) else None)
@@ -97,9 +98,7 @@ class Gateway:
     ) -> None:
         client = self._client
         routes = list(routes_of(self._writes, command.partitions))
-        for route in routes:
-            client.check(route, level, write=True)
-        client.peers.check_room()
+        self._writes.admit(routes, level)
         command.epoch, command.level = client.range_store.view.epoch, level
         began_ms = client.peers.now_ms()
         self.under_way += is_transaction
@@ -117,7 +116,7 @@ class Gateway:
         if self._writes.dialect is not None:
             self._older(command, job, told)
             return
-        request = command_request(self._writes, routes[0], command, job, told)
+        request = command_request(routes[0], command, job, told)
         request.may_restart, request.may_repeat = True, only_reads
         self._writes.add(request.route, request)
 
@@ -164,15 +163,9 @@ def routes_of(
     return found
 
 
-def command_request(
-    writes: RangeWrites, route: RangeRoute, command: Command, job: Job | None, done: OnOutcome
-) -> Request:
+def command_request(route: RangeRoute, command: Command, job: Job | None, done: OnOutcome) -> Request:
     """The request to the leader of the command's first partition that no leader holds yet."""
     position = command.partitions[command.held][1]
     request = Request(route, command, (position,), command.level, RequestClass.COUNTER, done)
-    store = writes.client.range_store
-    request.job = job
-    request.is_outdated = lambda: (
-        command.is_redefined(store.view.schema) or (job is not None and job.is_outdated())
-    )
+    request.command, request.job = command, job
     return request

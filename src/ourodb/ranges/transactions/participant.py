@@ -6,6 +6,7 @@ transaction to another node. It answers ``Aborted``, and the gateway begins anew
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -23,13 +24,14 @@ from ourodb.ranges.replica.intents import noted
 from ourodb.ranges.replica.locks import Holder, Intent
 from ourodb.ranges.replica.queue import Change
 from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.replica.transaction_records import Place, Promise, Record, record_place
+from ourodb.ranges.replica.transaction_records import Place, Promise, Record
 from ourodb.ranges.routes import RangeRoute
 from ourodb.ranges.transactions.gateway import command_request
 from ourodb.ranges.transactions.recovery import Recovery
 from ourodb.ranges.write_messages import Command, Job, Outcome, Part, Read
 from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.replica.reads import SlicesCommand
+from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import as_request_error
 from ourodb.storage.chunk import Chunk, decode_chunk, read_row
 from ourodb.storage.families import DATA
@@ -39,6 +41,7 @@ from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows
 
 ID_BYTES: Final = 16
+IDS_AT_ONCE: Final = 24
 
 FETCHED_READS_MAX: Final = 16
 """A command with more reads scans for its rows. It would begin again after each row that it fetches from the disk."""
@@ -59,8 +62,15 @@ class Participants:
         self.client = writes.client
         self.recovery = recovery
         self.rows = rows
-        self.random = random
         self.compile: Compile
+        self._random = random
+        self._drawn = b""
+
+    def new_id(self) -> bytes:
+        """A random id for a transaction. Many are drawn at once, since each draw is a system call."""
+        drawn = self._drawn or self._random.bytes(IDS_AT_ONCE * ID_BYTES)
+        self._drawn = drawn[ID_BYTES:]
+        return drawn[:ID_BYTES]
 
 
 class Participant:
@@ -114,7 +124,7 @@ class Participant:
         if not self._own or not self._replica.leads:
             self._answer(NotLeading(self._replica.leader if self._own else 0))
         elif self._later:
-            self._id = self._id or self._shared.random.bytes(ID_BYTES)
+            self._id = self._id or self._shared.new_id()
             self._queue(Change((), self._locked, holder=self._holder(Intent.TAKE)))
         elif self._job is None and self._command.program:
             self._shared.compile(self._command, self._compiled)
@@ -245,10 +255,7 @@ class Participant:
         if not command.held:
             self._entry, self._has_changes = mutations, bool(mutations)
             return Outcome(evaluation.rows, has_changes=bool(mutations))
-        writes = {
-            place: b"".join([mutation.encode() for mutation in changes])
-            for place, changes in evaluation.changes.items()
-        }
+        writes = {place: encode_mutations(changes) for place, changes in evaluation.changes.items()}
         return Outcome(evaluation.rows, has_changes=bool(mutations), writes=writes)
 
     # The leaders before the last
@@ -290,7 +297,7 @@ class Participant:
             wants_decision=command.held > 0,
         )
         self._has_begun = True
-        shared.writes.add(route, command_request(shared.writes, route, onward, self._job, self._heard))
+        shared.writes.add(route, command_request(route, onward, self._job, self._heard))
 
     def _heard(self, outcome: Outcome | RequestError) -> None:
         """The next leader has answered with the decision, the outcome, or why there is none."""
@@ -357,18 +364,16 @@ class Participant:
         term = self._term or self._replica.term
 
         def confirmed(error: Exception | None) -> None:
-            if error is None and self._replica.term != term:
-                error = Aborted("the range has had another leader meanwhile")
-            self._done_here(error if error is not None else self._failed_check())
+            try:
+                if error is None:
+                    if self._replica.term != term:
+                        raise Aborted("the range has had another leader meanwhile")
+                    self._check()
+            except OuroError as refusal:
+                error = refusal
+            self._done_here(error)
 
         self._replica.read(confirmed)
-
-    def _failed_check(self) -> Exception | None:
-        try:
-            self._check()
-        except OuroError as error:
-            return error
-        return None
 
     def _written(self, error: Exception | None) -> None:
         if self._change is not None:
@@ -429,6 +434,16 @@ class Participant:
     def _release(self) -> None:
         if self._grant:
             self._replica.release(self._id)
+
+
+def record_place(partitions: Sequence[Place], place: Place) -> Place:
+    """Where the intent of one of a transaction's partitions has its record.
+
+    That is the first partition in the same keyspace, and for that one the first of all.
+    """
+    first = partitions[0]
+    head = first if first[0] == place[0] else partitions[bisect_left(partitions, (place[0], b""))]
+    return first if head == place else head
 
 
 def slices_command(rows: Rows, read: Read, now_s: int) -> SlicesCommand:

@@ -22,6 +22,7 @@ from ourodb.ranges.replica.locks import Holder, Intent
 from ourodb.ranges.replica.queue import Change, OnCommitted
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.ranges.replica.transaction_records import Place
+from ourodb.ranges.routes import RangeRoute
 from ourodb.ranges.transactions.gateway import OnOutcome, routes_of
 from ourodb.ranges.write_messages import Outcome, Resolve, Status
 from ourodb.replication.messages import Aborted, NotLeading
@@ -83,7 +84,7 @@ class Recovery:
             applied: called if all confirm that they have.
         """
         resolved = partial(self._all_applied, replica, position, transaction, applied)
-        self._ask_all(others, lambda positions: Resolve(transaction, positions, at_us), resolved)
+        self._ask_all(others, transaction, at_us, resolved)
 
     def _all_applied(
         self, replica: RangeReplica, position: bytes, transaction: bytes, applied: Callable[[], None] | None
@@ -94,15 +95,12 @@ class Recovery:
 
     def aborted(self, transaction: bytes, others: Sequence[Place]) -> None:
         """Have the other partitions drop their locks and intents."""
-        self._ask_all(others, lambda positions: Resolve(transaction, positions, 0), lambda: None)
+        self._ask_all(others, transaction, 0, lambda: None)
 
     def _ask_all(
-        self,
-        partitions: Sequence[Place],
-        item_of: Callable[[list[bytes]], Resolve | Status],
-        resolved: Callable[[], None],
+        self, partitions: Sequence[Place], transaction: bytes, at_us: int | None, resolved: Callable[[], None]
     ) -> None:
-        """Ask the leaders of these partitions. ``resolved`` is called if all say that no intent is left."""
+        """Ask the leaders of these partitions as ``_ask`` does; call ``resolved`` if all say that no intent is left."""
         routes = routes_of(self._writes, partitions, skips_dropped=True)
         left = len(routes)
 
@@ -116,16 +114,21 @@ class Recovery:
         if not routes:
             resolved()
         for route, positions in routes.items():
-            self._ask(
-                Request(route, item_of(positions), positions, Consistency.QUORUM, RequestClass.PAXOS, told)
-            )
+            self._ask(route, positions, transaction, at_us, told)
 
-    def _ask(self, request: Request) -> None:
-        request.may_repeat = True
-        if isinstance(request.item, Status):
-            self._writes.submit(request)
-        else:
-            self._writes.add(request.route, request)
+    def _ask(
+        self,
+        route: RangeRoute,
+        positions: list[bytes],
+        transaction: bytes,
+        at_us: int | None,
+        told: OnOutcome,
+    ) -> None:
+        """Send a ``Resolve`` with this time; for None, a ``Status``."""
+        item = Status(transaction, positions) if at_us is None else Resolve(transaction, positions, at_us)
+        request = Request(route, item, positions, Consistency.QUORUM, RequestClass.PAXOS, told)
+        request.may_repeat, request.dialect = True, self._writes.dialect if at_us is None else None
+        self._writes.add(route, request)
 
     def _forget(self, replica: RangeReplica, position: bytes, transaction: bytes) -> None:
         if not self._needless:
@@ -137,9 +140,11 @@ class Recovery:
         needless, self._needless = self._needless, {}
         for replica, records in needless.items():
             ledger, has = replica.intents.incarnation, replica.range.has
-            deletions = [struck(ledger, position, id) for position, id in records if has(position)]
+            deletions = [
+                struck(ledger, position, id, replica.last_us) for position, id in records if has(position)
+            ]
             if deletions:
-                replica.lead(Change(deletions, lambda error: None, holder=Holder(b"", Intent.SETTLE)))
+                replica.lead(Change(deletions, lambda error: None, True, Holder(b"", Intent.SETTLE)))
 
     # When the first leader doesn't
 
@@ -152,7 +157,7 @@ class Recovery:
                 for position, intents in replica.intents.promises.items():
                     if replica.range.has(position):
                         for transaction, intent in intents.items():
-                            found.setdefault((number, transaction, intent.first), []).append(position)
+                            found.setdefault((number, transaction, intent.promise.first), []).append(position)
         now_ms = client.peers.now_ms()
         self._due_ms = {key: self._due_ms.get(key, now_ms + LEFT_MS) for key in found}
         for question, positions in found.items():
@@ -168,8 +173,7 @@ class Recovery:
             # The record has gone with its keyspace.
             told(Outcome())
         for route, positions in routes.items():
-            status = Status(transaction, positions)
-            self._ask(Request(route, status, positions, Consistency.QUORUM, RequestClass.PAXOS, told))
+            self._ask(route, positions, transaction, None, told)
 
     def _resolve_here(
         self,
@@ -192,11 +196,11 @@ class Recovery:
         before, self._records = self._records, set()
         for replica in self._client.range_store.replicas.values():
             if replica.intents.records and replica.leads:
-                for transaction, (position, _, record) in replica.intents.records.items():
+                for transaction, record in replica.intents.records.items():
                     self._records.add(transaction)
-                    if transaction in before and replica.range.has(position):
-                        forget = partial(self._forget, replica, position, transaction)
-                        self._ask_all(record.others, partial(Status, transaction), forget)
+                    if transaction in before and replica.range.has(record.position):
+                        forget = partial(self._forget, replica, record.position, transaction)
+                        self._ask_all(record.others, transaction, None, forget)
 
 
 def resolve(recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
@@ -206,8 +210,8 @@ def resolve(recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCo
         return
     if not item.at_us:
         replica.locks.give_up(item.transaction)
-    holder = Holder(item.transaction, Intent.SETTLE, 0, frozenset(item.positions))
     resolution = _Resolution(recovery, replica, item, done)
+    holder = Holder(item.transaction, Intent.SETTLE, 0, resolution.positions)
     # Also where the transaction has only read, the next change must be later than its commit.
     replica.lead(Change((), resolution.end, True, holder, least_us=item.at_us, making=resolution))
 
@@ -218,7 +222,7 @@ class _Resolution:
     __slots__ = ("_done", "_item", "_recovery", "_replica", "positions")
 
     def __init__(self, recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
-        self.positions = item.positions
+        self.positions = frozenset(item.positions)
         self._recovery = recovery
         self._replica = replica
         self._item = item
@@ -230,11 +234,11 @@ class _Resolution:
         for position in item.positions:
             intent = ledger.promises.get(position, {}).get(item.transaction)
             if intent is not None:
-                changes = decode_mutations(intent.changes) if item.at_us else []
+                changes = decode_mutations(intent.promise.changes) if item.at_us else []
                 made += [taking_place(change, item.at_us) for change in changes]
                 # A record replaces the intent. At a replica that fetches its rows, a deletion would hide both.
                 if not changes or changes[-1].incarnation != ledger.incarnation:
-                    made.append(struck(ledger.incarnation, position, item.transaction))
+                    made.append(struck(ledger.incarnation, position, item.transaction, self._replica.last_us))
         if not made:
             # A deposed leader may not have the intents yet, and the record must stay for them.
             self._replica.read(self._found_none)
@@ -250,8 +254,8 @@ class _Resolution:
         """The entry is applied, or never will be. If it has left a record, the intents of that are next."""
         replica, item = self._replica, self._item
         found = replica.intents.records.get(item.transaction)
-        if error is None and found is not None and found[0] in item.positions:
-            self._recovery.committed(replica, item.transaction, found[0], found[2].others, item.at_us)
+        if error is None and found is not None and found.position in item.positions:
+            self._recovery.committed(replica, item.transaction, found.position, found.others, item.at_us)
         self._done(error)
 
 
@@ -262,7 +266,7 @@ def status(replica: RangeReplica, item: Status, answer: Callable[[Outcome | Exce
         ledger = replica.intents
         record = ledger.records.get(item.transaction)
         has_intent = any(item.transaction in ledger.promises.get(position, ()) for position in item.positions)
-        answer(error or Outcome(at_us=0 if record is None else record[1], has_intent=has_intent))
+        answer(error or Outcome(at_us=0 if record is None else record.at_us, has_intent=has_intent))
 
     def cancelled(error: Exception | None) -> None:
         if error is None:

@@ -96,9 +96,9 @@ class WriteServer:
             if replica is None:
                 answers.add(at, NotLeading(0))
             elif isinstance(item, (bytes, list, tuple)):
-                self.write(replica, item, partial(answers.written, at), keeps_times=False)
+                self.write(replica, item, partial(answers.written, at))
             elif isinstance(item, Bundle):
-                self._write_bundle(replica, item, partial(answers.written, at))
+                self.write(replica, item.mutations, partial(answers.written, at), is_bundle=True)
             elif isinstance(item, Command):
                 job = jobs[at] if jobs else None
                 Participant(self._participants, replica, item, job, partial(answers.add, at)).begin()
@@ -111,26 +111,31 @@ class WriteServer:
                 self.write(replica, item.mutations, partial(answers.written, at), keeps_times=True)
 
     def write(
-        self, replica: RangeReplica, item: bytes | Sequence[Mutation], done: OnCommitted, *, keeps_times: bool
+        self,
+        replica: RangeReplica,
+        item: bytes | Sequence[Mutation],
+        done: OnCommitted,
+        *,
+        keeps_times: bool = False,
+        is_bundle: bool = False,
     ) -> None:
-        """Queue a plain write."""
+        """Queue a plain write, or a bundle of them."""
         try:
-            mutations = self._mutations_of(item)
+            mutations = decode_mutations(item) if isinstance(item, bytes) else item
+            for mutation in mutations:
+                self._participants.rows.known(mutation.incarnation)
         except OuroError as error:
             done(error)
             return
-        change = Change(mutations, self._store.loads.timed(done), keeps_times)
-        self._store.lead(replica, change, mutations[0].position if mutations else b"")
-
-    def _write_bundle(self, replica: RangeReplica, item: Bundle, done: OnCommitted) -> None:
-        try:
-            mutations = self._mutations_of(item.mutations)
-        except OuroError as error:
-            done(error)
-            return
-        change = Change(mutations, self._store.loads.timed(partial(self._count, replica, mutations, done)))
-        change.is_bundle = True
-        replica.lead(change, 0)
+        if is_bundle:
+            change = Change(
+                mutations, self._store.loads.timed(partial(self._count, replica, mutations, done))
+            )
+            change.is_bundle = True
+            replica.lead(change, 0)
+        else:
+            change = Change(mutations, self._store.loads.timed(done), keeps_times)
+            self._store.lead(replica, change, mutations[0].position if mutations else b"")
 
     def _count(
         self, replica: RangeReplica, mutations: Sequence[Mutation], done: OnCommitted, error: Exception | None
@@ -138,13 +143,6 @@ class WriteServer:
         if error is None:
             self._store.count_bundle(replica, [mutation.position for mutation in mutations])
         done(error)
-
-    def _mutations_of(self, item: bytes | Sequence[Mutation]) -> Sequence[Mutation]:
-        """Raises OuroError if they can't be decoded, or one's table is gone."""
-        mutations = decode_mutations(item) if isinstance(item, bytes) else item
-        for mutation in mutations:
-            self._participants.rows.known(mutation.incarnation)
-        return mutations
 
 
 class Answers:

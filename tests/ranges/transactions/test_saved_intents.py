@@ -1,0 +1,119 @@
+"""Intents and records reach the store only when the log can no longer bring them back, or others read the rows.
+
+If this fails, a restart, a split or a new replica loses half of a payment, or each transaction costs the disk more.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from tests.harness.virtual_ring import Ring
+from tests.ranges.transactions.test_dead_coordinators import TRANSFER, leaders, make_bank
+from tests.ranges.transactions.test_schedules import replica
+
+from ourodb.cluster.metadata.commands import SplitRange
+from ourodb.cluster.topology.ranges import Range
+from ourodb.ranges.placement.split_point import bound_at
+from ourodb.ranges.replica import log_retention
+from ourodb.ranges.replica.intents import Intents, ledger_table, noted, struck
+from ourodb.ranges.replica.transaction_records import Promise
+from ourodb.ranges.transactions import recovery
+from ourodb.storage.families import DATA
+from ourodb.storage.memory import MemoryStore
+
+
+@pytest.fixture
+def ring(monkeypatch: pytest.MonkeyPatch) -> Ring:
+    """A transfer has committed, and no leader resolves its intent."""
+    monkeypatch.setattr(recovery.Recovery, "committed", lambda *_: None)
+    monkeypatch.setattr(recovery, "LEFT_MS", 1_000_000)
+    ring = make_bank()
+    ring.done(0, TRANSFER)
+    ring.run_for(0.5)
+    return ring
+
+
+def stored(ring: Ring, at: int) -> int:
+    """How many intents and records a machine's store has."""
+    node = ring.node(at)
+    start = node.range_store.ledger_of("bank").to_bytes(4, "big")
+    return len(list(node.ports.store.scan(DATA, start, start + b"\xff" * 9)))
+
+
+def write_second_range(ring: Ring, count: int) -> None:
+    for cents in range(count):
+        ring.done(leaders(ring)[1], f"UPDATE bank.accounts SET cents = {cents} WHERE id = 11")
+
+
+def restart(ring: Ring, at: int) -> None:
+    ring.kill(at)
+    ring.start(at)
+    assert ring.world.run_until(lambda: all(replica(ring, at, number).leader for number in range(3)), 10)
+    ring.run_for(0.5)
+
+
+def test_the_log_brings_back_what_was_never_stored(ring: Ring) -> None:
+    assert [stored(ring, at) for at in range(3)] == [0, 0, 0]
+    restart(ring, 0)
+    assert replica(ring, 0, 0).intents.records
+    assert replica(ring, 0, 1).intents.promises
+
+
+def test_an_intent_outlasts_its_entry_and_is_gone_once_resolved(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_retention, "ENTRIES_KEPT", 2)
+    follower = leaders(ring)[2]
+    write_second_range(ring, 6)
+    restart(ring, follower)
+    assert replica(ring, follower, 1).intents.promises
+    ring.node(leaders(ring)[1]).recovery._due_ms.clear()
+    monkeypatch.setattr(recovery, "LEFT_MS", 0)
+    assert ring.world.run_until(lambda: not replica(ring, follower, 1).intents.promises, 5)
+    write_second_range(ring, 6)
+    restart(ring, follower)
+    assert not replica(ring, follower, 1).intents.promises
+
+
+def test_a_replica_that_fetches_its_rows_gets_the_intent(ring: Ring) -> None:
+    _, second, third = leaders(ring)
+    fetching = replica(ring, third, 1)
+    fetching.fetch_anew(ring.id(second))
+    assert ring.world.run_until(lambda: fetching.can_give, 10)
+    assert fetching.intents.promises
+
+
+def test_a_range_that_is_split_off_has_the_intent(ring: Ring) -> None:
+    before = replica(ring, 0, 1)
+    (position,) = before.intents.promises
+    bound = bound_at(ring.node(0).view.schema.keyspaces["bank"], position)
+    ring.node(0).metadata.submit_member(SplitRange(before.range.id, bound), lambda outcome: None)
+    ring.run_for(2)
+    for at in range(3):
+        assert [list(replica(ring, at, number).intents.promises) for number in (1, 3)] == [[], [position]]
+
+
+def test_an_intent_that_was_not_loaded_is_deleted_from_the_store() -> None:
+    """After a restart, entries from before a split are applied again for a half that hasn't started yet."""
+    store: Any = MemoryStore()
+    whole, left = (Range(1, "bank", b"", end, ()) for end in (None, b"k"))
+    intents, transaction = Intents(ledger_table("bank", 1)), bytes(16)
+    intents.follow([noted(intents.incarnation, b"m", transaction, Promise(("bank", b"a"), b""))])
+    intents.save(store)
+    intents.load(store, left)
+    intents.follow([struck(intents.incarnation, b"m", transaction)])
+    intents.save(store)
+    intents.load(store, whole)
+    assert not intents.promises
+
+
+def test_a_node_that_stops_in_order_knows_its_intents_without_a_leader(ring: Ring) -> None:
+    """It answers reads at ONE from its rows, and must not show the balance from before the transfer."""
+    ring.machines[1].kill()
+    ring.machines[2].kill()
+    ring.machines[0].stop()
+    ring.run_for(1)
+    ring.machines[0].start()
+    assert ring.world.run_until(lambda: ring.machines[0].is_ready, 30)
+    assert replica(ring, 0, 1).intents.promises
