@@ -43,7 +43,6 @@ from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError
 from ourodb.observe.metrics import Tallies
 from ourodb.ports import MICROS, Ports
 from ourodb.ranges.replica.truncated import Truncated
-from ourodb.replication.replica.writes import as_request_error
 from ourodb.ring.streaming.salvage import Salvage
 from ourodb.schema.changes import CreateAggregate, CreateFunction, SchemaChangeEvent, TruncateTable
 from ourodb.schema.describe import describe
@@ -61,7 +60,6 @@ from ourodb.session.events import Listeners
 from ourodb.session.long_statements import LongStatements
 from ourodb.session.modifications import Modifications
 from ourodb.session.plans import (
-    MISCOUNTED,
     MISCOUNTED_IN_BATCH,
     MISCOUNTED_IN_EXECUTE,
     DdlPlan,
@@ -183,8 +181,7 @@ class QueryProcessor:
             self.preparing,
             self._shapes,
             coordinator,
-            modifications.counters,
-            modifications.alone,
+            modifications.modifier,
             self._signposts,
             rows,
             clock,
@@ -212,8 +209,7 @@ class QueryProcessor:
         if answer.trace is not None:
             answer.trace.about(request.statement, parameters)
         plan = self._shapes.plan_of(request.statement, keyspace, parameters)
-        answer.warnings = plan.warnings
-        self._execute(session, plan, parameters, answer, None, prepared=False)
+        self._run_unprepared(session, plan, parameters, answer)
 
     def compiling(self, text: str, keyspace: str | None) -> SlicedWork[Plan]:
         """As ``Compiler.compile``, while other requests have their turns."""
@@ -236,14 +232,7 @@ class QueryProcessor:
         if answer.trace is not None:
             answer.trace.about(text, parameters)
         plan = yield from self._long.compile(text, keyspace)
-        answer.warnings = plan.warnings
-        if isinstance(plan, BatchPlan):
-            if session.user is not None:
-                session.user.check_plan(plan, self.schema)
-            parameters.values = positional(plan, parameters.values, parameters.names)
-            yield from self._running_batch(session, plan, parameters, answer)
-        else:
-            self._execute(session, plan, parameters, answer, None, prepared=False)
+        self._run_unprepared(session, plan, parameters, answer)
 
     def large_prepare(self, session: Session, body: bytes, answer: Answer) -> SlicedWork[None]:
         """Handle PREPARE of a long text, in slices."""
@@ -254,14 +243,9 @@ class QueryProcessor:
 
     def execute_prepared(self, session: Session, request: Execute, answer: Answer) -> None:
         """Run an EXECUTE."""
-        statement = self.prepared.get(request.statement_id)
-        if statement is None or statement.epoch != self.compiler.epoch or statement.turn:
-            statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
-        else:  # As nearly always, and quicker without a call.
-            self.prepared.touch(request.statement_id)
-        plan = statement.plan
+        statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
+        plan, parameters, version = statement.plan, request.parameters, session.connection.version
         answer.about = statement
-        parameters = request.parameters
         if session.user is not None:
             session.user.check_plan(plan, self.schema)
         if session.connection.follows_leaders and parameters.names is None:
@@ -271,15 +255,16 @@ class QueryProcessor:
         answer.warnings = plan.warnings
         if answer.trace is not None:
             answer.trace.about(statement.text, parameters)
-        self._execute(
-            session,
-            plan,
-            parameters,
-            answer,
-            request.result_metadata_id,
-            prepared=True,
-            has_changed=statement.turn > 0,
-        )
+        parameters.values = positional(plan, parameters.values, parameters.names, MISCOUNTED_IN_EXECUTE)
+        is_outdated = outdated(plan, version, request.result_metadata_id)
+        if isinstance(plan, SqlPlan):
+            parameters.skip_metadata = parameters.skip_metadata and not is_outdated
+            self.sql.run(session, plan.text, plan.keyspace, parameters, answer, plan)
+            return
+        answer.has_new_metadata = is_outdated
+        if version < 5 and statement.turn:
+            parameters.skip_metadata = False
+        self._execute(session, plan, parameters, answer)
 
     def batch(self, session: Session, body: bytes, answer: Answer) -> SlicedWork[None]:
         """Run a BATCH message: statements that the driver has put together."""
@@ -295,7 +280,6 @@ class QueryProcessor:
         if sum(map(len, texts)) > limits.STATEMENT_TOKENS_MAX:
             yield from self._long.check(texts)
         bound: list[Bound] = []
-        warnings: list[str] = []
         units = 0
         for one in request.statements:
             if one.statement_id is not None:
@@ -315,13 +299,11 @@ class QueryProcessor:
                 )
             if session.user is not None:
                 session.user.check_plan(plan, self.schema)
-            warnings.extend(plan.warnings)
             bound.append(Bound(plan, positional(plan, one.values, None, MISCOUNTED_IN_BATCH)))
             units += 1
             if units >= limits.STEP_UNITS:
                 yield units
                 units = 0
-        answer.warnings = warnings
         check_batch(request.kind, distinct_plans(bound))
         options = self._options(session, parameters, keyspace)
         options.epoch = epoch
@@ -346,38 +328,30 @@ class QueryProcessor:
 
     # Running
 
-    def _execute(
-        self,
-        session: Session,
-        plan: Any,
-        parameters: QueryParameters,
-        answer: Answer,
-        metadata_id: bytes | None,
-        *,
-        prepared: bool,
-        has_changed: bool = False,
+    def _run_unprepared(
+        self, session: Session, plan: Any, parameters: QueryParameters, answer: Answer
     ) -> None:
-        if session.user is not None and not prepared:
+        answer.warnings = plan.warnings
+        if session.user is not None:
             session.user.check_plan(plan, self.schema)
-        miscounted = MISCOUNTED_IN_EXECUTE if prepared else MISCOUNTED
-        parameters.values = positional(plan, parameters.values, parameters.names, miscounted)
+        parameters.values = positional(plan, parameters.values, parameters.names)
+        self._execute(session, plan, parameters, answer)
+
+    def _execute(self, session: Session, plan: Any, parameters: QueryParameters, answer: Answer) -> None:
         if isinstance(plan, SelectPlan):
-            self._run_select(session, plan, parameters, answer, metadata_id, has_changed)
+            self._run_select(session, plan, parameters, answer)
         elif isinstance(plan, ModificationPlan):
             self._run_modification(session, plan, parameters, answer)
         elif isinstance(plan, BatchPlan):
-            self._begin(self._running_batch(session, plan, parameters, answer), answer)
+            answer.begin(self.slicer, self._running_batch(session, plan, parameters, answer))
         elif isinstance(plan, TransactionPlan):
-            self._run_transaction(session, plan, parameters, answer, metadata_id, has_changed)
-        elif isinstance(plan, SqlPlan):
-            if outdated(plan, session.connection.version, metadata_id):
-                parameters.skip_metadata = False
-            self.sql.run(session, plan.text, plan.keyspace, parameters, answer, plan)
+            self._run_transaction(session, plan, parameters, answer)
         elif isinstance(plan, RolePlan):
             answer.about, answer.noted_ns = Deed("rights", plan.text), ALWAYS
             self.roles.run(session.user, plan.statement, plan.keyspace, session.connection.version, answer)
         elif isinstance(plan, UsePlan):
-            self._run_use(session, plan, answer)
+            session.keyspace = plan.keyspace
+            answer.result(encode_set_keyspace(plan.keyspace))
         elif isinstance(plan, DescribePlan):
             self._run_describe(session, plan, parameters, answer)
         else:
@@ -402,17 +376,10 @@ class QueryProcessor:
         )
 
     def _run_select(
-        self,
-        session: Session,
-        plan: SelectPlan,
-        parameters: QueryParameters,
-        answer: Answer,
-        metadata_id: bytes | None,
-        has_changed: bool,
+        self, session: Session, plan: SelectPlan, parameters: QueryParameters, answer: Answer
     ) -> None:
         if plan.called and answer.calls is None:
-            again = partial(self._run_select, session, plan, parameters, answer, metadata_id, has_changed)
-            self.functions.run(answer, again)
+            self.functions.run(answer, partial(self._run_select, session, plan, parameters, answer))
             return
         answer.tally = plan.tally
         if plan.called and not is_current(plan, self.schema):
@@ -420,24 +387,15 @@ class QueryProcessor:
             raise Outdated
         options = self._options(session, parameters, session.keyspace)
         options.calls = answer.calls
-        answer.has_new_metadata = outdated(plan, options.version, metadata_id)
-        may_be_stale = options.version < 5 and (has_changed or plan.may_change)
-        answer.skips_metadata = parameters.skip_metadata and not may_be_stale
+        answer.skips_metadata = parameters.skip_metadata and not (options.version < 5 and plan.may_change)
         self._reads.run(plan, parameters.values, options, answer)
 
     def _run_transaction(
-        self,
-        session: Session,
-        plan: TransactionPlan,
-        parameters: QueryParameters,
-        answer: Answer,
-        metadata_id: bytes | None,
-        has_changed: bool,
+        self, session: Session, plan: TransactionPlan, parameters: QueryParameters, answer: Answer
     ) -> None:
         answer.tally = self.tallies.transaction
         options = self._options(session, parameters, session.keyspace)
-        answer.has_new_metadata = outdated(plan, options.version, metadata_id)
-        answer.skips_metadata = parameters.skip_metadata and not (options.version < 5 and has_changed)
+        answer.skips_metadata = parameters.skip_metadata
         self.transactions.run(plan, parameters.values, options, answer)
 
     def _run_modification(
@@ -448,17 +406,12 @@ class QueryProcessor:
 
         def write() -> None:
             work = self._modifications.running([Bound(plan, parameters.values)], options, None, answer)
-            self._begin(work, answer)
+            answer.begin(self.slicer, work)
 
         if plan.called:
             self.functions.bind(plan, parameters.values, options, answer, write)
         else:
             write()
-
-    def _begin(self, work: SlicedWork[None], answer: Answer) -> None:
-        """Run the work that answers a request, in slices if it is large."""
-        if not self.slicer.begin(answer.traced(work), lambda error: answer.error(as_request_error(error))):
-            answer.will_come()
 
     def _running_batch(
         self, session: Session, plan: BatchPlan, parameters: QueryParameters, answer: Answer
@@ -468,13 +421,6 @@ class QueryProcessor:
         bound = [Bound(one, parameters.values) for one in plan.plans]
         timestamp = plan.timestamp(parameters.values, options)
         yield from self._modifications.running(bound, options, timestamp, answer, plan.kind)
-
-    def _run_use(self, session: Session, plan: UsePlan, answer: Answer) -> None:
-        with against_schema():
-            if plan.keyspace not in self.schema.keyspaces:
-                raise InvalidRequest(f"Keyspace '{plan.keyspace}' does not exist")
-        session.keyspace = plan.keyspace
-        answer.result(encode_set_keyspace(plan.keyspace))
 
     def _run_describe(
         self, session: Session, plan: DescribePlan, parameters: QueryParameters, answer: Answer
@@ -514,7 +460,7 @@ class QueryProcessor:
                     except SchemaMismatch as error:
                         answer.error(error.error)
                     except OuroError as error:
-                        answer.error(as_request_error(error))
+                        answer.fail(error)
 
                 answer.will_come()
                 self.scheduler.after(LOOK_MS, again)
@@ -529,7 +475,7 @@ class QueryProcessor:
 
         def done(outcome: Applied | OuroError) -> None:
             if isinstance(outcome, OuroError):
-                answer.error(as_request_error(outcome))
+                answer.fail(outcome)
                 return
             waits = put_off(outcome.view, change, self._coordinator.peers.up)
             answer.warnings = [*checked.warnings, *lacks, *outcome.warnings, *waits]

@@ -15,23 +15,20 @@ from ourodb.coordinator.coordinator import Coordinator
 from ourodb.coordinator.fetches import AnyFetch
 from ourodb.coordinator.moments import ReadMoments
 from ourodb.coordinator.paging import INVALID, PagingSeal
-from ourodb.coordinator.read import Read, encoded_row, read_row, tombstone_failure
-from ourodb.coordinator.sources import RowSource, RowSources
+from ourodb.coordinator.read import Read, tombstone_failure
+from ourodb.coordinator.sources import QUORUM_OF, RowSources
 from ourodb.cql.analysis.bound import ColumnSpec, Context
 from ourodb.cql.analysis.tables import find_table
 from ourodb.cql.plan.moment import Moment
 from ourodb.cql.plan.options import PRESENT, ExecuteOptions
 from ourodb.cql.plan.select import ReadCommand, SelectPlan
 from ourodb.cql.syntax import ast
-from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.ports import Ports
 from ourodb.replication.consistency import misuse
 from ourodb.replication.replica.reads import RowCommand
-from ourodb.replication.replica.writes import as_request_error
-from ourodb.replication.routes import Route
 from ourodb.schema.describe import Description
 from ourodb.schema.model import Table
 from ourodb.schema.virtual import Row
@@ -47,7 +44,7 @@ from ourodb.storage.keys import TableKeys
 from ourodb.storage.row import LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TombstoneWatch, TooManyTombstones
-from ourodb.time_slices import SlicedWork
+from ourodb.time_slices import SlicedWork, computing
 
 
 class Reads:
@@ -68,6 +65,7 @@ class Reads:
         sources: RowSources,
     ) -> None:
         self._coordinator = coordinator
+        self._slicer = coordinator.slicer
         self._sources = sources
         self._address = coordinator.peers.packed_address(coordinator.peers.me)
         self._aside = ports.aside
@@ -80,7 +78,6 @@ class Reads:
         self._seal = seal
         self.moments = ReadMoments(coordinator, seal)
         self._random = ports.random
-        self._epoch = coordinator.cluster.epoch
         self._under_way: dict[Read, int] = {}
         """The running reads of several steps, each with the epoch in which it chose its replicas."""
 
@@ -112,7 +109,6 @@ class Reads:
 
     def schema_changed(self, view: ClusterView) -> None:
         self._virtual.schema_changed(view.schema, view.access)
-        self._epoch = view.epoch
 
     def run(
         self,
@@ -141,55 +137,32 @@ class Reads:
                 self._estimates.make(named, partial(self._run_again, plan, values, options, answer))
                 return
             self._virtual.keep(estimated)
-        if plan.point is not None and options.paging_state is None:
+        is_one_row = plan.point is not None and options.paging_state is None
+        if is_one_row:
             options.at_us = PRESENT
         elif not table.virtual and not options.at_us:
             chosen = partial(self._run_again, plan, values, options, answer)
             if self.moments.choose(plan, values, options, chosen):
                 answer.will_come()
                 return
-        level = options.consistency
-        serial = level in (Consistency.SERIAL, Consistency.LOCAL_SERIAL)
+        serial = options.consistency in QUORUM_OF
         if serial:
             answer.tally = answer.tally.serial
         # One row fills a page of one, and a full page of a partition with rows carries a state.
-        is_full = options.page_size == 1 and bool(table.clustering)
-        if plan.point is not None and options.paging_state is None and not serial and not is_full:
-            if table.virtual:
-                row = read_row(plan, values, options, self._virtual_rows(table, options))
-            else:
-                position, clustering_key = plan.point.key(values, options)
-                rows = self._rows.of(table)
-                route = self._coordinator.route_of(table.keyspace, position)
-                if not self._coordinator.is_answered_here(route, level):
-                    command = RowCommand(rows, position, clustering_key, options.now_s)
-                    self._fetch_point(plan, values, command, route, options, answer)
-                    return
-                if rows.is_multicell:
-                    watch = rows.watch()
-                    finding = rows.getting_group(position, clustering_key, options.now_s, watch)
-                    self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
-                    return
-                row = encoded_row(plan, rows.get_row(position, clustering_key, options.now_s))
-            if isinstance(row, Wait):
-                self._fetch_and_run_again(row, plan, values, options, answer)
-                return
-            self._answer_row(plan, row, options, answer)
+        if is_one_row and not serial and not (options.page_size == 1 and table.clustering):
+            self._read_row(plan, values, options, answer)
             return
         if bound is None and (plan.is_long or is_large(values)):
-            answer.will_come()
-            self._bind_and_run(plan, values, options, answer)
+            answer.begin(self._slicer, self._binding(plan, values, options, answer))
             return
         answer.has_changed = partial(has_changed, plan, options, self._coordinator)
-        read = Read(
-            plan,
-            values,
-            options,
-            lambda command: self._choose_rows(plan, command, options),
-            self._seal,
-            self._address,
-            bound,
+        command = plan.bind(values, options) if bound is None else bound
+        rows = (
+            self._virtual_rows(table, options)
+            if table.virtual
+            else self._sources.choose(plan, command, options)
         )
+        read = Read(plan, command, options, rows, self._seal, self._address)
         if read.step() is None:
             self._answer_page(plan, read, options, answer)
             return
@@ -197,13 +170,7 @@ class Reads:
         self._under_way[read] = self._coordinator.peers.epoch
 
         answered = partial(self._answer_page, plan, read, options, answer)
-        slicer, scheduler = self._coordinator.slicer, self._scheduler
-        SteppedRead(read, answer, answered, self._under_way, slicer, scheduler).wait()
-
-    def _choose_rows(self, plan: SelectPlan, command: ReadCommand, options: ExecuteOptions) -> RowSource:
-        if plan.table.virtual:
-            return self._virtual_rows(plan.table, options)
-        return self._sources.choose(plan, command, options)
+        SteppedRead(read, answer, answered, self._under_way, self._slicer, self._scheduler).wait()
 
     def _virtual_rows(self, table: Table, options: ExecuteOptions) -> TableRows:
         error = misuse(options.consistency, write=False)
@@ -211,26 +178,29 @@ class Reads:
             raise error
         return self._virtual.rows_of(table, options.now_s)
 
-    def _fetch_point(
-        self,
-        plan: SelectPlan,
-        values: Sequence[Value],
-        command: RowCommand,
-        route: Route,
-        options: ExecuteOptions,
-        answer: Answer,
+    def _read_row(
+        self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, answer: Answer
     ) -> None:
-        """Fetch one row from its replicas. Raises as ``Coordinator.fetch``."""
-        fetch = self._coordinator.fetch(command, route, options.consistency)
-        answer.will_come()
-
-        def fetched() -> None:
-            self._answer_point(plan, values, command, fetch, options, answer)
-
-        if fetch.is_done:
-            fetched()
+        """Read one row by its key: from this node if that is enough, else from its replicas."""
+        table, coordinator, level = plan.table, self._coordinator, options.consistency
+        rows = self._virtual_rows(table, options) if table.virtual else self._rows.of(table)
+        assert plan.point is not None
+        position, key = plan.point.key(values, options)
+        route = None if table.virtual else coordinator.route_of(table.keyspace, position)
+        if route is not None and not coordinator.is_answered_here(route, level):
+            command = RowCommand(rows, position, key, options.now_s)
+            fetch = coordinator.fetch(command, route, level)
+            answer.will_come()
+            if fetch.is_done:
+                self._answer_point(plan, values, command, fetch, options, answer)
+            else:
+                fetch.wake = partial(self._answer_point, plan, values, command, fetch, options, answer)
+        elif rows.is_multicell:
+            watch = rows.watch()
+            finding = rows.getting_group(position, key, options.now_s, watch)
+            answer.begin(self._slicer, self._answering_row(plan, values, options, answer, finding, watch))
         else:
-            fetch.wake = fetched
+            self._answer_row(plan, values, options, answer, rows.get_row(position, key, options.now_s))
 
     def _answer_point(
         self,
@@ -252,14 +222,12 @@ class Reads:
             if rows.is_multicell:
                 watch = rows.watch()
                 finding = finding_row(rows, chunk, command.position, options.now_s, watch)
-                self._begin(self._answering_row(plan, values, options, answer, finding, watch), answer)
+                answer.begin(self._slicer, self._answering_row(plan, values, options, answer, finding, watch))
                 return
-            found = live_row(rows, chunk, command.position, command.clustering_key, options.now_s)
-            row = encoded_row(plan, found)
-            assert not isinstance(row, Wait)
-            self._answer_row(plan, row, options, answer)
+            row = live_row(rows, chunk, command.position, command.clustering_key, options.now_s)
+            self._answer_row(plan, values, options, answer, row)
         except Exception as error:
-            answer.error(as_request_error(error))
+            answer.fail(error)
 
     def _answering_row(
         self,
@@ -275,26 +243,26 @@ class Reads:
             row = yield from finding
         except TooManyTombstones as error:
             raise tombstone_failure(plan.table, error, options.consistency, self._address) from None
+        if not isinstance(row, Wait):
+            yield 1
+            answer.warn(watch.warnings(plan.keys, int(row is not None), plan.text))
+        self._answer_row(plan, values, options, answer, row)
+
+    def _answer_row(
+        self,
+        plan: SelectPlan,
+        values: Sequence[Value],
+        options: ExecuteOptions,
+        answer: Answer,
+        row: LiveRow | Wait | None,
+    ) -> None:
+        """Send a row, or read it again once it is in memory."""
         if isinstance(row, Wait):
             self._fetch_and_run_again(row, plan, values, options, answer)
             return
-        yield 1
-        answer.warn(watch.warnings(plan.keys, int(row is not None), plan.text))
-        encoded = encoded_row(plan, row)
-        assert not isinstance(encoded, Wait)
-        self._answer_row(plan, encoded, options, answer)
-
-    def _begin(self, work: SlicedWork[None], answer: Answer) -> None:
-        """Run the work that answers a request, in slices if it is large."""
-        if not self._coordinator.slicer.begin(work, lambda error: answer.error(as_request_error(error))):
-            answer.will_come()
-
-    def _answer_row(
-        self, plan: SelectPlan, row: bytes | None, options: ExecuteOptions, answer: Answer
-    ) -> None:
-        if options.epoch != self._epoch:
-            check_current((plan,), options, self._coordinator.cluster)
-        found = () if row is None else (row,)
+        check_current((plan,), options, self._coordinator.cluster)
+        assert plan.point is not None
+        found = () if row is None else (plan.point.encode(row),)
         metadata = plan.metadata(options.version)
         if answer.has_new_metadata:
             answer.rows(metadata, found)
@@ -339,24 +307,12 @@ class Reads:
         answer.will_come()
         self._store.fetch(DATA, wait.key, fetched)
 
-    def _bind_and_run(
+    def _binding(
         self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, answer: Answer
-    ) -> None:
+    ) -> SlicedWork[None]:
         """Bind on the worker thread, then run. Hashing thousands of keys would block the event loop."""
-        commands: list[ReadCommand] = []
-        errors: list[Exception] = []
-
-        def bind() -> None:
-            try:
-                commands.append(plan.bind(values, options))
-            except Exception as error:
-                errors.append(error)
-
-        def go_on() -> None:
-            error, bound = errors.pop() if errors else None, commands.pop() if commands else None
-            self._run_again(plan, values, options, answer, error, bound)
-
-        self._aside(bind, go_on)
+        bound = yield from computing(self._aside, partial(plan.bind, values, options))
+        self.run(plan, values, options, answer, bound)
 
     def _run_again(
         self,
@@ -369,13 +325,13 @@ class Reads:
     ) -> None:
         """Resume a read after a wait, or send the error that ended the wait."""
         if error is not None:
-            answer.error(as_request_error(error))
+            answer.fail(error)
             return
         try:
             with answer.tracing():
                 self.run(plan, values, options, answer, bound)
         except Exception as failure:
-            answer.error(as_request_error(failure))
+            answer.fail(failure)
 
 
 def has_changed(plan: SelectPlan, options: ExecuteOptions, coordinator: Coordinator) -> bool:

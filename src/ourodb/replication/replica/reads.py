@@ -34,9 +34,10 @@ from ourodb.storage.bare import read_keys
 from ourodb.storage.chunk import (
     Chunk,
     Named,
-    read_range,
+    Room,
     read_row,
     reading_named,
+    reading_range,
     reading_row,
     reading_slices,
 )
@@ -56,6 +57,11 @@ DIGEST_WORTH_BYTES: Final = 512
 
 SMALL_RECORDS_MAX: Final = 4
 """Records that such a chunk may have at most."""
+
+_ROW = struct.Struct(">BqII")
+"""READ_ROW, by far the most frequent read: u8 flags | i64 now (s) | u32 incarnation | u32 length, position | clustering
+key.
+"""
 
 
 class ReadCommand(Protocol):
@@ -129,13 +135,8 @@ class RowCommand:
         return self.rows.is_multicell
 
     def body(self, *, digest: bool) -> bytes:
-        return encode_row_read(
-            DIGEST if digest else 0,
-            self.now_s,
-            self.rows.table.incarnation,
-            self.position,
-            self.clustering_key,
-        )
+        head = _ROW.pack(DIGEST if digest else 0, self.now_s, self.rows.table.incarnation, len(self.position))
+        return b"%b%b%b" % (head, self.position, self.clustering_key)
 
     def run(self) -> Chunk | Wait:
         return _chunk_of(read_row(self.rows, self.position, self.clustering_key))
@@ -202,15 +203,9 @@ class SlicesCommand:
         return finish(self.running())
 
     def running(self) -> SlicedWork[Chunk | Wait]:
+        room = _room(self.rows_max, self.bytes_max)
         chunk = yield from reading_slices(
-            self.rows,
-            self.position,
-            self.slices,
-            reverse=self.reverse,
-            now_s=self.now_s,
-            rows_max=min(self.rows_max, limits.CHUNK_ROWS_MAX),
-            bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
-            keys_max=limits.CHUNK_KEYS_PER_PASS,
+            self.rows, self.position, self.slices, room, reverse=self.reverse, now_s=self.now_s
         )
         return reduced(chunk, self.totals, self.rows, self.now_s)
 
@@ -374,18 +369,27 @@ class RangeCommand:
             incarnation = self.rows.table.incarnation
             last = last_positions(self.rows, self.start, self.end, self.rows_max)
             return Chunk([Mutation(incarnation, position, []) for position in last])
-        chunk = read_range(
+        room = _room(self.rows_max, self.bytes_max)
+        reading = reading_range(
             self.rows,
             self.start,
             self.end,
             self.slices,
+            room,
             resume_after=self.resume_after,
             now_s=self.now_s,
-            rows_max=min(self.rows_max, limits.CHUNK_ROWS_MAX),
-            bytes_max=min(self.bytes_max, limits.CHUNK_BYTES_MAX),
-            keys_max=limits.CHUNK_KEYS_PER_PASS,
         )
+        chunk = finish(reading)
         return reduced(chunk, self.totals, self.rows, self.now_s)
+
+
+def _room(rows_max: int, bytes_max: int) -> Room:
+    """Return the budget for a chunk: what a command asks for, within this node's limits."""
+    return Room(
+        min(rows_max, limits.CHUNK_ROWS_MAX),
+        min(bytes_max, limits.CHUNK_BYTES_MAX),
+        limits.CHUNK_KEYS_PER_PASS,
+    )
 
 
 def rows_command(rows: TableRows, positions: list[bytes], keys: list[bytes], now_s: int) -> RangeCommand:
@@ -450,12 +454,16 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
         UnknownIncarnation: this node has no such table.
     """
     command: ReadCommand
+    length: int
     if verb == Verb.READ_KEYS:
         now_s, incarnation, keys = decode_keys_read(body)
         return KeysCommand(rows.known(incarnation), keys, now_s), False
     if verb == Verb.READ_ROW:
-        flags, now_s, incarnation, position, clustering_key = decode_row_read(body)
-        command = RowCommand(rows.known(incarnation), position, clustering_key, now_s)
+        if len(body) < _ROW.size:
+            raise CorruptRecord("a read ends too early")
+        flags, now_s, incarnation, length = _ROW.unpack_from(body)
+        at = _ROW.size + length
+        command = RowCommand(rows.known(incarnation), body[_ROW.size : at], body[at:], now_s)
     elif verb == Verb.READ_SLICES:
         slices = decode_slices_read(body)
         flags = slices.flags
@@ -493,40 +501,15 @@ def decode_command(verb: int, body: bytes, rows: Rows) -> tuple[ReadCommand, boo
 
 def digesting_of(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
     """Return the reply to a request for a digest: the digest, or the encoded chunk if that is small."""
-    return _short_form(chunk) or (yield from true_digesting(command, chunk, is_fast))
-
-
-def _short_form(chunk: Chunk) -> bytes | None:
-    """Return the encoded chunk if it is too small to be worth hashing, else None."""
     partitions = chunk.partitions
-    if partitions and (len(partitions) > 1 or len(partitions[0].writes) > SMALL_RECORDS_MAX):
-        return None
-    encoded = chunk.encode()
-    return encoded if len(encoded) <= DIGEST_WORTH_BYTES else None
+    if not partitions or (len(partitions) == 1 and len(partitions[0].writes) <= SMALL_RECORDS_MAX):
+        encoded = chunk.encode()
+        if len(encoded) <= DIGEST_WORTH_BYTES:
+            return encoded
+    return (yield from true_digesting(command, chunk, is_fast))
 
 
 def true_digesting(command: ReadCommand, chunk: Chunk, is_fast: bool) -> SlicedWork[bytes]:
-    """The digest of a chunk; ``is_fast`` is ``Peers.has_fast_digests``."""
+    """The digest of a chunk; ``is_fast`` is ``Peers.has_release_3``."""
     gc_grace_s, dropped = comparable_s(command.rows.table.options), dropped_from(command.rows.keys)
     return digesting(chunk.partitions, chunk.end, command.now_s, gc_grace_s, dropped, is_fast)
-
-
-# READ_ROW: u8 flags | i64 now (s) | u32 incarnation | u32 length, position | clustering key
-_ROW = struct.Struct(">BqII")
-
-
-def encode_row_read(
-    flags: int, now_s: int, incarnation: int, position: bytes, clustering_key: bytes
-) -> bytes:
-    """Encode READ_ROW, the request for one row and by far the most frequent read."""
-    return b"%b%b%b" % (_ROW.pack(flags, now_s, incarnation, len(position)), position, clustering_key)
-
-
-def decode_row_read(body: bytes) -> tuple[int, int, int, bytes, bytes]:
-    """Return (flags, now_s, incarnation, position, clustering key). Raises CorruptRecord."""
-    try:
-        flags, now_s, incarnation, length = _ROW.unpack_from(body)
-    except struct.error as error:
-        raise CorruptRecord("a read ends too early") from error
-    at = _ROW.size + length
-    return flags, now_s, incarnation, body[_ROW.size : at], body[at:]
