@@ -644,8 +644,8 @@ class Daemon:
         made = {"name": name, "path": str(final.resolve()), "files": files, "bytes": size}
         if leaderless:
             warning = (
-                f"ranges of keyspace {', '.join(leaderless)} have no leader now (ouro ranges shows them): what they"
-                " took last may be missing; make another snapshot once they have one"
+                f"ranges of keyspace {', '.join(leaderless)} have no leader now (ouro ranges shows them), or wait for"
+                " a range without one: what they took last may be missing; make another snapshot once all have one"
             )
             made["warnings"] = [warning]
         return made

@@ -1,7 +1,9 @@
 """Prepares a node's range replicas for a snapshot, and describes them in its manifest.
 
 A replica may lag, and leadership may be about to change. So before a node copies its store, the leader of each range
-that the node holds commits an empty log entry, after which the leader's rows contain every write acknowledged earlier.
+that the node holds has a majority confirm that it leads, and waits until its intents are resolved: a restore
+into a cluster reads only the tables. After that the leader's rows contain every write acknowledged earlier.
+
 Of all nodes that take snapshots, one finishes this wait first, and the leader of that moment copies its store later. So
 at least one snapshot has all those writes, however leadership moves.
 """
@@ -15,20 +17,22 @@ from typing import Any
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
 from ourodb.node import Node
+from ourodb.ranges.client.read_requests import ask_last_change
 from ourodb.ranges.routes import RangeRoute
+from ourodb.replication.peers import RequestClass
 
 
 def settle(node: Node, done: Callable[[list[str]], None]) -> None:
     """Make the leaders of this node's ranges apply all acknowledged writes; ``done`` gets the keyspaces that have
-    ranges without a leader.
+    ranges without a leader, or intents that no leader decides in time.
     """
     me, coordinator = node.peers.me, node.coordinator
     led = sorted({one.keyspace for one in node.view.ranges.values() if me in one.nodes})
     waiting, without = set(led), []
 
-    def settled(keyspace: str, error: RequestError | None) -> None:
+    def settled(keyspace: str, result: int | RequestError) -> None:
         waiting.discard(keyspace)
-        if error is not None:
+        if not isinstance(result, int):
             without.append(keyspace)
         if not waiting:
             done(sorted(without))
@@ -37,8 +41,9 @@ def settle(node: Node, done: Callable[[list[str]], None]) -> None:
         done([])
     for keyspace in led:
         routes = [route for route in coordinator.routes(keyspace).all() if isinstance(route, RangeRoute)]
-        held = [route for route in routes if me in route.replicas.nodes]
-        coordinator.range_writes.spread(held, Consistency.QUORUM, partial(settled, keyspace))
+        held = {route: [(b"", None)] for route in routes if me in route.replicas.nodes}
+        client = coordinator.range_writes.client
+        ask_last_change(client, held, Consistency.QUORUM, RequestClass.PAXOS, partial(settled, keyspace))
 
 
 def ranges_held(node: Node) -> list[dict[str, Any]]:

@@ -12,7 +12,7 @@ replica saves those that it has before it compacts its log, and before another r
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from types import MappingProxyType
 from typing import Final
 from uuid import UUID
@@ -152,17 +152,21 @@ class Intents:
             self._follow(key[4 : -1 - _ID_BYTES], key[-_ID_BYTES + 1 :], record)
         self._saved.update(self._rows())
 
-    def save(self, store: Store) -> None:
+    def save(self, store: Store, is_ours: Callable[[bytes], bool]) -> None:
         """Make the ledger's rows in the store equal to those in memory. Raises as ``Store.apply``.
 
         They are not merged, and leave no tombstones: every replica applies the log in order, and nothing else writes
         there.
+
+        Args:
+            is_ours: whether the rows at a position are still this replica's to write. The other intents stay in memory
+                until ``keep``, which refuses the reads that wait for them.
         """
         rows = self._rows()
         writes: list[Write] = [
             (DATA, self._start + key[0] + _suffix(key[1]), rows.get(key))
             for key in {**self._saved, **rows}
-            if self._saved.get(key) != rows.get(key)
+            if self._saved.get(key) != rows.get(key) and is_ours(key[0])
         ]
         if writes:
             store.apply(writes)

@@ -486,7 +486,11 @@ class RangeReplica:
 
     def save_intents(self) -> None:
         """Have the rows in the store include the intents and records (``Intents.save``); only while it runs."""
-        self.intents.save(self._ports.store)
+        self.intents.save(self._ports.store, self._may_write)
+
+    def _may_write(self, position: bytes) -> bool:
+        """A range that was split off, and has started here or moved away, takes changes only from its own log."""
+        return self.range.has(position) or self.is_awaited(position)
 
     def snapshot(self) -> Snapshot:
         """Return a Raft snapshot as of the last applied entry."""
@@ -774,9 +778,7 @@ class RangeReplica:
             return False
         mutations = self._changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < self.range.since:
-            # A range that was split off since, and has started here, takes changes only from its own log.
-            has, is_awaited = self.range.has, self.is_awaited
-            mutations = [each for each in mutations if has(each.position) or is_awaited(each.position)]
+            mutations = [each for each in mutations if self._may_write(each.position)]
         merged = self.intents.others(mutations)
         if not self._rows.apply_plain_keeping_past(merged):
             wait = self._rows.apply_keeping_past(still_there(merged, self._rows), head.stamp // MICROS)

@@ -61,4 +61,7 @@ class SplitReplicas:
         # A parent keeps its start, so a range that was split off later starts earlier.
         _, part = max((each for each in self._parts.get(number, ()) if each[0] <= position), default=(b"", 0))
         replica = self._replicas.get(part)
-        return replica is not None and replica.awaits_rest
+        if replica is None or not replica.awaits_rest:
+            return False
+        # That range may have been split in turn.
+        return replica.range.has(position) or self.awaits(part, position)
