@@ -67,10 +67,8 @@ def test_what_processes_counted_apart_adds_up() -> None:
         apart[number % 2].record(value)
     merged = Histogram()
     for histogram in apart:
-        merged.add(histogram.take())
-        assert (histogram.total, histogram.greatest, histogram.sparse()) == (0, 0, ({}, 0))
-    assert merged.sparse() == together.sparse()
-    assert merged.total == together.total
+        merged.add(histogram)
+    assert merged == together
 
 
 def test_values_out_of_range_are_counted_at_the_bounds() -> None:
@@ -98,7 +96,7 @@ def test_correction_adds_what_a_closed_loop_left_out(interval: int, values: list
         while omitted >= interval:
             expected.append(omitted)
             omitted -= interval
-    assert corrected.sparse() == of(expected).sparse()
+    assert corrected == of(expected)
 
 
 def test_a_stall_shows_after_the_correction() -> None:

@@ -12,11 +12,11 @@ from __future__ import annotations
 import http.client
 import json
 import os
-import re
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,7 +24,7 @@ from ourodb.cli.credentials import SECRET_VARIABLE, Credentials, current
 from ourodb.cli.local.layout import LayoutError, is_there, load
 from ourodb.cli.local.residents import Resident, folder_here, residents
 from ourodb.cli.local.ring import how_to_start, shown
-from ourodb.config import expanded
+from ourodb.config import expanded, host_and_port
 from ourodb.errors import ConfigurationProblem
 from ourodb.net.contact import is_running
 
@@ -37,8 +37,6 @@ SILENCE_SECONDS_MAX: Final = 60.0
 """A command stops watching an operation when no node has reported on it for this long."""
 POLL_SECONDS: Final = 0.5
 UNAUTHORIZED: Final = 401
-
-PORT: Final = re.compile(r"[0-9]{1,5}")
 
 
 class AdminError(Exception):
@@ -72,19 +70,11 @@ def call(
     if who.is_stopped((host, port)):
         raise NoAnswerError(f"the node in {shown(who.homes[host, port])} doesn't run")
     connection = connection_to(host, port, timeout_s, who)
-    method, sent = ("GET", None) if body is None else ("POST", json.dumps(body))
+    sent = None if body is None else json.dumps(body).encode()
     headers = {} if body is None else {"Content-Type": "application/json"}
     try:
-        connect(connection)
-        connection.request(method, path, sent, headers)
-        reply = connection.getresponse()
-        text = reply.read()
-        for authorization in who.authorizations((host, port)) if reply.status == UNAUTHORIZED else ():
-            connection.request(method, path, sent, {**headers, "Authorization": authorization})
-            reply = connection.getresponse()
-            text = reply.read()
-            if reply.status != UNAUTHORIZED:
-                break
+        authorizations = chain([""], who.authorizations((host, port)))
+        reply, text = exchange(connection, path, sent, headers, authorizations)
     except http.client.HTTPException as error:
         raise AdminError(
             f"what listens on {address} is no admin port of a node; that is 7070, unless --admin-port says otherwise"
@@ -133,28 +123,42 @@ def connection_to(host: str, port: int, timeout_s: float, who: Credentials) -> h
     return http.client.HTTPSConnection(host, port, timeout=timeout_s, context=context)
 
 
-def connect(connection: http.client.HTTPConnection) -> None:
-    """Connect, and use the node's IP address as the Host header from then on.
+def exchange(
+    connection: http.client.HTTPConnection,
+    path: str,
+    body: bytes | None,
+    headers: Mapping[str, str],
+    authorizations: Iterable[str],
+) -> tuple[http.client.HTTPResponse, bytes]:
+    """Send a request with one authorization after the other until the node accepts one; return the last response.
 
-    The operator may use a host name that the node doesn't know, and the node refuses those: web pages could use them.
-
-    Raises:
-        OSError: the connection fails.
-    """
-    connection.connect()
-    connection.host = connection.sock.getpeername()[0]
-
-
-def split(address: str) -> tuple[str, int]:
-    """Host and port of ``HOST:PORT``.
+    Args:
+        authorizations: at least one; an empty one sends no such header.
 
     Raises:
-        AdminError: it isn't that.
+        OSError, HTTPException: the connection fails.
     """
-    host, colon, port = address.rpartition(":")
-    if not colon or not host or not PORT.fullmatch(port) or not 0 < int(port) < 65536:
-        raise AdminError(f"'{address}' isn't HOST:PORT")
-    return host.strip("[]"), int(port)
+    if not connection.sock:
+        connection.connect()
+        # The operator may use a host name that the node doesn't know, and the node refuses those: web pages could use
+        # them. So the Host header has the node's IP address.
+        connection.host = connection.sock.getpeername()[0]
+    for authorization in authorizations:
+        proof = {"Authorization": authorization} if authorization else {}
+        connection.request("GET" if body is None else "POST", path, body, {**headers, **proof})
+        reply = connection.getresponse()
+        text = reply.read()
+        if reply.status != UNAUTHORIZED:
+            break
+    return reply, text
+
+
+def split(address: str, usual_port: int | None = None) -> tuple[str, int]:
+    """As ``host_and_port``, but raises AdminError."""
+    try:
+        return host_and_port(address, usual_port)
+    except ValueError:
+        raise AdminError(f"'{address}' isn't HOST:PORT") from None
 
 
 def candidates(admin: str | None, data: str | None) -> Sequence[str]:

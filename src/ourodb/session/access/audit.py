@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 import structlog
@@ -54,14 +55,12 @@ class Deed(NamedTuple):
     text: str
 
 
+@dataclass(slots=True, eq=False)
 class Several:
     """The statements of a batch. Joins them into one text only on demand."""
 
-    __slots__ = ("_prepared", "_statements")
-
-    def __init__(self, statements: Sequence[BatchStatement], prepared: PreparedStatements[Any]) -> None:
-        self._statements = statements
-        self._prepared = prepared
+    _statements: Sequence[BatchStatement]
+    _prepared: PreparedStatements[Any]
 
     @property
     def text(self) -> str:
@@ -129,7 +128,7 @@ class Journal:
             said = {key: "***" if key == "password" else value for key, value in (asked or {}).items()}
             self.write(
                 {
-                    **self._when(),
+                    "time_us": self._clock.wall_us(),
                     "kind": "operator",
                     "user": name,
                     "client": address,
@@ -172,7 +171,7 @@ class Journal:
         self, kind: str, session: Session, error: RequestError | None, **said: object
     ) -> dict[str, Any]:
         return {
-            **self._when(),
+            "time_us": self._clock.wall_us(),
             "kind": kind,
             "user": None if session.user is None else session.user.name,
             "client": f"{session.peer[0]}:{session.peer[1]}",
@@ -181,6 +180,3 @@ class Journal:
             **said,
             "error": _told(error, str(said.get("statement", ""))),
         }
-
-    def _when(self) -> dict[str, Any]:
-        return {"time_us": self._clock.wall_us()}
