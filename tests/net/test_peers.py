@@ -48,6 +48,14 @@ def test_messages_arrive_in_order_on_every_lane() -> None:
     run(test)
 
 
+def test_without_tls_a_port_of_ipv6_is_none_of_ipv4() -> None:
+    async def test() -> None:
+        with pytest.raises(ConfigurationProblem, match="can't listen"):
+            await Node("::ffff:127.0.0.1").start()
+
+    run(test)
+
+
 def test_an_answer_goes_by_the_link_to_the_sender() -> None:
     """``receive`` gives the very link that ``link`` gives for the sender's own address, whatever port it came from."""
 

@@ -367,11 +367,12 @@ class ClientServer:
         self._timer = self._loop.call_later(TICK_S, self._on_tick) if self._connections else None
 
 
-def bind(address: str, port: int, option: str) -> socket.socket:
+def bind(address: str, port: int, option: str, *, takes_ipv4: bool = True) -> socket.socket:
     """Return a listening socket that doesn't accept connections yet.
 
     Args:
         option: the command line's name of the port, for the message.
+        takes_ipv4: on ``::`` it listens on all IPv4 addresses, too.
     Raises:
         ConfigurationProblem: the address or the port isn't available.
     """
@@ -379,6 +380,8 @@ def bind(address: str, port: int, option: str) -> socket.socket:
         family = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM)[0][0]
         taken = socket.socket(family, socket.SOCK_STREAM)
         taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6 and not takes_ipv4:
+            taken.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         keep_alive(taken, limits.CLIENT_UNACKNOWLEDGED_MS_MAX, limits.CLIENT_IDLE_PROBE_SECONDS)
         taken.bind((address, port))
         # Listen at once, so that another process that wants the port fails now, not when this node starts serving.

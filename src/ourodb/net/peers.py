@@ -173,7 +173,7 @@ class PeerTransport(Dialer):
         Raises:
             ConfigurationProblem: the address or the port can't be had.
         """
-        listening = bind(address, port, "--peer-port")
+        listening = bind(address, port, "--peer-port", takes_ipv4=self.tls is not None)
         watch(listening)
         port = int(listening.getsockname()[1])
         self._server = await serve(
