@@ -258,6 +258,8 @@ def test_markers_have_the_names_that_clients_rely_on(
         pytest.param("tinyint", "37", "38", "37", id="nothing but a percent sign"),
         pytest.param("timeuuid", "{0}25", "{0}26", "{0}25", id="of a fixed length"),
         pytest.param("blob", "0x6162", "0x6262", "0x6125", id="a pattern of bytes"),
+        pytest.param("blob", "0xc3a9", "0xc4a9", "0xc325", id="half of a character"),
+        pytest.param("'com.example.Own'", "0x6162", "0x6262", "0x6125", id="a custom type"),
     ],
 )
 def test_like_finds_a_value_that_is_no_text(type_: str, found: str, other: str, pattern: str) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.functions.core import Environment
-from ourodb.cql.analysis.restrictions.like import ANY_BYTES, LikeKind, like_of, supports_like
+from ourodb.cql.analysis.restrictions.like import LikeKind, encoding_of, like_of, supports_like
 from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Membership, Restriction
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
@@ -182,7 +182,7 @@ def _like(
     if not supports_like(index, like.kind):
         # Another index of the column does.
         return [Probe(index.incarnation, b"", _AFTER_ALL)]
-    terms = terms_of(restriction.first.type, index)(like.text.encode(errors=ANY_BYTES))
+    terms = terms_of(restriction.first.type, index)(like.text.encode(encoding_of(restriction.first)))
     if like.kind is LikeKind.EQUALS:
         return [one_term(index.incarnation, term) for term in terms]
     if like.kind is LikeKind.BEGINS and len(terms) == 1:

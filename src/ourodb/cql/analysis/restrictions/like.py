@@ -11,10 +11,11 @@ from typing import Final, NamedTuple
 
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.relations import Restriction
-from ourodb.cql.types import ASCII, BLOB, TEXT
+from ourodb.cql.types import ASCII, TEXT
+from ourodb.cql.types.text import BlobType
 from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
-from ourodb.schema.model import Index
+from ourodb.schema.model import Column, Index
 from ourodb.storage.indexes.texts import is_divided, words_of
 
 
@@ -39,11 +40,10 @@ _TESTS: Final[dict[LikeKind, Callable[[str, str], bool]]] = {
     LikeKind.CONTAINS: str.__contains__,
 }
 
-_WITH_PATTERNS: Final = (TEXT, ASCII, BLOB)
-"""In values of other types the byte of ``%`` is a part of the value, and the rest would be no value without it."""
 
-ANY_BYTES: Final = "surrogateescape"
-"""How values become texts and back: SASI also indexes numbers and blobs, whose bytes needn't be UTF-8."""
+def encoding_of(column: Column) -> str:
+    """How its values become texts and back. SASI also indexes numbers and blobs, whose bytes match one by one."""
+    return "utf-8" if column.type == TEXT else "latin-1"
 
 
 def supports_like(index: Index, kind: LikeKind) -> bool:
@@ -67,8 +67,9 @@ def like_of(restriction: Restriction, values: Sequence[Value], environment: Envi
     if value is None or isinstance(value, UnsetType):
         what = "null" if value is None else "unset"
         raise InvalidRequest(f"Unsupported {what} value for column {column.name}")
-    text = value.decode(errors=ANY_BYTES)
-    is_pattern = column.type in _WITH_PATTERNS
+    text = value.decode(encoding_of(column))
+    # In values of other types the byte of % is a part of the value, and the rest would be no value without it.
+    is_pattern = column.type in (TEXT, ASCII) or isinstance(column.type, BlobType)
     begins, ends = is_pattern and text.endswith("%"), is_pattern and text.startswith("%")
     text = text[ends : len(text) - begins]
     if not text:
@@ -92,13 +93,14 @@ def like_test(
     assert restriction.index is not None
     words = words_of(restriction.index) or (lambda text: [text])
     test, wanted = _TESTS[like.kind], words(like.text)
+    encoding = encoding_of(restriction.first)
 
     if not wanted:
         # All that is asked for are signs, or words that the index leaves out.
         return lambda value: False
 
     def is_like(value: bytes) -> bool:
-        found = words(value.decode(errors=ANY_BYTES))
+        found = words(value.decode(encoding))
         return all(any(test(word, each) for word in found) for each in wanted)
 
     return is_like
