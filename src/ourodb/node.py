@@ -824,6 +824,7 @@ class Node:
         )
         if is_up:
             self.ports.scheduler.soon(self.hints.deliver)
+            self._move.tell()
         else:
             self.peers.lost(node)
         self.processor.listeners.tell_status(is_up, member)

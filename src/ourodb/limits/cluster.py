@@ -373,7 +373,7 @@ VOTER_ANSWER_MS: Final = 1_000
 """A member becomes a voter only if it has confirmed within this time that it has all committed entries."""
 
 ADDRESSES_RETRY_MS: Final = 5_000
-"""Delay before a node with a new address retries announcing it to the cluster."""
+"""Delay before a node with a new address retries announcing it to the cluster, unless a member comes up."""
 
 SEARCH_MS: Final = 2_000
 """How often a member that reaches no other member contacts its seeds."""

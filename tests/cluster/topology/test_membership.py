@@ -23,6 +23,7 @@ from tests.harness.ring import (
     eventually,
     loopback_hosts,
     new_keyspace,
+    states,
 )
 
 pytestmark = pytest.mark.slow
@@ -271,6 +272,9 @@ def test_all_come_back_at_addresses_that_nobody_had(make_ring: Callable[..., Rin
         node.options = (*node.options, "--join", ",".join(seeds))
         node.launch()
     ring.wait_until_whole(60)
+    # Members see each other before the log has their addresses, and a driver may miss what changes as it connects.
+    hosts = {node.host for node in ring.nodes}
+    eventually(lambda: all(states(node).keys() == hosts for node in ring.nodes), "all know the new addresses")
     session = connect(ring.nodes, keyspace)
     session.execute("CREATE TABLE t (id int PRIMARY KEY)")
     session.cluster.shutdown()
