@@ -6,7 +6,7 @@ that stay apart, and a clean run of sets, versions and counters says less than i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import chain, count
 from typing import Any
 
@@ -22,7 +22,7 @@ from ourodb.ports import Link, NodeId
 from ourodb.replication import routes
 from ourodb.replication.replica import reads
 from ourodb.replication.replica.replica import Acknowledgement, Replica, encode_mutations
-from ourodb.replication.replica.writes import OnWritten, Pieces, Step, Writes, as_request_error
+from ourodb.replication.replica.writes import OnWritten, Pieces, Writes, as_request_error
 from ourodb.replication.routes import Route
 from ourodb.ring import fetch
 from ourodb.ring.counters import _Led
@@ -252,12 +252,10 @@ def test_a_hint_that_is_replayed_to_the_wrong_owner() -> None:
 def shard_not_synced(patch: pytest.MonkeyPatch) -> None:
     """The leader answers for its shard as soon as the store has it."""
 
-    def run_once(
-        self: Writes, step: Step, done: OnWritten, unknown: RequestError, again: Callable[[], None]
-    ) -> None:
-        self.run(step, done, again=again)
+    def when_synced(self: Writes, done: OnWritten, unknown: RequestError) -> None:
+        self.run(lambda: None, done)
 
-    patch.setattr(Writes, "run_once", run_once)
+    patch.setattr(Writes, "when_synced", when_synced)
 
 
 def test_a_counters_shard_that_is_not_synced() -> None:
