@@ -120,8 +120,8 @@ FIGURES = {
     ),
     "led_inserts": Figure("Three nodes, three copies, with leaders: inserts, `group`", "/s"),
     "led_reads": Figure("Three nodes, three copies, with leaders: reads", "/s"),
-    "led_etcd_puts": Figure("Keyspaces with leaders: inserts to puts of etcd, three members", "", least=1.5),
-    "led_etcd_gets": Figure("Keyspaces with leaders: reads to linearizable gets of etcd", "", least=3),
+    "led_etcd_puts": Figure("Keyspaces with leaders: inserts to puts of etcd, three members", "", least=2),
+    "led_etcd_gets": Figure("Keyspaces with leaders: reads to linearizable gets of etcd", "", least=5),
     "transfers_near": Figure("Transfers within a range, over six, to inserts there", "", least=0.4),
     "transfers_far": Figure("Transfers over two ranges to inserts there", "", least=0.15),
     "conditions": Figure("Conditional writes that apply, over six ranges, to inserts there", ""),
@@ -131,7 +131,7 @@ FIGURES = {
     "transfers_near_postgres": Figure(
         "Transfers within a range to those of PostgreSQL, one of two standbys synchronous", "", least=1.5
     ),
-    "transfers_far_postgres": Figure("Transfers over two ranges to those of PostgreSQL", "", least=1),
+    "transfers_far_postgres": Figure("Transfers over two ranges to those of PostgreSQL", "", least=1.5),
     "tls_insert_ratio": Figure("Inserts over TLS to those without", "", least=2 / 3),
     "tls_read_ratio": Figure("Reads over TLS to those without", "", least=2 / 3),
     "join_s": Figure("336,776 flights joined with airlines, planes and weather, and grouped", "s", most=8),
