@@ -37,6 +37,9 @@ class Later:
 
 LATER: Final = Later()
 
+Pairs = Iterator[tuple[bytes, bytes]]
+"""The keys of a scan, each with its value."""
+
 
 class Clock(Protocol):
     """The wall clock and the monotonic clock."""
@@ -103,9 +106,7 @@ class FrozenStore(Protocol):
         """Return the value, or None; unlike ``Store.get`` it blocks on the disk."""
         ...
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
         """Yield the keys in [start, end) with their values, like ``Store.scan``."""
         ...
 
@@ -121,6 +122,9 @@ class Store(Protocol):
     The buffered writes are a *batch*, which is written or lost as a whole. A batch can end in the middle of a pass:
     when a scan needs it written, or when another caller settles.
     """
+
+    is_held_up: bool
+    """Scans have waited for the disk since the last ``settle``, so further ones should go to ``Slicer.put_off``."""
 
     def get(self, family: int, key: bytes) -> bytes | None | Later:
         """The value, None when there is none, or, in DATA, LATER when answering would wait for the disk."""
@@ -141,9 +145,7 @@ class Store(Protocol):
         """
         ...
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
         """Keys in [start, end) in order (or in reverse) with their values, as of now; also while the engine stalls."""
         ...
 
@@ -207,7 +209,7 @@ def get_each(store: Store, family: int, keys: list[bytes], bytes_max: int) -> li
     return values
 
 
-ScanSlice = Callable[[bytes, bytes, bool, int], Iterator[tuple[bytes, bytes]]]
+ScanSlice = Callable[[bytes, bytes, bool, int], Pairs]
 """(start, end, reverse, about how many pairs the reader wants) -> what ``Store.scan`` gives in the family DATA.
 
 A store that caches the slices of partitions has this as its method ``scan_slice``.

@@ -5,7 +5,8 @@ few rows how much it has done. ``Slicer`` runs one slice per loop pass, round ro
 and gossip in between, however many large requests there are. A slice ends after ``SLICE_UNITS_MAX`` or
 ``SLICE_MS_MAX``, whichever comes first.
 
-Small work needs no slices: ``finish`` runs the same generator to its end at once.
+Small work needs no slices: ``finish`` runs the same generator to its end at once. But small scans of cold rows add up,
+so once they have held up a pass (``Store.is_held_up``), the next ones are *put off*, and share slices.
 
 The work itself must check for what can change between two slices, such as the schema or a range's replicas.
 """
@@ -35,11 +36,13 @@ class Slicer:
     Attributes:
         slices: the number of slices run so far.
         units_max: the most units that one slice did.
+        not_begun: the work that was put off, oldest first.
     """
 
     def __init__(self, clock: Clock, scheduler: Scheduler) -> None:
         self.slices = 0
         self.units_max = 0
+        self.not_begun: deque[tuple[SlicedWork[None], Callable[[Exception], None]]] = deque()
         self._clock = clock
         self._scheduler = scheduler
         self._waiting: deque[tuple[SlicedWork[Any], Callable[[Exception], None]]] = deque()
@@ -77,6 +80,23 @@ class Slicer:
         else:
             pause(lambda: self.add(work, failed))
         return False
+
+    def put_off(self, work: SlicedWork[None], failed: Callable[[Exception], None]) -> None:
+        """As ``add``, for small work: as many begin in one slice as fit into it."""
+        self.not_begun.append((work, failed))
+        if len(self.not_begun) == 1:
+            self.add(self._beginning(), failed)
+
+    def _beginning(self) -> SlicedWork[None]:
+        while self.not_begun:
+            yield 1
+            # It stays in the queue meanwhile, since it may put off more.
+            work, failed = self.not_begun[0]
+            try:
+                self.begin(work, failed)
+            except Exception as error:
+                failed(error)
+            self.not_begun.popleft()
 
     def _run(self) -> None:
         """Run one slice of the next work in the queue."""

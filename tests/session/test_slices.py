@@ -113,17 +113,18 @@ def test_bundles_change_no_response(kind: str, seed: int) -> None:
     assert any(flags & FLAG_WARNING for _, flags, _ in responses) == all(counted) == (kind == "'eventual'")
 
 
-def test_a_long_slice_sends_its_statement_the_ordinary_way_for_a_while(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("long", [1, 2])
+def test_a_second_long_slice_sends_its_statement_the_ordinary_way_for_a_while(
+    monkeypatch: pytest.MonkeyPatch, long: int
 ) -> None:
     _, pipeline = connected()
     count = limits.ROWS_PER_STEP + 1
     pipeline.run(INSERT, [(0, row) for row in range(count)])
     bundled = Bundled(monkeypatch)
-    streams = pipeline.start(FROM_ROW, [(0, 0)] + [(0, count - 1)] * 63)
-    assert [len(rows) for rows in pipeline.results(streams)] == [count] + [1] * 63
+    streams = pipeline.start(FROM_ROW, [(0, 0)] * long + [(0, count - 1)] * 62)
+    assert [len(rows) for rows in pipeline.results(streams)] == [count] * long + [1] * 62
     sizes = bundled.of(pipeline, streams)
-    assert not any(sizes[: limits.REQUESTS_PER_TURN])
+    assert any(sizes[: limits.REQUESTS_PER_TURN]) == (long == 1)
     assert max(sizes) > 1
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import time
 from collections.abc import Iterator
@@ -159,6 +160,22 @@ def test_a_large_store_reads_directly_until_that_is_slow_and_tries_again_later(c
     for key in KEYS[:2]:
         assert store.get(DATA, key) == values[key]
         assert all(store.get(DATA, KEYS[-1]) is LATER for _ in range(limits.WARY_GETS))
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_slow_seeks_hold_up_the_store_until_the_pass_ends(
+    cold: ColdStore, monkeypatch: pytest.MonkeyPatch, reverse: bool
+) -> None:
+    store = cold.store
+    cold.put({b"key": b"value"})
+    for scan in (store.scan, store.frozen().scan):
+        for took_ns, is_held_up in ((limits.DIRECT_GET_NS, False), (limits.SEEKS_NS_MAX // 50, True)):
+            monkeypatch.setattr(time, "perf_counter_ns", itertools.count(0, took_ns).__next__)
+            assert not store.is_held_up
+            for _ in range(300):
+                assert list(scan(DATA, b"a", b"z", reverse=reverse)) == [(b"key", b"value")]
+            assert store.is_held_up == is_held_up
+            store.settle()
 
 
 def test_a_missing_key_is_missing(cold: ColdStore) -> None:

@@ -115,7 +115,7 @@ REQUESTS_PER_TURN: Final = 16
 """Queued requests of one client that start before the next client's turn, unless they form bundles."""
 
 SLICES_DECLINED: Final = 32
-"""Requests of a statement that take the ordinary way after a bundle has read part of a slice in vain."""
+"""Requests of a statement that take the ordinary way for each slice, but the first, that was read in vain."""
 
 BUNDLE_REQUESTS_MAX: Final = 64
 BUNDLE_BYTES_MAX: Final = 128 * KIB
@@ -342,6 +342,12 @@ DIRECT_GET_NS: Final = 30_000
 
 DIRECT_CREDIT_NS_MAX: Final = 2_000_000
 """By how much a run of such gets may exceed that average."""
+
+SEEKS_NS_MAX: Final = 2_000_000
+"""By how much the seeks of one loop pass may exceed DIRECT_GET_NS in all, before further scans are put off."""
+
+PUT_OFF_MAX: Final = 256
+"""Reads that a replica puts off. It runs further ones at once, so that its loop is late and coordinators slow down."""
 
 WARY_GETS: Final = 512
 """Gets that leave the disk to the reader threads, once direct ones were too slow."""

@@ -32,6 +32,7 @@ from ourodb.replication.replica.reads import (
     KeysCommand,
     RangeCommand,
     ReadCommand,
+    is_put_off,
     true_digesting,
 )
 from ourodb.replication.routes import Route
@@ -257,9 +258,13 @@ class Fetch:
         self._failed(self._context.peers.me, reason_of(error), str(error))
 
     def _read_here(self) -> None:
+        slicer = self._context.writes.slicer
+        if is_put_off(self.command, self._context.store, slicer):
+            slicer.put_off(self._reading_here(), self._failed_here)
+            return
         try:
             if self.command.is_sliced:
-                self._context.writes.slicer.begin(self._reading_here(), self._failed_here)
+                slicer.begin(self._reading_here(), self._failed_here)
                 return
             chunk = self.command.run()
         except OuroError as error:

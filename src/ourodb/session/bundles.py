@@ -293,8 +293,8 @@ class Bundles:
                 plan.condition_recipe if self._coordinator.routes(plan.table.keyspace).may_be_alone else None
             )
         if isinstance(plan, SelectPlan) and plan.recipe is None:
-            plan.slices_to_decline = max(plan.slices_to_decline - 1, 0)
-            return None if plan.slices_to_decline else plan.slice_recipe
+            plan.slice_debt = max(plan.slice_debt - 1, 0)
+            return None if plan.slice_debt > limits.SLICES_DECLINED else plan.slice_recipe
         return plan.recipe
 
     def _bind_batches(
@@ -561,10 +561,10 @@ class Bundles:
                 break
             found: list[bytes] | None = None
             try:
-                if not plan.slices_to_decline:
+                if plan.slice_debt <= limits.SLICES_DECLINED and not rows.is_held_up:
                     parameters = decode_execute(connection.version, request[3]).parameters
                     found = read_slice(plan, rows, bundle.positions[at], parameters, options)
-                    plan.slices_to_decline = limits.SLICES_DECLINED if found is None else 0
+                    plan.slice_debt += limits.SLICES_DECLINED if found is None else -min(plan.slice_debt, 1)
             except TooManyTombstones as error:
                 # It is counted and logged already.
                 failure = tombstone_failure(plan.table, error, bundle.level, peers.packed_address(peers.me))

@@ -68,16 +68,14 @@ class Reads:
         self._slicer = coordinator.slicer
         self._sources = sources
         self._address = coordinator.peers.packed_address(coordinator.peers.me)
-        self._aside = ports.aside
+        self._ports = ports
         self._rows = rows
         self._store = store = ports.store
         self._virtual = virtual
         virtual.is_built = lambda index: is_built(store, index)
         self._estimates = estimates
-        self._scheduler = ports.scheduler
         self._seal = seal
         self.moments = ReadMoments(coordinator, seal)
-        self._random = ports.random
         self._under_way: dict[Read, int] = {}
         """The running reads of several steps, each with the epoch in which it chose its replicas."""
 
@@ -103,7 +101,7 @@ class Reads:
             keys = TableKeys(table) if table.virtual else self._rows.of(table).keys
         then = None
         if table.dropped and isinstance(statement.as_of, ast.Constant):
-            options = ExecuteOptions(self._coordinator.fetches.clock, self._random, 0, 0)
+            options = ExecuteOptions(self._coordinator.fetches.clock, self._ports.random, 0, 0)
             then = table.as_of(Moment(statement.as_of, table, context).at_us((), options))
         return SelectPlan(statement, table, keys, context, text, then)
 
@@ -170,7 +168,7 @@ class Reads:
         self._under_way[read] = self._coordinator.peers.epoch
 
         answered = partial(self._answer_page, plan, read, options, answer)
-        SteppedRead(read, answer, answered, self._under_way, self._slicer, self._scheduler).wait()
+        SteppedRead(read, answer, answered, self._under_way, self._slicer, self._ports).wait()
 
     def _virtual_rows(self, table: Table, options: ExecuteOptions) -> TableRows:
         error = misuse(options.consistency, write=False)
@@ -198,7 +196,12 @@ class Reads:
         elif rows.is_multicell:
             watch = rows.watch()
             finding = rows.getting_group(position, key, options.now_s, watch)
-            answer.begin(self._slicer, self._answering_row(plan, values, options, answer, finding, watch))
+            work = self._answering_row(plan, values, options, answer, finding, watch)
+            if rows.is_held_up:
+                answer.will_come(limits.LONG_READ_WEIGHT)
+                self._slicer.put_off(answer.traced(work), answer.fail)
+            else:
+                answer.begin(self._slicer, work)
         else:
             self._answer_row(plan, values, options, answer, rows.get_row(position, key, options.now_s))
 
@@ -311,7 +314,7 @@ class Reads:
         self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, answer: Answer
     ) -> SlicedWork[None]:
         """Bind on the worker thread, then run. Hashing thousands of keys would block the event loop."""
-        bound = yield from computing(self._aside, partial(plan.bind, values, options))
+        bound = yield from computing(self._ports.aside, partial(plan.bind, values, options))
         self.run(plan, values, options, answer, bound)
 
     def _run_again(

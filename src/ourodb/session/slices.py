@@ -2,8 +2,8 @@
 
 The statement's ``slice_recipe`` has found the partition. The rows come from the stream that a ``Read`` would open, so
 deletions, expiry, static columns and the order mean the same. Left out is what only long reads need: a command, a
-paging state, steps. A slice that turns out to need one of them, or a warning, is declined and read anew. The next
-requests of its statement then take the ordinary way at once.
+paging state, steps. A slice that turns out to need one of them, or a warning, is declined and read anew. If that
+happens again soon, the next requests of its statement take the ordinary way at once (``SelectPlan.slice_debt``).
 """
 
 from __future__ import annotations

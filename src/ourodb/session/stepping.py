@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from ourodb import limits
 from ourodb.coordinator.read import Read
-from ourodb.ports import Scheduler
+from ourodb.ports import Ports
 from ourodb.ring.read_permits import Permit
 from ourodb.session.answer import Answer
 from ourodb.time_slices import SlicedWork, Slicer
@@ -18,7 +18,7 @@ class SteppedRead:
     None of its parts refers back to it once it ends, so all its memory is freed at once.
     """
 
-    __slots__ = ("_answer", "_answer_page", "_read", "_scheduler", "_slicer", "_under_way")
+    __slots__ = ("_answer", "_answer_page", "_ports", "_read", "_slicer", "_under_way")
 
     def __init__(
         self,
@@ -27,7 +27,7 @@ class SteppedRead:
         answer_page: Callable[[], None],
         under_way: dict[Read, int],
         slicer: Slicer,
-        scheduler: Scheduler,
+        ports: Ports,
     ) -> None:
         """Args:
         answer_page: called when the page is complete.
@@ -38,20 +38,22 @@ class SteppedRead:
         self._answer_page = answer_page
         self._under_way = under_way
         self._slicer = slicer
-        self._scheduler = scheduler
+        self._ports = ports
 
     def wait(self) -> None:
         """Schedule the next step for when the read can continue."""
         waiting = self._read.waiting
         # Each step of one that gathers much may take as long as a slice.
         wake = self._go_on_in_turn if self._read.has_place else self._go_on
-        if waiting is None or waiting.is_done:
-            self._scheduler.soon(wake)
-            return
-        if isinstance(waiting, Permit):
-            # Its client begins little more until some of these are done.
-            self._answer.weigh(limits.LONG_READ_WEIGHT)
-        waiting.wake = wake
+        if waiting is None and self._ports.store.is_held_up:
+            self._slicer.put_off(self._turn(), self._answer.fail)
+        elif waiting is None or waiting.is_done:
+            self._ports.scheduler.soon(wake)
+        else:
+            if isinstance(waiting, Permit):
+                # Its client begins little more until some of these are done.
+                self._answer.weigh(limits.LONG_READ_WEIGHT)
+            waiting.wake = wake
 
     def _go_on(self) -> None:
         read, answer = self._read, self._answer

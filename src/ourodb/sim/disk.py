@@ -15,8 +15,8 @@ store may split the writes of one pass into several records (never within one ``
 inside a batch, between two calls of ``apply``.
 
 ``Conditions`` sets how slow the disk is. A read of an uncached key may return LATER, and ``fetch`` delivers it after a
-delay. One fsync runs at a time, and callers that arrive meanwhile share the next one. The disk may also be full, or
-fail.
+delay; a scan may hold up its pass. One fsync runs at a time, and callers that arrive meanwhile share the next one. The
+disk may also be full, or fail.
 """
 
 from __future__ import annotations
@@ -236,6 +236,7 @@ class SimStore:
             sync_period_ms: sync this often while there are unsynced writes; None: only on request.
         """
         self.read_only: str | None = None
+        self.is_held_up = False
         self.laters = 0
         self.syncs = 0
         self._disk = disk
@@ -288,6 +289,7 @@ class SimStore:
     def scan(
         self, family: int, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
+        self.is_held_up |= family == DATA and self._disk.is_late(is_there=False)
         return self._written().scan(family, start, end, reverse=reverse)
 
     def frozen(self) -> FrozenStore:
@@ -343,6 +345,7 @@ class SimStore:
         """Do nothing: deleted data takes no space here."""
 
     def settle(self) -> None:
+        self.is_held_up = False
         if not self._has_applied:
             return
         try:

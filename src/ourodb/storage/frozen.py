@@ -11,11 +11,11 @@ present.)
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from ourodb.errors import StoreError
-from ourodb.ports import FrozenStore, Store, value_of
+from ourodb.ports import FrozenStore, Pairs, Store, value_of
 from ourodb.storage.memory import overlaid
 
 FIRST_READING: Final = 1 << 62
@@ -25,75 +25,49 @@ READINGS_MAX: Final = 1_024
 
 Written = Mapping[int, Mapping[bytes, bytes | None]]
 """Pending writes by family and key; None: deleted."""
+Iterate = Callable[[Any, bytes, bytes, bool], Pairs]
+"""Given an iterator, the bounds and whether in reverse: seeks, and yields pairs until the engine has no more."""
 
 
 class FrozenEngine:
     """Implements ``ports.FrozenStore`` on iterators of the engine."""
 
-    def __init__(
-        self, iterators: Mapping[int, Any], waiting: Written, told: Callable[[Exception], Exception]
-    ) -> None:
+    def __init__(self, iterators: Mapping[int, Any], waiting: Written, pairs: Iterate) -> None:
         """
         Args:
-            iterators: one for each family.
+            iterators: one for each family, without bounds.
             waiting: the writes that weren't in the engine yet.
-            told: translates the engine's exceptions.
         """
         self._iterators = dict(iterators)
         self._waiting = waiting
-        self._told = told
+        self._pairs = pairs
         self._turns = dict.fromkeys(iterators, 0)
         """Grows whenever a scan moves the iterator of a family to another place."""
 
     def get(self, family: int, key: bytes) -> bytes | None:
         return value_of(self, family, key)
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        stored = self._stored(family, start, end, reverse=reverse)
-        changed = self._waiting.get(family)
-        if not changed:
-            return stored
-        keys = sorted((key for key in changed if start <= key < end), reverse=reverse)
-        return overlaid(stored, [(key, changed[key]) for key in keys], reverse=reverse)
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
+        stored = self._stored(family, start, end, reverse)
+        return overlaid(stored, self._waiting.get(family, {}), start, end, reverse)
 
     def let_go(self) -> None:
         """Release the iterators when the engine closes: it holds its folder as long as any exists."""
         self._iterators.clear()
 
-    def _stored(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool
-    ) -> Iterator[tuple[bytes, bytes]]:
-        iterator, turn = self._take(family)
-        step = iterator.prev if reverse else iterator.next
-        if reverse:
-            iterator.seek_for_prev(end)
-            if iterator.valid() and iterator.key() == end:
-                step()
-        else:
-            iterator.seek(start)
-        while iterator.valid():
-            key = iterator.key()
-            if not start <= key < end:
+    def _stored(self, family: int, start: bytes, end: bytes, reverse: bool) -> Pairs:
+        while family in self._iterators:
+            turn = self._turns[family] = self._turns[family] + 1
+            for key, value in self._pairs(self._iterators[family], start, end, reverse):
+                if key >= end:
+                    return
+                yield key, value
+                if self._turns[family] != turn:
+                    start, end = (start, key) if reverse else (key + b"\x00", end)
+                    break
+            else:
                 return
-            yield key, iterator.value()
-            if self._turns[family] != turn:
-                iterator, turn = self._take(family)
-                iterator.seek(key)
-            step()
-        try:
-            # It may have ended because of damage.
-            iterator.status()
-        except Exception as error:
-            raise self._told(error) from error
-
-    def _take(self, family: int) -> tuple[Any, int]:
-        iterator = self._iterators.get(family)
-        if iterator is None:
-            raise StoreError("the store is closed")
-        self._turns[family] += 1
-        return iterator, self._turns[family]
+        raise StoreError("the store is closed")
 
 
 class Readings:

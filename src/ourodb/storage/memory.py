@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from weakref import WeakSet
 
 from ourodb.errors import OuroError
-from ourodb.ports import Later, Store, Write, get_each
+from ourodb.ports import Later, Pairs, Store, Write, get_each
 
 
 class _Family:
@@ -42,7 +42,7 @@ class _Scan(Iterator[tuple[bytes, bytes]]):
     def __init__(self, family: _Family, positions: range) -> None:
         self._family = family
         self._positions = iter(positions)
-        self._rest: Iterator[tuple[bytes, bytes]] | None = None
+        self._rest: Pairs | None = None
         if family.scans is None:
             family.scans = WeakSet()
         family.scans.add(self)
@@ -59,9 +59,14 @@ class _Scan(Iterator[tuple[bytes, bytes]]):
 
 
 def overlaid(
-    stored: Iterator[tuple[bytes, bytes]], others: Sequence[tuple[bytes, bytes | None]], *, reverse: bool
-) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the stored pairs with ``others`` applied over them (None: deleted); both are in the order of the scan."""
+    stored: Pairs, changed: Mapping[bytes, bytes | None], start: bytes, end: bytes, reverse: bool
+) -> Pairs:
+    """Return a scan of [start, end) with these changes, as they are now, applied over it; None deletes."""
+    keys = sorted((key for key in changed if start <= key < end), reverse=reverse)
+    return _merged(stored, [(key, changed[key]) for key in keys], reverse) if keys else stored
+
+
+def _merged(stored: Pairs, others: Sequence[tuple[bytes, bytes | None]], reverse: bool) -> Pairs:
     at = 0
     for key, value in stored:
         while at < len(others) and (others[at][0] > key if reverse else others[at][0] < key):
@@ -98,13 +103,9 @@ class _Frozen:
         before = self._before[family]
         return before[key] if key in before else self._store.value(family, key)
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
         present = MemoryStore.scan(self._store, family, start, end, reverse=reverse)
-        before = self._before[family]
-        changed = sorted((key for key in before if start <= key < end), reverse=reverse)
-        return overlaid(present, [(key, before[key]) for key in changed], reverse=reverse)
+        return overlaid(present, self._before[family], start, end, reverse)
 
 
 class GatheredBatch:
@@ -126,6 +127,8 @@ class GatheredBatch:
 class MemoryStore:
     """Implements ``ports.Store``; nothing survives the object."""
 
+    is_held_up = False
+
     def __init__(self) -> None:
         self._families: defaultdict[int, _Family] = defaultdict(_Family)
         self._frozen: WeakSet[_Frozen] | None = None
@@ -140,9 +143,7 @@ class MemoryStore:
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         done(self._families[family].values.get(key))
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
         chosen = self._families[family]
         low = bisect_left(chosen.keys, start)
         high = bisect_left(chosen.keys, end)

@@ -22,6 +22,9 @@ slow, a key of DATA that isn't in the engine's memory returns LATER, and a threa
 hundred gets the store tries a direct one again. A fetched value goes into the cache of records (``row_cache``), so the
 retried request finds it even if it is too large for the engine's cache, or if many other keys are fetched too. If
 a write needs more rows than that cache holds, those that have left it are read directly, from the page cache.
+
+An iterator holds the GIL, so no thread can scan for the loop. The store times its seeks instead, whatever its size, and
+says when they have taken their share of a pass (``is_held_up``).
 """
 
 from __future__ import annotations
@@ -45,12 +48,12 @@ from rocksdict import Checkpoint, ReadOptions, WriteBatch, WriteOptions
 from ourodb import limits
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.machine import memory_bytes
-from ourodb.ports import LATER, Later, Scheduler, Timer, Write
+from ourodb.ports import LATER, Later, Pairs, Scheduler, Timer, Write
 from ourodb.storage.families import DATA, METADATA, NAMES, PAST
 from ourodb.storage.frozen import FrozenEngine
 from ourodb.storage.memory import overlaid
 from ourodb.storage.opening import FULL_DISK, open_engine, open_synced, write_synced
-from ourodb.storage.readers import Readers
+from ourodb.storage.readers import OnRead, Readers
 from ourodb.storage.row_cache import RowCache
 
 log = structlog.get_logger()
@@ -191,14 +194,15 @@ class RocksStore:
         self._may_be_cold = False
         self._credit_ns = 0
         """What direct gets of keys that may be cold have saved, and the next ones may spend."""
+        self.is_held_up = False
+        self._sought_ns = 0
+        """What the seeks of this pass have taken beyond the time of warm ones."""
         self._wary_gets = 0
         """So many more gets don't touch the disk."""
         self._cache = RowCache(row_cache_bytes)
         self._cached = self._cache.records
-        self._fetching: dict[bytes, int] = {}
-        """The keys that the reader threads are fetching, each with its number of requests."""
-        self._overtaken: dict[bytes, None] = {}
-        """Those of them that the engine has written since: what a thread read may be out of date."""
+        self._fetching: dict[bytes, object] = {}
+        """A mark for each key that a reader thread is fetching. A write removes it: what was read may be outdated."""
         self._frozen: WeakSet[FrozenEngine] = WeakSet()
         self._memory_bytes = memory_bytes()
         try:
@@ -285,60 +289,36 @@ class RocksStore:
         if credit_ns < 0:
             self._wary_gets = limits.WARY_GETS
 
-    def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
+    def fetch(self, family: int, key: bytes, done: OnRead) -> None:
         assert family == DATA, "no other family answers LATER"
         if self._readers is None:
             self._readers = Readers(self._columns[DATA], self._scheduler.from_thread)
-        self._fetching[key] = self._fetching.get(key, 0) + 1
-        self._readers.read(key, partial(self._fetched, key, done))
+        mark = self._fetching.setdefault(key, object())
+        self._readers.read(key, partial(self._fetched, key, mark, done))
 
-    def _fetched(
-        self, key: bytes, done: Callable[[bytes | None | Exception], None], result: bytes | None | Exception
-    ) -> None:
-        is_overtaken = key in self._overtaken
-        others = self._fetching.pop(key) - 1
-        if others:
-            self._fetching[key] = others
-        elif is_overtaken:
-            del self._overtaken[key]
-        if isinstance(result, Exception):
-            done(self._told(result))
-            return
-        if not is_overtaken:
-            self._cache.keep(key, result)
-        done(result)
+    def _fetched(self, key: bytes, mark: object, done: OnRead, result: bytes | None | Exception) -> None:
+        if self._fetching.get(key) is mark:
+            del self._fetching[key]
+            if not isinstance(result, Exception):
+                self._cache.keep(key, result)
+        done(self._told(result) if isinstance(result, Exception) else result)
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        waiting: list[tuple[bytes, bytes | None]] = []
-        if self._dirty:
-            try:
-                self._write_pending()
-            except Overloaded:
-                # It is written, or lost, when it is settled; until then it is read from here.
-                changed = self._pending[family]
-                waiting = [
-                    (key, changed[key]) for key in sorted(changed, reverse=reverse) if start <= key < end
-                ]
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
+        is_written = self._try_to_write()
         if reverse:
-            stored = self._backward(self._columns[family].iter(), start, end)
+            iterator = self._columns[family].iter()
         else:
             # Only an upper bound: the binding's setter of the lower one has set the upper one in some versions.
             options = ReadOptions()
             options.set_iterate_upper_bound(end)
-            stored = self._forward(self._columns[family].iter(options), start, end)
-        return overlaid(stored, waiting, reverse=reverse) if waiting else stored
+            iterator = self._columns[family].iter(options)
+        stored = self._pairs(iterator, start, end, reverse)
+        return stored if is_written else overlaid(stored, self._pending[family], start, end, reverse)
 
-    def scan_slice(
-        self, start: bytes, end: bytes, reverse: bool, wanted: int
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan_slice(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Pairs:
         """A ``ports.ScanSlice``."""
-        if self._dirty:
-            try:
-                self._write_pending()
-            except Overloaded:
-                return self.scan(DATA, start, end, reverse=reverse)
+        if not self._try_to_write():
+            return self.scan(DATA, start, end, reverse=reverse)
         found = self._cache.slices.find(start, end, reverse, wanted)
         if found is not None:
             cached, low, high = found
@@ -362,45 +342,44 @@ class RocksStore:
         return chain(pairs, stored)
 
     def frozen(self) -> FrozenEngine:
-        waiting: dict[int, dict[bytes, bytes | None]] = {}
-        if self._dirty:
-            try:
-                self._write_pending()
-            except Overloaded:
-                waiting = {family: dict(self._pending[family]) for family in (DATA, METADATA)}
-        iterators = {family: self._columns[family].iter() for family in (DATA, METADATA)}
-        frozen = FrozenEngine(iterators, waiting, self._told)
+        families = (DATA, METADATA)
+        waiting = {} if self._try_to_write() else {family: dict(self._pending[family]) for family in families}
+        iterators = {family: self._columns[family].iter() for family in families}
+        frozen = FrozenEngine(iterators, waiting, self._pairs)
         self._frozen.add(frozen)
         return frozen
 
-    def _forward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the pairs of an iterator whose upper bound is ``end``. Past its last pair its key is None."""
-        key_of, value_of, step = iterator.key, iterator.value, iterator.next
-        iterator.seek(start)
-        while (key := key_of()) is not None:
-            yield key, value_of()
-            step()
-        self._check_status(iterator, end)
+    def _try_to_write(self) -> bool:
+        """Return whether the engine has all writes. If it stalls, they are read from the overlay until ``settle``."""
+        try:
+            if self._dirty:
+                self._write_pending()
+        except Overloaded:
+            return False
+        return True
 
-    def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        key_of, value_of, step = iterator.key, iterator.value, iterator.prev
-        iterator.seek_for_prev(end)
-        if key_of() == end:
+    def _pairs(self, iterator: Any, start: bytes, end: bytes, reverse: bool) -> Pairs:
+        """Yield an iterator's pairs in reverse down to ``start``, or forward up to its upper bound, if it has one.
+
+        That bound is ``end``, which has to live as long: the engine has only a pointer into these bytes.
+        """
+        key_of, value_of, step = iterator.key, iterator.value, iterator.prev if reverse else iterator.next
+        started_ns: int = time.perf_counter_ns()
+        if reverse:
+            iterator.seek_for_prev(end)
+        else:
+            iterator.seek(start)
+        self._sought_ns += max(time.perf_counter_ns() - started_ns - limits.DIRECT_GET_NS, 0)
+        self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
+        if reverse and key_of() == end:
             step()
         while (key := key_of()) is not None:
-            if key < start:
+            if reverse and key < start:
                 return
             yield key, value_of()
             step()
-        self._check_status(iterator, end)
-
-    def _check_status(self, iterator: Any, end: bytes) -> None:
-        """Raise if an iterator ended because of damage.
-
-        Args:
-            end: its bound, which has to live until here: the engine has only a pointer into these bytes.
-        """
         try:
+            # It may have ended because of damage.
             iterator.status()
         except Exception as error:
             raise self._told(error) from error
@@ -438,9 +417,7 @@ class RocksStore:
             if family == DATA:
                 self._cache.forget(key)
                 self._cache.slices.forget(key)
-        for key in self._fetching:
-            if (DATA, key) in keys:
-                self._overtaken[key] = None
+                self._fetching.pop(key, None)
         self.puts += len(keys)
         self._sync_soon()
 
@@ -450,7 +427,7 @@ class RocksStore:
             del changed[key]
         if family == DATA:
             self._cache.clear()
-            self._overtaken = dict.fromkeys(self._fetching)
+            self._fetching.clear()
         try:
             self._columns[family].delete_range(start, end)
         except Exception as error:
@@ -485,6 +462,7 @@ class RocksStore:
             time.sleep(0.001)
 
     def settle(self) -> None:
+        self._sought_ns, self.is_held_up = 0, False
         if not self._dirty:
             return
         try:
@@ -524,8 +502,7 @@ class RocksStore:
         self._cache.follow(written)
         if self._fetching:
             for key in written:
-                if key in self._fetching:
-                    self._overtaken[key] = None
+                self._fetching.pop(key, None)
         self._end_batch(None)
 
     def _end_batch(self, error: OuroError | None) -> None:

@@ -5,7 +5,8 @@ reads and writes. All versions of a ``Table`` share the state of its incarnation
 
 Writing: ``apply`` merges each record of a mutation into the stored one and writes all keys in one atomic batch, with
 the entries of the purge index. Reading: ``get_row`` (one row, one ``Store.get`` in plain tables), ``read`` (slices of
-one partition), ``scan`` (a run of partitions). Point reads and writes may return ``Wait``; streams never do.
+one partition), ``scan`` (a run of partitions). Point reads and writes may return ``Wait``. Streams never do; they
+begin with a PAUSE if the store is held up.
 
 A stream sees the store as it was when each of its slices began, and resolves everything at the ``now_s`` it was given.
 """
@@ -19,7 +20,7 @@ from typing import Final
 
 from ourodb import limits
 from ourodb.errors import OuroError, StoreError
-from ourodb.ports import FrozenStore, Later, ScanSlice, Store, value_of
+from ourodb.ports import FrozenStore, Later, Pairs, ScanSlice, Store, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
 from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_over
@@ -398,6 +399,11 @@ class TableRows:
         self._static_multicell = table.has_static_multicell
         self.at_us = 0
 
+    @property
+    def is_held_up(self) -> bool:
+        """``Store.is_held_up``, which snapshots and fetched rows lack."""
+        return getattr(self.store, "is_held_up", False)
+
     def over(self, store: Store, use: TableUse) -> TableRows:
         """The same table, its rows in another store."""
         return TableRows(store, self.table, use, self._tombstones, self.keys)
@@ -481,12 +487,9 @@ class TableRows:
         if self.is_multicell:
             return finish(self.getting_group(position, clustering_key, now_s, self.watch()))
         partition = LivePartition(self.keys, position)
-        shadowed = NEVER
-        if self.use.has_headers:
-            wait = self._read_header(partition, now_s)
-            if wait is not None:
-                return wait
-            shadowed = self._shadowed(partition, clustering_key)
+        if (wait := self._read_header(partition, now_s)) is not None:
+            return wait
+        shadowed = self._shadowed(partition, clustering_key)
         key = b"%b%b\x40%b" % (self._incarnation, position, clustering_key)
         record = self._get(DATA, key)
         if record is None:
@@ -513,10 +516,8 @@ class TableRows:
     ) -> SlicedWork[LiveRow | Wait | None]:
         """``get_row`` of a table with multicell columns, in slices."""
         partition = LivePartition(self.keys, position, watch)
-        if self.use.has_headers:
-            wait = self._read_header(partition, now_s)
-            if wait is not None:
-                return wait
+        if (wait := self._read_header(partition, now_s)) is not None:
+            return wait
         slices = ((clustering_key, clustering_key + LAST),)
         for row in self._groups(partition, slices, False, now_s, RESOLVED_AT_ONCE):
             if not isinstance(row, Pause):
@@ -532,11 +533,7 @@ class TableRows:
         """
         watch = self.watch() if self._static_multicell else UNWATCHED
         partition = LivePartition(self.keys, position, watch)
-        if self.use.has_headers:
-            wait = self._read_header(partition, now_s)
-            if wait is not None:
-                return wait
-        return partition
+        return self._read_header(partition, now_s) or partition
 
     def get_shards(
         self, position: bytes, clustering_key: bytes | None, now_s: int
@@ -578,6 +575,8 @@ class TableRows:
         Args:
             blocks: wait for the disk if the header isn't in memory; for streams, which can't return ``Wait``.
         """
+        if not self.use.has_headers:
+            return None
         key = self._incarnation + partition.position + HEADER_BYTE
         record = self._get(DATA, key)
         if isinstance(record, Later):
@@ -626,9 +625,11 @@ class TableRows:
         Raises:
             TooManyTombstones: while iterating.
         """
+        if pause_every and self.is_held_up:
+            # Before the header, so that a short read sees one moment of its partition.
+            yield PAUSE
         partition = LivePartition(self.keys, position, watch or self.watch())
-        if self.use.has_headers:
-            self._read_header(partition, now_s, blocks=True)
+        self._read_header(partition, now_s, blocks=True)
         any_row = False
         if self.is_multicell:
             stream = self._groups(partition, slices, reverse, now_s, pause_every)
@@ -643,7 +644,7 @@ class TableRows:
         if static_alone and not any_row and partition.static is not None:
             yield LiveRow(partition, None, None, {})
 
-    def pairs_in(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Iterator[tuple[bytes, bytes]]:
+    def pairs_in(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Pairs:
         """Scan keys of one partition, of which the reader wants about so many; with 0 it bypasses the row cache."""
         if self._scan_slice is None or wanted <= 0:
             return self.store.scan(DATA, start, end, reverse=reverse)
@@ -797,6 +798,8 @@ class TableRows:
         Raises:
             TooManyTombstones: while iterating.
         """
+        if pause_every and self.is_held_up:
+            yield PAUSE
         watch = watch or self.watch()
         key = self._incarnation + start
         stop = self.keys.end if end is None else self._incarnation + end

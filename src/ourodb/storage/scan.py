@@ -170,14 +170,9 @@ class PartitionScan:
         last, at = self._clustering_key, len(self._row_prefix)
         if last is None or not key.startswith(self._row_prefix) or key[at : at + 1] > ELEMENT_MARK_BYTE:
             if last is not None:
+                shadowed = self._shadowed(last)
                 row = resolve_group(
-                    partition,
-                    last,
-                    self._record,
-                    self._elements,
-                    self._shadowed(last),
-                    view.now_s,
-                    view.known,
+                    partition, last, self._record, self._elements, shadowed, view.now_s, view.known
                 )
                 if row is not None:
                     self._any_row = True

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
-from collections.abc import Iterator
 from typing import Any, Final
 
 from ourodb import limits
+from ourodb.ports import Pairs
 
 PAIR_BYTES: Final = 160
 """What CPython needs beside the bytes of key and record: two objects, their tuple, and its place in a list."""
@@ -66,9 +66,7 @@ class SliceCache:
         self._is_full = False
         self._passed_over = 0
 
-    def find(
-        self, start: bytes, end: bytes, reverse: bool, wanted: int
-    ) -> tuple[Iterator[tuple[bytes, bytes]], bytes, bytes] | None:
+    def find(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> tuple[Pairs, bytes, bytes] | None:
         """Return the first pairs of a scan, and the bounds of its rest; None unless they are all, or ``wanted``."""
         at = bisect_left(self._lows, end) if reverse else bisect_right(self._lows, start)
         if not at:

@@ -168,7 +168,7 @@ class SelectPlan:
         point: the fast path to one row, or None.
         recipe: finds that row's key in an EXECUTE, or None.
         slice_recipe: finds the partition in an EXECUTE that reads slices of just one (``session.slices``), or None.
-        slices_to_decline: so many more requests aren't offered to it, since one has turned out to be long.
+        slice_debt: grows with each slice that was read in vain, and falls with each request (``session.slices``).
         encode: makes a result row, if that has only plain columns; else None.
         is_long: the text is long, so it may name thousands of keys.
         called: the user-defined functions that it calls.
@@ -190,8 +190,8 @@ class SelectPlan:
         "partition_key_indexes",
         "point",
         "recipe",
+        "slice_debt",
         "slice_recipe",
-        "slices_to_decline",
         "specs",
         "table",
         "table_hash",
@@ -242,7 +242,7 @@ class SelectPlan:
         self.point = None if self._as_of is not None or table.view_of else self._point()
         self.recipe = self._recipe()
         self.slice_recipe = self._slice_recipe()
-        self.slices_to_decline = 0
+        self.slice_debt = 0
 
     @property
     def copier(self) -> RowCopier | None:

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from ourodb import limits
 from ourodb.peer.messages import Verb
+from ourodb.ports import Store
 from ourodb.replication.messages import (
     DIGEST,
     LAST_NAMES,
@@ -50,7 +51,7 @@ from ourodb.storage.mutation import Mutation
 from ourodb.storage.record import CorruptRecord
 from ourodb.storage.row import Wait
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.time_slices import SlicedWork, finish
+from ourodb.time_slices import SlicedWork, Slicer, finish
 
 DIGEST_WORTH_BYTES: Final = 512
 """A chunk up to this size is sent instead of its digest: it compares as fast, and may save a round trip."""
@@ -439,6 +440,14 @@ def _chunk_of(row: Mutation | Wait | None) -> Chunk | Wait:
     if row is None:
         return Chunk([])
     return row if isinstance(row, Wait) else Chunk([row])
+
+
+def is_put_off(command: ReadCommand, store: Store, slicer: Slicer) -> bool:
+    """Whether a command has to wait because it scans, and scans have held up this pass. Reads by key never do."""
+    if not store.is_held_up or len(slicer.not_begun) >= limits.PUT_OFF_MAX:
+        return False
+    is_named = isinstance(command, RangeCommand) and bool(command.named)
+    return command.rows.is_multicell or not (is_named or command.verb in (Verb.READ_ROW, Verb.READ_KEYS))
 
 
 def end_of(command: ReadCommand) -> bytes | None:

@@ -29,6 +29,7 @@ from ourodb.replication.replica.reads import (
     ReadCommand,
     decode_command,
     digesting_of,
+    is_put_off,
 )
 from ourodb.replication.replica.writes import Pieces, Writes
 from ourodb.storage.apply import UnknownIncarnation
@@ -261,12 +262,13 @@ class Replica:
     def read(self, verb: int, body: bytes, epoch: int, results: ReadResults, number: int) -> None:
         """Carry out a read of a peer that has applied ``epoch``.
 
-        A row with many elements is read in slices, and a long chunk in its turn; all else at once.
+        A row with many elements is read in slices, and a long chunk or one that is put off in its turn.
         """
         try:
             command, digest = decode_command(verb, body, self._rows)
             self._check_fence(command, epoch)
-            chunk = None if command.is_long or command.is_sliced else command.run()
+            waits = is_put_off(command, self._store, self.slicer)
+            chunk = None if waits or command.is_long or command.is_sliced else command.run()
         except (OuroError, msgspec.DecodeError) as error:
             self._read_failed(verb, body, epoch, results, number, error)
             return
@@ -285,9 +287,11 @@ class Replica:
         reading = self._reading(results, number, command, digest, again)
         try:
             if command.is_long:
-                self._writes.slicer.add(reading, failed)
+                self.slicer.add(reading, failed)
+            elif waits:
+                self.slicer.put_off(reading, failed)
             else:
-                self._writes.slicer.begin(reading, failed)
+                self.slicer.begin(reading, failed)
         except OuroError as error:
             failed(error)
 
