@@ -91,27 +91,18 @@ class Slicer:
         while self.not_begun:
             yield 1
             # It stays in the queue meanwhile, since it may put off more.
-            work, failed = self.not_begun[0]
-            try:
-                self.begin(work, failed)
-            except Exception as error:
-                failed(error)
+            self._go_on(*self.not_begun[0])
             self.not_begun.popleft()
+
+    def _go_on(self, work: SlicedWork[None], failed: Callable[[Exception], None]) -> None:
+        try:
+            self.begin(work, failed)
+        except Exception as error:
+            failed(error)
 
     def _run(self) -> None:
         """Run one slice of the next work in the queue."""
-        work, failed = self._waiting.popleft()
-        try:
-            pause = self._slice(work)
-        except StopIteration:
-            pass
-        except Exception as error:
-            failed(error)
-        else:
-            if pause is None:
-                self._waiting.append((work, failed))
-            else:
-                pause(lambda: self.add(work, failed))
+        self._go_on(*self._waiting.popleft())
         self._is_scheduled = bool(self._waiting)
         if self._is_scheduled:
             self._scheduler.soon(self._run)

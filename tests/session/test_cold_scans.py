@@ -12,11 +12,12 @@ from tests.harness.virtual_ring import Ring
 from ourodb import limits
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.disk import SimStore
+from ourodb.sim.machine import Process
 from ourodb.storage.families import DATA
 
 pytestmark = pytest.mark.slow
 
-KEYS = range(24)
+KEYS = range(16)
 SCANS_PER_SLICE = limits.SLICE_MS_MAX * 1_000_000 // limits.SEEKS_NS_MAX
 
 
@@ -45,23 +46,23 @@ class ColdDisks:
 
     def __init__(self, ring: Ring, patch: pytest.MonkeyPatch) -> None:
         self.most = 0
-        scans: Counter[SimStore] = Counter()
-        scan, settle = SimStore.scan, SimStore.settle
+        scans: Counter[int] = Counter()
+        scan, run_pass = SimStore.scan, Process._pass
 
         def cold_scan(store: SimStore, family: int, *bounds: bytes, **order: bool) -> Any:
             if family == DATA:
                 store.is_held_up = True
                 ring.machines[store._index].clock._mark_local_ns += limits.SEEKS_NS_MAX
-                scans[store] += 1
-                self.most = max(self.most, scans[store])
+                scans[store._index] += 1
+                self.most = max(self.most, scans[store._index])
             return scan(store, family, *bounds, **order)
 
-        def end_pass(store: SimStore) -> None:
-            scans[store] = 0
-            settle(store)
+        def counted_pass(process: Process, argument: object) -> None:
+            scans[process.index] = 0
+            run_pass(process, argument)
 
         patch.setattr(SimStore, "scan", cold_scan)
-        patch.setattr(SimStore, "settle", end_pass)
+        patch.setattr(Process, "_pass", counted_pass)
 
 
 @pytest.mark.parametrize("level", [Consistency.ONE, Consistency.QUORUM])

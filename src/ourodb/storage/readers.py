@@ -13,6 +13,8 @@ import queue
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 from ourodb import limits
@@ -20,14 +22,12 @@ from ourodb import limits
 OnRead = Callable[[bytes | None | Exception], None]
 
 
+@dataclass(slots=True)
 class _Read:
-    __slots__ = ("done", "is_over", "key", "result")
-
-    def __init__(self, key: bytes, done: OnRead) -> None:
-        self.key = key
-        self.done = done
-        self.is_over = False
-        self.result: bytes | None | Exception = None
+    key: bytes
+    done: OnRead
+    is_over: bool = False
+    result: bytes | None | Exception = None
 
 
 class Readers:
@@ -78,19 +78,14 @@ class Readers:
         if read is None:
             return None
         reads = [read]
-        while len(reads) < at_once and (read := self._next_waiting()) is not None:
-            reads.append(read)
+        with suppress(queue.Empty):
+            while len(reads) < at_once:
+                if (read := self._wanted.get_nowait()) is None:
+                    self._wanted.put(None)
+                    break
+                reads.append(read)
         self._read(reads)
         return sum(len(read.result) for read in reads if isinstance(read.result, bytes))
-
-    def _next_waiting(self) -> _Read | None:
-        try:
-            read = self._wanted.get_nowait()
-        except queue.Empty:
-            return None
-        if read is None:
-            self._wanted.put(None)
-        return read
 
     def _read(self, reads: list[_Read]) -> None:
         try:

@@ -37,7 +37,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakSet
@@ -234,16 +234,9 @@ class RocksStore:
         return self._uncached(key) if value is LATER else value
 
     def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
-        pending, cached = self._pending[family], self._cached
         values: list[bytes | None | Later] = []
         for key in keys:
-            value: bytes | None | Later
-            if family != DATA or key in pending:
-                value = self.get(family, key)
-            else:
-                value = cached.get(key, LATER)
-                if value is LATER:
-                    value = self._uncached(key)
+            value = self.get(family, key)
             values.append(value)
             if isinstance(value, bytes):
                 bytes_max -= len(value)
@@ -359,27 +352,46 @@ class RocksStore:
         return True
 
     def _pairs(self, iterator: Any, start: bytes, end: bytes, reverse: bool) -> Pairs:
-        """Yield an iterator's pairs in reverse down to ``start``, or forward up to its upper bound, if it has one.
+        pairs = self._backward(iterator, start, end) if reverse else self._forward(iterator, start, end)
+        return chain.from_iterable(self._timed(pairs))
 
-        That bound is ``end``, which has to live as long: the engine has only a pointer into these bytes.
-        """
-        key_of, value_of, step = iterator.key, iterator.value, iterator.prev if reverse else iterator.next
+    def _timed(self, pairs: Pairs) -> Iterator[Pairs]:
+        """Yield the first pair, which takes the seek, and then the others, which so cost nothing more."""
         started_ns: int = time.perf_counter_ns()
-        if reverse:
-            iterator.seek_for_prev(end)
-        else:
-            iterator.seek(start)
+        first = list(islice(pairs, 1))
         self._sought_ns += max(time.perf_counter_ns() - started_ns - limits.DIRECT_GET_NS, 0)
         self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
-        if reverse and key_of() == end:
+        yield iter(first)
+        yield pairs
+
+    def _forward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the pairs of an iterator whose upper bound is ``end``. Past its last pair its key is None."""
+        key_of, value_of, step = iterator.key, iterator.value, iterator.next
+        iterator.seek(start)
+        while (key := key_of()) is not None:
+            yield key, value_of()
+            step()
+        self._check_status(iterator, end)
+
+    def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        key_of, value_of, step = iterator.key, iterator.value, iterator.prev
+        iterator.seek_for_prev(end)
+        if key_of() == end:
             step()
         while (key := key_of()) is not None:
-            if reverse and key < start:
+            if key < start:
                 return
             yield key, value_of()
             step()
+        self._check_status(iterator, end)
+
+    def _check_status(self, iterator: Any, end: bytes) -> None:
+        """Raise if an iterator ended because of damage.
+
+        Args:
+            end: its bound, which has to live until here: the engine has only a pointer into these bytes.
+        """
         try:
-            # It may have ended because of damage.
             iterator.status()
         except Exception as error:
             raise self._told(error) from error

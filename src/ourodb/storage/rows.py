@@ -656,12 +656,8 @@ class TableRows:
         if not partition.has_ranges:
             return None
         base = self._incarnation + partition.position + RANGE_TOMBSTONE_BYTE
-        fragments: Iterator[Fragment] | list[Fragment] = _met(
-            partition, overlapping(self.store, base, start, end)
-        )
-        if reverse:
-            fragments = list(fragments)[::-1]
-        return RangeCursor(fragments, reverse)
+        fragments = _met(partition, overlapping(self.store, base, start, end))
+        return RangeCursor(list(fragments)[::-1] if reverse else fragments, reverse)
 
     def _plain_rows(
         self,
@@ -693,11 +689,10 @@ class TableRows:
                 row = resolve_record(partition, clustering_key, record, shadowed, now_s, known)
                 if row is not None:
                     yield row
-                if pause_every:
-                    pause_in -= 1
-                    if pause_in <= 0:
-                        pause_in = pause_every
-                        yield PAUSE
+                pause_in -= 1
+                if pause_every and pause_in <= 0:
+                    pause_in = pause_every
+                    yield PAUSE
             # Another slice costs a seek, and may have no key at which to pause.
             pause_in -= 1
             if pause_every and pause_in <= 0:
