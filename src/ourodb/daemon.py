@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import resource
+import os
 import shutil
 import signal
 import socket
@@ -61,7 +61,7 @@ from ourodb.cluster.identity import note_asked
 from ourodb.config import HOST_NAME, Config, expanded, host_and_port
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError, StoreError, YetToHandOver
-from ourodb.machine import memory_limit_bytes
+from ourodb.machine import memory_limit_bytes, raise_file_limit
 from ourodb.net.acceptance import Acceptance
 from ourodb.net.admin import AdminServer
 from ourodb.net.audit import AuditFile
@@ -767,6 +767,8 @@ def run(config: Config) -> int:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_file_limit()
     keep_large_blocks_apart()
+    # A node trusts only --tls-ca. Importing aiohttp would load all of the system's authorities, twice, for its client.
+    os.environ["SSL_CERT_FILE"] = os.devnull
     return uvloop.run(_serve(config))
 
 
@@ -802,10 +804,3 @@ async def _serve(config: Config) -> int:
         waiting.cancel()
         await daemon.stop()
     return 0
-
-
-def raise_file_limit() -> None:
-    """Raise the limit of open files to the hard limit: each connection needs one."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft < hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -10,6 +10,7 @@ Source: Linux, ``Documentation/admin-guide/cgroup-v2.rst`` and ``cgroup-v1/memor
 from __future__ import annotations
 
 import os
+import resource
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -88,3 +89,10 @@ def _groups(root: Path, controller: str) -> Iterator[tuple[str, Path]]:
         below = groups[kind].relative_to(top) if groups[kind].is_relative_to(top) else PurePosixPath()
         for group in (below, *below.parents):
             yield kind, root / place.lstrip("/") / group
+
+
+def raise_file_limit() -> None:
+    """Raise the limit of open files to the hard limit: each connection needs one."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < hard:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -25,7 +25,7 @@ import zlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
@@ -55,7 +55,6 @@ from ourodb.errors import (
     Unavailable,
     WriteFailure,
 )
-from ourodb.node import Node
 from ourodb.ports import MICROS
 from ourodb.ranges.routes import RangeRoute, RangeRoutes
 from ourodb.replication.routes import KeyspaceRoutes
@@ -68,6 +67,10 @@ from ourodb.storage.mutation import Mutation, decode_mutation
 from ourodb.storage.record import CorruptRecord
 from ourodb.storage.rows import TableRows
 from ourodb.storage.times import latest_of
+
+if TYPE_CHECKING:
+    # ``ouro restore`` imports this module for the bodies of its requests, and needs no node.
+    from ourodb.node import Node
 
 AHEAD_S_MAX: Final = 3_600
 """How far ahead of this node's clock a row restored through a leader may be: later writes to its range get still later

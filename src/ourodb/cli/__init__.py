@@ -25,4 +25,7 @@ def main() -> None:
         sys.exit(serve(arguments[1:]))
     from ourodb.cli.application import run
 
-    sys.exit(run(arguments))
+    code = run(arguments)
+    # Else Python would scan them several times as it exits.
+    gc.freeze()
+    sys.exit(code)

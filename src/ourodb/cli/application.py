@@ -4,8 +4,7 @@ Each command imports what it needs when it runs, so that one command's libraries
 exit code, or raises AdminError (``Commands.invoke``).
 """
 
-from __future__ import annotations
-
+# Annotations are evaluated here, once: as strings, typer would compile each several times at every start.
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr

@@ -56,8 +56,8 @@ from ourodb.cluster.topology.tokens import token_of
 from ourodb.config import expanded
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
-from ourodb.daemon import raise_file_limit
 from ourodb.errors import OuroError, RequestError, StoreError
+from ourodb.machine import raise_file_limit
 from ourodb.ports import NodeId
 from ourodb.schema.model import Keyspace, Schema, Table
 from ourodb.schema.names import is_system_keyspace, qualified

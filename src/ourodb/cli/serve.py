@@ -8,6 +8,7 @@ it, 1 if it stopped by itself.
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 from argparse import SUPPRESS
@@ -110,6 +111,8 @@ def _run(config: Config, arguments: Sequence[str]) -> int:
     """Run one node, and handle its removal from the cluster. Raises as ``daemon.run``."""
     from ourodb.daemon import run
 
+    # The collection at the end of the node's start needn't scan the modules.
+    gc.freeze()
     rejoining.finish_emptying(config.data_path)
     try:
         return run(config)
