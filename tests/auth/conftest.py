@@ -25,8 +25,7 @@ def asking(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 def add_superuser(node: NodeProcess) -> None:
     """As an operator on the machine does it."""
-    current.folder = str(node.data)
     try:
-        assert add([f"{node.host}:{node.admin_port}"], *SUPERUSER, as_json=True) == 0
+        assert add(*SUPERUSER, admin=f"{node.host}:{node.admin_port}", data=str(node.data), as_json=True) == 0
     finally:
-        current.folder = ""
+        current.turn_to(None, ())

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -108,6 +109,12 @@ def changed(node: FakeNode) -> list[str]:
     return [path for path, body in node.seen if body is not None]
 
 
+def recover(addresses: list[str]) -> int:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(metadata, "candidates", lambda admin, data: addresses)
+        return metadata.recover(SimpleNamespace(obj=(None, None, True)), yes=True)
+
+
 QUIET = {"/metadata": {"leader": 0, "nodes": {}}}
 
 
@@ -116,7 +123,7 @@ QUIET = {"/metadata": {"leader": 0, "nodes": {}}}
     "change",
     [
         lambda addresses: leaving.leave(addresses, [3], is_dead=False, wait=False, as_json=True),
-        lambda addresses: metadata.recover(addresses, yes=True, as_json=True),
+        recover,
     ],
 )
 def test_what_changes_something_is_asked_of_one_node_alone(
@@ -212,7 +219,7 @@ def test_a_rebalance_is_not_watched_for_ever_when_no_node_answers(
 ) -> None:
     node = make_node(partial(slow, {**QUIET, "/rebalance": {"nodes": [2], "ratio": 1.5}}))
     with pytest.raises(admin.NoAnswerError):
-        operations.rebalance([node.address], wait=True, as_json=True)
+        operations.rebalance(node.address, wait=True, as_json=True)
     assert node.seen[-1] == ("/moves", None)
 
 

@@ -117,7 +117,9 @@ def test_keys_with_a_type_that_gains_fields(ring: Ring) -> None:
         assert found(session, f"SELECT id FROM things WHERE {condition}") == [1, 2], condition
 
 
-def test_entries_of_rows_that_moved_away_are_deleted(capsys: pytest.CaptureFixture[str]) -> None:
+def test_entries_of_rows_that_moved_away_are_deleted(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Broken, each node that joins leaves the others with entries that nobody needs."""
     with cluster(nodes=1) as ring:
         ring.session.execute(
@@ -142,11 +144,13 @@ def test_entries_of_rows_that_moved_away_are_deleted(capsys: pytest.CaptureFixtu
             time.sleep(0.5)
         assert (entries, rows) == (ROWS, ROWS)
         addresses = [node.admin for node in ring.nodes]
-        assert verify(addresses, "moved.things", as_json=False) == 0
+        monkeypatch.setattr("ourodb.cli.views.candidates", lambda admin, data: addresses)
+        assert verify("moved.things") == 0
         told = capsys.readouterr().out.splitlines()
         assert len(told) == 2
         assert all("moved.things" in line and "entries compared" in line for line in told)
-        assert verify([addresses[0], "127.0.0.1:1"], "moved.nothing", as_json=True) == 2
+        addresses[1] = "127.0.0.1:1"
+        assert verify("moved.nothing", as_json=True) == 2
         told = capsys.readouterr()
         assert json.loads(told.out) == {"nodes": {}}
         assert "no table moved.nothing" in told.err

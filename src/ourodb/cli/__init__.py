@@ -1,11 +1,11 @@
 """The ``ouro`` command.
 
-``application`` declares the commands and their options; each command lives in a module of its own. Most call a node's
-admin API (``admin``) and print the response (``console``). ``serve`` runs a node, ``local`` manages rings on this
-machine, and ``shell`` is the CQL shell.
+``application`` lists the commands; each lives in a module of its own. Most call a node's admin API (``admin``) and
+print the response (``console``). ``serve`` runs a node, ``local`` manages rings on this machine, and ``shell`` is the
+CQL shell.
 
-Commands import their modules only when they run: ``ouro serve`` must answer its first query within a second, and a
-serving node shouldn't hold the libraries of the load generator or of table rendering in memory.
+``ouro serve`` imports no other command: it must answer its first query within a second, and a serving node shouldn't
+hold the libraries of the load generator or of table rendering in memory.
 """
 
 from __future__ import annotations

@@ -1,25 +1,39 @@
-"""Declares the commands of ``ouro`` with their options and help; ``serve`` is only listed here.
+"""Lists the commands of ``ouro``, in the order of its help.
 
-Each command imports what it needs when it runs, so that one command's libraries don't slow down another. It returns its
-exit code, or raises AdminError (``Commands.invoke``).
+A command that asks a node's admin API is a function of its own module, with its options and help. The others are
+declared here, and import what they need when they run, so that their libraries don't slow down another command. A
+command returns its exit code, or raises AdminError (``Commands.invoke``).
+
+Modules with commands don't postpone their annotations: typer would compile each string several times at every start.
 """
 
-# Annotations are evaluated here, once: as strings, typer would compile each several times at every start.
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import redirect_stderr
 from dataclasses import fields, replace
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import typer
 
 from ourodb import __version__
-from ourodb.cli.admin import AdminError, ask, candidates, names, number_of
-from ourodb.cli.arguments import Commands, admin_addresses, with_port
+from ourodb.cli.admin import AdminError
+from ourodb.cli.arguments import HERE, AsJson, Commands, Data, admin_addresses, with_port
 from ourodb.cli.credentials import current
 from ourodb.cli.folding import folding, refuse
+from ourodb.cli.gossip import gossip
+from ourodb.cli.healing import heal
+from ourodb.cli.leaving import decommission, remove
+from ourodb.cli.metadata import metadata, recover
+from ourodb.cli.operations import operations, rebalance
+from ourodb.cli.ranges import lead, move, ranges, split
+from ourodb.cli.repair import repair
+from ourodb.cli.ring import ring
+from ourodb.cli.snapshot import snapshot, snapshots
+from ourodb.cli.status import status
+from ourodb.cli.tables import tables
+from ourodb.cli.users import add
+from ourodb.cli.views import verify
 
 application = typer.Typer(
     name="ouro",
@@ -108,22 +122,6 @@ def serve(context: typer.Context) -> int:
     return run_node(context.args)
 
 
-HERE = "the ring in ./ouro-ring, else 127.0.0.1:{}"
-Admin = Annotated[
-    str | None,
-    typer.Option(
-        metavar="HOST[:PORT]",
-        help="Admin address of the node to ask.",
-        show_default=HERE.format(7070),
-        callback=admin_addresses,
-    ),
-]
-Data = Annotated[
-    str | None,
-    typer.Option(metavar="DIR", help="Folder of a ring, or of a node, on this machine.", is_eager=True),
-]
-AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until it has finished.")]
 Folder = Annotated[str, typer.Option(metavar="DIR", help="Folder of the ring.")]
 
 
@@ -199,16 +197,6 @@ def logs(
     return show(Path(data), node, count=lines, follow=follow)
 
 
-def _showing(
-    addresses: Sequence[str], as_json: bool, render: Callable[[Any, int], Any], path: str, **body: str | None
-) -> int:
-    """Print one node's report; a field of the request's body that is None is left out."""
-    from ourodb.cli.console import print_report
-
-    asked = {name: value for name, value in body.items() if value is not None} or None
-    return print_report(ask(addresses, path, asked), render, as_json=as_json)
-
-
 @application.command()
 def shell(
     address: Annotated[
@@ -268,291 +256,37 @@ def shell(
     return run_shell(asked)
 
 
-@application.command()
-def status(
-    keyspace: Annotated[str | None, typer.Argument(help="Show each node's share of this keyspace.")] = None,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Show the nodes of the ring, and what needs attention."""
-    from ourodb.cli.status import rendered
+application.command()(status)
+application.command(context_settings={"ignore_unknown_options": True})(ring)
+for command in (
+    tables,
+    ranges,
+    lead,
+    move,
+    split,
+    gossip,
+    decommission,
+    remove,
+    heal,
+    repair,
+    rebalance,
+    operations,
+):
+    application.command()(command)
 
-    render = partial(rendered, names=names(admin, data))
-    return _showing(candidates(admin, data), json, render, "/status", keyspace=keyspace)
-
-
-@application.command(context_settings={"ignore_unknown_options": True})
-def ring(
-    keyspace: Annotated[str | None, typer.Argument(help="Show this keyspace's replicas.")] = None,
-    table: Annotated[str | None, typer.Argument(help="Table of the key.")] = None,
-    key: Annotated[
-        list[str] | None, typer.Argument(help="Locate this key: one value for each partition key column.")
-    ] = None,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Show which nodes hold which token ranges, or one key."""
-    from ourodb.cli.ring import ring as show
-
-    return show(candidates(admin, data), keyspace, table, key or (), as_json=json)
-
-
-@application.command()
-def tables(
-    name: Annotated[
-        str | None, typer.Argument(metavar="[KEYSPACE[.TABLE]]", help="Only this keyspace or table.")
-    ] = None,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Show each table's size, rows, tombstones and last repair on a node."""
-    from ourodb.cli.tables import tables as show
-
-    return show(candidates(admin, data), name, as_json=json)
-
-
-@application.command()
-def ranges(
-    keyspace: Annotated[str | None, typer.Argument(help="Only this keyspace.")] = None,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Show the ranges of keyspaces with leaders: their size, their leader, and how far their replicas lag."""
-    from ourodb.cli.ranges import rendered
-
-    return _showing(candidates(admin, data), json, rendered, "/ranges", keyspace=keyspace)
-
-
-@application.command()
-def lead(
-    number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
-    node: Annotated[str, typer.Argument(help="Number, address or name of a replica's node.")],
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Make another node the leader of a range; no request fails meanwhile."""
-    from ourodb.cli.ranges import lead as hand_over
-
-    addresses = candidates(admin, data)
-    return hand_over(addresses, number, number_of(addresses, node, names(admin, data)), as_json=json)
-
-
-@application.command()
-def move(
-    number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
-    giver: Annotated[
-        str, typer.Argument(metavar="FROM", help="Number, address or name of a replica's node.")
-    ],
-    receiver: Annotated[str, typer.Argument(metavar="TO", help="The node that is to get the replica.")],
-    wait: Wait = True,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Move a replica of a range to another node; no request fails meanwhile."""
-    from ourodb.cli.ranges import move as carry
-
-    addresses, known = candidates(admin, data), names(admin, data)
-    pair = number_of(addresses, giver, known), number_of(addresses, receiver, known)
-    return carry(addresses, number, *pair, waits=wait, as_json=json)
-
-
-@application.command()
-def split(
-    number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
-    at: Annotated[
-        str | None,
-        typer.Option(help="The first key, or token, of the new range.", show_default="in the middle"),
-    ] = None,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Split a range in two, so that two nodes can lead them. Large ranges split automatically."""
-    from ourodb.cli.ranges import split as cut
-
-    return cut(candidates(admin, data), number, at, as_json=json)
-
-
-@application.command()
-def gossip(admin: Admin = None, data: Data = None, json: AsJson = False) -> int:
-    """Show a node's gossip state: what it knows of the other nodes."""
-    from ourodb.cli.gossip import rendered
-
-    return _showing(candidates(admin, data), json, rendered, "/gossip")
-
-
-@application.command()
-def decommission(
-    node: Annotated[
-        str | None,
-        typer.Argument(help="The node's number, address or name; by default the node at --admin."),
-    ] = None,
-    admin: Admin = None,
-    data: Data = None,
-    wait: Wait = True,
-    json: AsJson = False,
-) -> int:
-    """Move a live node's rows to the other nodes, and take it out of the cluster."""
-    from ourodb.cli.leaving import leave
-
-    addresses = candidates(admin, data)
-    numbers = [] if node is None else [number_of(addresses, node, names(admin, data))]
-    return leave(addresses, numbers, is_dead=False, wait=wait, as_json=json)
-
-
-@application.command()
-def remove(
-    node: Annotated[list[str], typer.Argument(help="Numbers, addresses or names of nodes that are down.")],
-    force: Annotated[
-        bool, typer.Option("--force", help="Even if only they have some rows or writes; these are lost.")
-    ] = False,
-    admin: Admin = None,
-    data: Data = None,
-    wait: Wait = True,
-    json: AsJson = False,
-) -> int:
-    """Remove nodes that are gone for good; their rows are copied from the replicas that remain."""
-    from ourodb.cli.leaving import leave
-
-    addresses = candidates(admin, data)
-    numbers = list(dict.fromkeys(number_of(addresses, one, names(admin, data)) for one in node))
-    return leave(addresses, numbers, is_dead=True, wait=wait, as_json=json, is_forced=force)
-
-
-@application.command()
-def heal(
-    pause: Annotated[bool, typer.Option("--pause", help="Stop removing dead nodes until --resume.")] = False,
-    resume: Annotated[bool, typer.Option("--resume", help="End a --pause.")] = False,
-    now: Annotated[
-        bool, typer.Option("--now", help="Remove the nodes that are down now, even a whole rack.")
-    ] = False,
-    admin: Admin = None,
-    data: Data = None,
-    wait: Wait = True,
-    json: AsJson = False,
-) -> int:
-    """Show or control the automatic removal of nodes that stay down."""
-    from ourodb.cli.healing import heal as show
-
-    asked = [name for name, is_asked in (("pause", pause), ("resume", resume), ("now", now)) if is_asked]
-    if len(asked) > 1:
-        return refuse("ouro heal: one of --pause, --resume and --now")
-    return show(candidates(admin, data), asked[0] if asked else None, wait=wait, as_json=json)
-
-
-@application.command()
-def repair(
-    keyspace: Annotated[str | None, typer.Argument(help="Only this keyspace.")] = None,
-    table: Annotated[str | None, typer.Argument(help="Only this table.")] = None,
-    admin: Admin = None,
-    data: Data = None,
-    wait: Wait = True,
-    json: AsJson = False,
-) -> int:
-    """Compare the ring's replicas now, and make them equal. Nodes also do this automatically, once a day."""
-    from ourodb.cli.repair import repair as compare
-
-    return compare(candidates(admin, data), keyspace, table, wait=wait, as_json=json)
-
-
-@application.command()
-def rebalance(admin: Admin = None, data: Data = None, wait: Wait = True, json: AsJson = False) -> int:
-    """Even out the nodes' shares of the ring, changing the tokens of as few nodes as possible."""
-    from ourodb.cli.operations import rebalance as even
-
-    return even(candidates(admin, data), wait=wait, as_json=json)
-
-
-@application.command()
-def operations(admin: Admin = None, data: Data = None, json: AsJson = False) -> int:
-    """Show running and finished moves of rows between nodes."""
-    from ourodb.cli.operations import rendered
-
-    return _showing(candidates(admin, data), json, rendered, "/operations")
-
-
-metadata_commands = typer.Typer(
-    help="Show the metadata log, which holds schema and members: its voters, leader and last entries."
-)
+metadata_commands = typer.Typer(callback=metadata)
+metadata_commands.command()(recover)
 application.add_typer(metadata_commands, name="metadata", invoke_without_command=True)
 
-
-@metadata_commands.callback()
-def metadata(context: typer.Context, admin: Admin = None, data: Data = None, json: AsJson = False) -> int:
-    """Show the metadata log, which holds schema and members: its voters, leader and last entries."""
-    if context.invoked_subcommand is not None:
-        context.obj = (admin, data, json)
-        return 0
-    from ourodb.cli.metadata import rendered
-
-    return _showing(candidates(admin, data), json, lambda report, _: rendered(report), "/metadata")
-
-
-@metadata_commands.command()
-def recover(
-    context: typer.Context,
-    admin: Admin = None,
-    data: Data = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
-    json: AsJson = False,
-) -> int:
-    """Recover from a majority of voters that is lost for good: the node that is asked becomes the only voter."""
-    from ourodb.cli.metadata import recover as give_up
-
-    # What stands before the subcommand counts as well.
-    outer_admin, outer_data, outer_json = context.obj
-    admin, data, json = admin or outer_admin, data or outer_data, json or outer_json
-    return give_up(candidates(admin, data), yes=yes, as_json=json)
-
-
 view_commands = typer.Typer(help="Check materialized views and indexes.", no_args_is_help=True)
+view_commands.command()(verify)
 application.add_typer(view_commands, name="views")
-
-
-@view_commands.command()
-def verify(
-    name: Annotated[
-        str | None,
-        typer.Argument(metavar="[KEYSPACE[.TABLE]]", help="Only this keyspace or table.", show_default="all"),
-    ] = None,
-    admin: Admin = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Compare views and indexes with their tables' rows, and repair any difference."""
-    from ourodb.cli.views import verify as compare
-
-    return compare(list(dict.fromkeys(candidates(admin, data))), name, as_json=json)
-
 
 user_commands = typer.Typer(
     help="Manage the users of nodes that run with --auth password.", no_args_is_help=True
 )
+user_commands.command()(add)
 application.add_typer(user_commands, name="user")
-
-
-@user_commands.command()
-def add(
-    name: Annotated[str, typer.Argument(help="The user's name.")],
-    password: Annotated[
-        str | None, typer.Option(metavar="TEXT", help="The new password, or @FILE; prompts if missing.")
-    ] = None,
-    admin: Admin = None,
-    data: Annotated[
-        str | None, typer.Option(metavar="DIR", help="Folder of a node, or a ring, on this machine.")
-    ] = None,
-    json: AsJson = False,
-) -> int:
-    """Create a superuser, or make an existing user one with a new password."""
-    from ourodb.cli.users import add as add_user
-
-    return add_user(candidates(admin, data), name, password, as_json=json)
 
 
 @application.command()
@@ -679,44 +413,8 @@ def bench(
     return run_bench(options, json, quiet)
 
 
-Admins = Annotated[
-    list[str] | None,
-    typer.Option(
-        metavar="HOST[:PORT]",
-        callback=admin_addresses,
-        help="Admin address of a node. May be repeated.",
-        show_default=HERE.format(7070),
-    ),
-]
-
-
-@application.command()
-def snapshot(
-    name: Annotated[str, typer.Argument(help="Name of the snapshot.")],
-    admin: Admins = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """Take a snapshot of a running node, or of every node of a ring, into `snapshots` in its data folder."""
-    from ourodb.cli.snapshot import Nodes, make
-
-    return make(Nodes.of(admin, data), name, as_json=json)
-
-
-@application.command()
-def snapshots(
-    delete: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="Delete this snapshot. May be repeated.")
-    ] = None,
-    admin: Admins = None,
-    data: Data = None,
-    json: AsJson = False,
-) -> int:
-    """List or delete a running node's snapshots, or those of every node of a ring."""
-    from ourodb.cli.snapshot import Nodes, discard, show
-
-    nodes = Nodes.of(admin, data, joins_ring=False)
-    return discard(nodes, delete, as_json=json) if delete else show(nodes, as_json=json)
+application.command()(snapshot)
+application.command()(snapshots)
 
 
 @application.command()

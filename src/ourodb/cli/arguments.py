@@ -2,13 +2,15 @@
 
 The parser needs the options of ``ouro`` before the command and the command's own after it, so this module reorders the
 words first. An option that both have (``--password`` of ``ouro user add``) belongs to the one that it follows.
+
+The options that many commands share are declared here, too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv6Address
-from typing import Any, Final, NoReturn
+from typing import Annotated, Any, Final, NoReturn
 
 import typer
 from typer.core import TyperGroup
@@ -150,3 +152,32 @@ def admin_addresses(context: typer.Context, param: typer.CallbackParam, said: An
         return with_port(text, next((one.admin_port for one in nodes if one.address == text), ADMIN_PORT))
 
     return whole(said) if isinstance(said, str) else said and [whole(text) for text in said]
+
+
+# The options that many commands take
+
+HERE = "the ring in ./ouro-ring, else 127.0.0.1:{}"
+Admin = Annotated[
+    str | None,
+    typer.Option(
+        metavar="HOST[:PORT]",
+        help="Admin address of the node to ask.",
+        show_default=HERE.format(7070),
+        callback=admin_addresses,
+    ),
+]
+Admins = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="HOST[:PORT]",
+        callback=admin_addresses,
+        help="Admin address of a node. May be repeated.",
+        show_default=HERE.format(7070),
+    ),
+]
+Data = Annotated[
+    str | None,
+    typer.Option(metavar="DIR", help="Folder of a ring, or of a node, on this machine.", is_eager=True),
+]
+AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
+Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until it has finished.")]

@@ -1,7 +1,5 @@
 """``ouro gossip``: what one node has heard of the others, and how sure it is that they live."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
@@ -9,9 +7,16 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.console import fitted, sentence, size, up_or_down
+from ourodb.cli.admin import ask, candidates
+from ourodb.cli.arguments import Admin, AsJson, Data
+from ourodb.cli.console import fitted, print_report, sentence, size, up_or_down
 
 SINCE = "process since (UTC)"
+
+
+def gossip(admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:
+    """Show a node's gossip state: what it knows of the other nodes."""
+    return print_report(ask(candidates(admin, data), "/gossip"), rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int = 80) -> RenderableType:

@@ -1,31 +1,38 @@
 """``ouro heal``: shows and controls the automatic removal of dead nodes."""
 
-from __future__ import annotations
+from typing import Annotated, Any
 
-from collections.abc import Sequence
-from typing import Any
+import typer
 
-from ourodb.cli.admin import change
-from ourodb.cli.folding import nodes_are, say_result
+from ourodb.cli.admin import candidates, change
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
+from ourodb.cli.folding import nodes_are, refuse, say_result
 from ourodb.cli.leaving import watch
 
 
-def heal(addresses: Sequence[str], asked: str | None, *, wait: bool, as_json: bool) -> int:
-    """Pause healing, resume it, heal at once, or show its state; returns the exit code.
-
-    Args:
-        asked: "pause", "resume" or "now"; None only shows the state.
-        wait: wait until the nodes of "now" are removed.
-    Raises:
-        AdminError: no node responds, or the change can't be committed.
-    """
-    body = None if asked is None else {asked: True}
-    report = change(addresses, "/heal", body)
-    healed = report["nodes"] if asked == "now" and wait else []
+def heal(
+    pause: Annotated[bool, typer.Option("--pause", help="Stop removing dead nodes until --resume.")] = False,
+    resume: Annotated[bool, typer.Option("--resume", help="End a --pause.")] = False,
+    now: Annotated[
+        bool, typer.Option("--now", help="Remove the nodes that are down now, even a whole rack.")
+    ] = False,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
+) -> int:
+    """Show or control the automatic removal of nodes that stay down."""
+    flags = {"pause": pause, "resume": resume, "now": now}
+    asked = {name: True for name in flags if flags[name]}
+    if len(asked) > 1:
+        return refuse("ouro heal: one of --pause, --resume and --now")
+    addresses = candidates(admin, data)
+    report = change(addresses, "/heal", asked or None)
+    healed = report["nodes"] if now and wait else []
     stayed = [node for node in healed if not watch(addresses, node)]
-    lines = _now(report, is_over=wait and not stayed) if asked == "now" else _standing(report)
+    lines = _now(report, is_over=wait and not stayed) if now else _standing(report)
     say_result(report, *lines, as_json=as_json)
-    is_refused = asked == "now" and report["obstacles"] and not report["nodes"]
+    is_refused = now and report["obstacles"] and not report["nodes"]
     return 1 if stayed or is_refused else 0
 
 

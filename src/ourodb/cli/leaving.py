@@ -1,20 +1,62 @@
 """``ouro decommission`` and ``ouro remove``: take a live or a dead node out of the cluster, with a progress bar."""
 
-from __future__ import annotations
-
 import sys
 import textwrap
 import time
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any
 
-from ourodb.cli.admin import POLL_SECONDS, AdminError, NoAnswerError, ask_patiently, change
+import typer
+
+from ourodb.cli.admin import (
+    POLL_SECONDS,
+    AdminError,
+    NoAnswerError,
+    ask_patiently,
+    candidates,
+    change,
+    names,
+    number_of,
+)
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
 from ourodb.cli.folding import nodes_are, say_result
 from ourodb.cli.move_bar import MoveBar
 
 IDLE_SECONDS_MAX = 15.0
 """Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""
+
+
+def decommission(
+    node: Annotated[
+        str | None,
+        typer.Argument(help="The node's number, address or name; by default the node at --admin."),
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
+) -> int:
+    """Move a live node's rows to the other nodes, and take it out of the cluster."""
+    addresses = candidates(admin, data)
+    numbers = [] if node is None else [number_of(addresses, node, names(admin, data))]
+    return leave(addresses, numbers, is_dead=False, wait=wait, as_json=as_json)
+
+
+def remove(
+    node: Annotated[list[str], typer.Argument(help="Numbers, addresses or names of nodes that are down.")],
+    force: Annotated[
+        bool, typer.Option("--force", help="Even if only they have some rows or writes; these are lost.")
+    ] = False,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
+) -> int:
+    """Remove nodes that are gone for good; their rows are copied from the replicas that remain."""
+    addresses = candidates(admin, data)
+    numbers = list(dict.fromkeys(number_of(addresses, one, names(admin, data)) for one in node))
+    return leave(addresses, numbers, is_dead=True, wait=wait, as_json=as_json, is_forced=force)
 
 
 def leave(

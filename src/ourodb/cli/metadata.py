@@ -1,17 +1,27 @@
 """``ouro metadata``: shows the metadata log's voters and last entries, and recovers from a lost majority."""
 
-from __future__ import annotations
-
 import sys
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Mapping
+from typing import Annotated, Any
 
+import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import AdminError, call, first_up
-from ourodb.cli.console import plain_table, sentence, up_or_down
+from ourodb.cli.admin import AdminError, ask, call, candidates, first_up
+from ourodb.cli.arguments import Admin, AsJson, Data
+from ourodb.cli.console import plain_table, print_report, sentence, up_or_down
 from ourodb.cli.folding import say_result
+
+
+def metadata(context: typer.Context, admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:
+    """Show the metadata log, which holds schema and members: its voters, leader and last entries."""
+    if context.invoked_subcommand is not None:
+        context.obj = (admin, data, as_json)
+        return 0
+    return print_report(
+        ask(candidates(admin, data), "/metadata"), lambda report, _: rendered(report), as_json=as_json
+    )
 
 
 def rendered(report: Mapping[str, Any]) -> RenderableType:
@@ -43,13 +53,18 @@ def rendered(report: Mapping[str, Any]) -> RenderableType:
     return Group(*head, Text(""), voters, Text(""), entries)
 
 
-def recover(addresses: Sequence[str], *, yes: bool, as_json: bool) -> int:
-    """Abandon a majority of voters that is lost for good, after a confirmation; returns the exit code.
-
-    Raises:
-        AdminError: no node responds, there is nothing to recover, or the operator doesn't confirm.
-    """
-    address = first_up(addresses)
+def recover(
+    context: typer.Context,
+    admin: Admin = None,
+    data: Data = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,
+    as_json: AsJson = False,
+) -> int:
+    """Recover from a majority of voters that is lost for good: the node that is asked becomes the only voter."""
+    # What stands before the subcommand counts as well.
+    outer_admin, outer_data, outer_json = context.obj
+    admin, data, as_json = admin or outer_admin, data or outer_data, as_json or outer_json
+    address = first_up(candidates(admin, data))
     known = call(address, "/metadata")
     leader = str(known["leader"])
     if known["nodes"].get(leader, {}).get("up"):

@@ -1,7 +1,5 @@
 """``ouro operations`` and ``ouro rebalance``: moves of rows that are under way, and those that have ended."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -10,12 +8,18 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import POLL_SECONDS, ask_patiently, change
-from ourodb.cli.console import Bar, fitted, news, size
+from ourodb.cli.admin import POLL_SECONDS, ask, ask_patiently, candidates, change
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
+from ourodb.cli.console import Bar, fitted, news, print_report, size
 from ourodb.cli.folding import say_result
 from ourodb.cli.move_bar import MoveBar
 
 COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "how it stands")
+
+
+def operations(admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:
+    """Show running and finished moves of rows between nodes."""
+    return print_report(ask(candidates(admin, data), "/operations"), rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int = 80) -> RenderableType:
@@ -76,12 +80,9 @@ def _seconds(count: float | None) -> str:
     return f"{count:.0f} s" if count < 600 else f"{count / 60:.0f} min"
 
 
-def rebalance(addresses: Sequence[str], *, wait: bool, as_json: bool) -> int:
-    """Start a rebalance, and wait until it is done; returns the exit code.
-
-    Raises:
-        AdminError: no node responds, or the change can't be committed.
-    """
+def rebalance(admin: Admin = None, data: Data = None, wait: Wait = True, as_json: AsJson = False) -> int:
+    """Even out the nodes' shares of the ring, changing the tokens of as few nodes as possible."""
+    addresses = candidates(admin, data)
     answer = change(addresses, "/rebalance", {})
     nodes = answer["nodes"]
     is_done = not (nodes and wait) or _watch(addresses)

@@ -1,18 +1,18 @@
 """``ouro ranges``, ``lead``, ``move`` and ``split``: show and change the ranges of keyspaces with leaders."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from itertools import groupby
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
+import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import POLL_SECONDS, ask, change
-from ourodb.cli.console import console, fitted, news, sentence, size
+from ourodb.cli.admin import POLL_SECONDS, ask, candidates, change, names, number_of
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
+from ourodb.cli.console import console, fitted, news, print_report, sentence, size
 from ourodb.cli.folding import say_result
 
 ON_THEIR_WAY: Final = 16
@@ -20,6 +20,17 @@ ON_THEIR_WAY: Final = 16
 
 LESS_NEEDED: Final = ("keys", "requests/s", "size", "before", "from")
 """Columns that go into a second table where the terminal is narrow, in this order."""
+
+
+def ranges(
+    keyspace: Annotated[str | None, typer.Argument(help="Only this keyspace.")] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Show the ranges of keyspaces with leaders: their size, their leader, and how far their replicas lag."""
+    asked = None if keyspace is None else {"keyspace": keyspace}
+    return print_report(ask(candidates(admin, data), "/ranges", asked), rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int) -> RenderableType:
@@ -91,38 +102,46 @@ def _copy(copy: Mapping[str, Any], *, is_busy: bool) -> Text:
     return Text(f"{node}" if copy["applied"] is not None else f"{node} ?")
 
 
-def lead(addresses: Sequence[str], number: int, node: int, *, as_json: bool) -> int:
-    """Make a node the leader of a range; returns the exit code.
-
-    Raises:
-        AdminError: no node responds, or that node can't lead it.
-    """
-    answer = change(addresses, "/lead", {"range": number, "node": node})
+def lead(
+    number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
+    node: Annotated[str, typer.Argument(help="Number, address or name of a replica's node.")],
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Make another node the leader of a range; no request fails meanwhile."""
+    addresses = candidates(admin, data)
+    heir = number_of(addresses, node, names(admin, data))
+    answer = change(addresses, "/lead", {"range": number, "node": heir})
     when = "" if answer["leads"] else " as soon as it has caught up; ouro ranges shows how far it is"
-    say_result(answer, f"node {node} leads range {number}{when}", as_json=as_json)
+    say_result(answer, f"node {heir} leads range {number}{when}", as_json=as_json)
     return 0
 
 
 def move(
-    addresses: Sequence[str], number: int, giver: int, receiver: int, *, waits: bool, as_json: bool
+    number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
+    source: Annotated[
+        str, typer.Argument(metavar="FROM", help="Number, address or name of a replica's node.")
+    ],
+    target: Annotated[str, typer.Argument(metavar="TO", help="The node that is to get the replica.")],
+    wait: Wait = True,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
 ) -> int:
-    """Move a range's replica to another node; returns the exit code.
-
-    Args:
-        waits: wait until the move is done.
-    Raises:
-        AdminError: no node responds, or the replica can't move there.
-    """
+    """Move a replica of a range to another node; no request fails meanwhile."""
+    addresses, known = candidates(admin, data), names(admin, data)
+    giver, receiver = number_of(addresses, source, known), number_of(addresses, target, known)
     asked = {"range": number, "from": giver, "to": receiver}
     answer = change(addresses, "/move", asked)
-    if waits:
+    if wait:
         with console(sys.stderr).status(f"range {number} is on its way from node {giver} to node {receiver}"):
             one = _range(addresses, number)
             while one is not None and one["moves_to"]:
                 time.sleep(POLL_SECONDS)
                 one = _range(addresses, number)
         answer["is_there"] = one is not None and any(copy["node"] == receiver for copy in one["copies"])
-    if not waits:
+    if not wait:
         text = f"range {number} is on its way to node {receiver}; ouro ranges shows when it is there"
     elif answer["is_there"]:
         text = f"node {receiver} has the replica of range {number} that node {giver} had"
@@ -137,13 +156,18 @@ def _range(addresses: Sequence[str], number: int) -> Mapping[str, Any] | None:
     return next(iter(found), None)
 
 
-def split(addresses: Sequence[str], number: int, at: str | None, *, as_json: bool) -> int:
-    """Split a range in two; returns the exit code.
-
-    Raises:
-        AdminError: no node responds, or it can't be split there.
-    """
+def split(
+    number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
+    at: Annotated[
+        str | None,
+        typer.Option(help="The first key, or token, of the new range.", show_default="in the middle"),
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Split a range in two, so that two nodes can lead them. Large ranges split automatically."""
     asked = {"range": number} if at is None else {"range": number, "at": at}
-    answer = change(addresses, "/split", asked)
+    answer = change(candidates(admin, data), "/split", asked)
     say_result(answer, f"range {answer['new']} begins at {answer['at']}", as_json=as_json)
     return 0

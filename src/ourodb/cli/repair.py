@@ -1,24 +1,34 @@
 """``ouro repair``: compares the ring's replicas now, and makes them equal."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Annotated, Any
 
-from ourodb.cli.admin import POLL_SECONDS, AdminError, ask_patiently, call, first_up
+import typer
+
+from ourodb.cli.admin import (
+    POLL_SECONDS,
+    AdminError,
+    ask_patiently,
+    call,
+    candidates,
+    first_up,
+)
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
 from ourodb.cli.folding import nodes_are, say_result
 
 
 def repair(
-    addresses: Sequence[str], keyspace: str | None, table: str | None, *, wait: bool, as_json: bool
+    keyspace: Annotated[str | None, typer.Argument(help="Only this keyspace.")] = None,
+    table: Annotated[str | None, typer.Argument(help="Only this table.")] = None,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
 ) -> int:
-    """Start a repair, and wait until it is done; returns the exit code.
-
-    Raises:
-        AdminError: no node responds, or there is no such table.
-    """
+    """Compare the ring's replicas now, and make them equal. Nodes also do this automatically, once a day."""
+    addresses = candidates(admin, data)
     address = first_up(addresses)
     report = call(address, "/repair", {"keyspace": keyspace, "table": table})
     if wait:

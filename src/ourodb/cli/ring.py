@@ -4,17 +4,17 @@ The ring is drawn as a band for each node, from the least token to the greatest:
 replica, half where it is a secondary, and striped where it acts for a primary that is down.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
+import typer
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from ourodb.cli.admin import AdminError, ask
+from ourodb.cli.admin import AdminError, ask, candidates
+from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import console, fitted, news, plain_table, room_for, sentence, up_or_down
 from ourodb.cli.folding import nodes_are, say_json, width
 
@@ -29,20 +29,24 @@ REPLICA: Final = ("replica", "node", "address", "data centre", "rack", "host")
 
 
 def ring(
-    addresses: Sequence[str], keyspace: str | None, table: str | None, key: Sequence[str], *, as_json: bool
+    keyspace: Annotated[str | None, typer.Argument(help="Show this keyspace's replicas.")] = None,
+    table: Annotated[str | None, typer.Argument(help="Table of the key.")] = None,
+    key: Annotated[
+        list[str] | None, typer.Argument(help="Locate this key: one value for each partition key column.")
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
 ) -> int:
-    """Print the ring, or one key's replicas, and return the exit code.
-
-    Raises:
-        AdminError: no node responds, or the keyspace or table doesn't exist.
-    """
+    """Show which nodes hold which token ranges, or one key."""
+    addresses = candidates(admin, data)
     if table is not None and not key:
         raise AdminError(f"which key of {keyspace}.{table}? One value for each column of its partition key")
     asked: dict[str, Any] = {}
     if keyspace is not None:
         asked["keyspace"] = keyspace
     if table is not None:
-        asked |= {"table": table, "key": list(key)}
+        asked |= {"table": table, "key": key}
     report = ask(addresses, "/ring", asked)
     if as_json:
         say_json(report)
@@ -53,7 +57,7 @@ def ring(
     if table is None:
         output.print(Group(ranges(report, width()), Text(""), drawn(report, width())))
     else:
-        output.print(explained(report, f"{keyspace}.{table}", key))
+        output.print(explained(report, f"{keyspace}.{table}", key or ()))
     return 0
 
 

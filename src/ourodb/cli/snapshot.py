@@ -5,15 +5,16 @@ write in flight may be in only some snapshots, just as it may be on only some no
 leaders has acknowledged earlier is in at least one of them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple, Self
+
+import typer
 
 from ourodb.cli.admin import AdminError, ask, call_all, candidates, names
+from ourodb.cli.arguments import Admins, AsJson, Data
 from ourodb.cli.console import console, plain_table, size
 from ourodb.cli.folding import refuse, say, say_json, say_result
 from ourodb.cli.local import layout
@@ -35,7 +36,7 @@ class Nodes(NamedTuple):
     are_several: bool
 
     @classmethod
-    def of(cls, admins: Sequence[str] | None, data: str | None, *, joins_ring: bool = True) -> Nodes:
+    def of(cls, admins: Sequence[str] | None, data: str | None, *, joins_ring: bool = True) -> Self:
         """Return all nodes that the operator named, otherwise all nodes of the folder.
 
         Args:
@@ -50,16 +51,17 @@ class Nodes(NamedTuple):
         return cls(list(dict.fromkeys([*admins, *ring])), data is not None or len(admins) > 1)
 
 
-def make(nodes: Nodes, name: str, *, as_json: bool) -> int:
-    """Ask for a snapshot; returns the exit code.
-
-    Raises:
-        AdminError: the only node doesn't answer, or can't make one.
-    """
-    addresses = nodes.addresses
+def snapshot(
+    name: Annotated[str, typer.Argument(help="Name of the snapshot.")],
+    admin: Admins = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Take a snapshot of a running node, or of every node of a ring, into `snapshots` in its data folder."""
+    nodes = Nodes.of(admin, data)
     if nodes.are_several:
-        return _make_all(addresses, name, as_json=as_json)
-    reply = ask(addresses, "/snapshot", {"name": name}, timeout_s=REQUEST_SECONDS_MAX)
+        return _make_all(nodes.addresses, name, as_json=as_json)
+    reply = ask(nodes.addresses, "/snapshot", {"name": name}, timeout_s=REQUEST_SECONDS_MAX)
     if (ring := ring_around(Path(reply["path"]).parent.parent)) and layout.load(ring).is_of_cores:
         warning = f"it has only the rows of one process of ouro serve; --data {shown(ring)} takes all"
         reply = {**reply, "warnings": [*reply.get("warnings", ()), warning]}
@@ -95,9 +97,9 @@ def _each(addresses: Sequence[str], path: str, body: Mapping[str, Any] | None) -
     return {address: one for address, one in outcomes.items() if isinstance(one, dict)}
 
 
-def discard(nodes: Nodes, unwanted: Sequence[str], *, as_json: bool) -> int:
+def _discard(addresses: Sequence[str], unwanted: Sequence[str], *, as_json: bool) -> int:
     """Delete snapshots on these nodes; returns exit code 2 if one may remain, or no node had one of the names."""
-    addresses, code = nodes.addresses, 0
+    code = 0
     deleted: list[dict[str, str]] = []
     for name in dict.fromkeys(unwanted):
         answers = _each(addresses, "/snapshots/delete", {"name": name})
@@ -114,16 +116,21 @@ def discard(nodes: Nodes, unwanted: Sequence[str], *, as_json: bool) -> int:
     return code
 
 
-def show(nodes: Nodes, *, as_json: bool) -> int:
-    """List the snapshots; returns the exit code.
-
-    Raises:
-        AdminError: the only node doesn't answer.
-    """
-    addresses = nodes.addresses
+def snapshots(
+    delete: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="Delete this snapshot. May be repeated.")
+    ] = None,
+    admin: Admins = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """List or delete a running node's snapshots, or those of every node of a ring."""
+    nodes = Nodes.of(admin, data, joins_ring=False)
+    if delete:
+        return _discard(nodes.addresses, delete, as_json=as_json)
     if nodes.are_several:
-        return _show_all(addresses, as_json=as_json)
-    reply = ask(addresses, "/snapshots", timeout_s=REQUEST_SECONDS_MAX)
+        return _show_all(nodes.addresses, as_json=as_json)
+    reply = ask(nodes.addresses, "/snapshots", timeout_s=REQUEST_SECONDS_MAX)
     if as_json:
         say_json(reply)
     else:

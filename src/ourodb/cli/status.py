@@ -1,15 +1,17 @@
 """``ouro status``: what needs attention, worst first, and every node as the one that is asked sees it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from functools import partial
+from typing import Annotated, Any, Final
 
+import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.console import ago, fitted, known, news, room_for, sentence, size
+from ourodb.cli.admin import ask, candidates, names
+from ourodb.cli.arguments import Admin, AsJson, Data
+from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
 from ourodb.cli.folding import INDENT, nodes_are
 
 MOVEMENTS: Final = {
@@ -37,6 +39,18 @@ SHARED: Final = {
     "epoch": "epoch {}",
 }
 """Columns that a narrow terminal replaces with one sentence, if all nodes have the same value."""
+
+
+def status(
+    keyspace: Annotated[str | None, typer.Argument(help="Show each node's share of this keyspace.")] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Show the nodes of the ring, and what needs attention."""
+    asked = None if keyspace is None else {"keyspace": keyspace}
+    report = ask(candidates(admin, data), "/status", asked)
+    return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
 
 
 def rendered(

@@ -1,16 +1,16 @@
 """``ouro tables``: shows the size, rows and tombstones of a node's tables."""
 
-from __future__ import annotations
-
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
+import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import ask
+from ourodb.cli.admin import ask, candidates
+from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, print_report, size
 
 ANSWER_SECONDS_MAX = 60.0
@@ -23,17 +23,18 @@ MANY_TOMBSTONES: Final = 0.5
 """A table is highlighted if tombstones exceed this share of its rows and tombstones."""
 
 
-def tables(addresses: Sequence[str], name: str | None, *, as_json: bool) -> int:
-    """Print the tables' measurements, and return the exit code.
-
-    Args:
-        name: KEYSPACE or KEYSPACE.TABLE.
-    Raises:
-        AdminError: no node responds, or there is no such table.
-    """
+def tables(
+    name: Annotated[
+        str | None, typer.Argument(metavar="[KEYSPACE[.TABLE]]", help="Only this keyspace or table.")
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Show each table's size, rows, tombstones and last repair on a node."""
     keyspace, _, table = (name or "").partition(".")
     asked = {key: value for key, value in (("keyspace", keyspace), ("table", table)) if value}
-    report = ask(addresses, "/tables", asked or None, timeout_s=ANSWER_SECONDS_MAX)
+    report = ask(candidates(admin, data), "/tables", asked or None, timeout_s=ANSWER_SECONDS_MAX)
     return print_report(report, partial(rendered, now_s=time.time()), as_json=as_json)
 
 

@@ -1,20 +1,32 @@
 """``ouro user add``: creates the first superuser, or resets a lost password."""
 
-from __future__ import annotations
-
 import shlex
 import sys
-from collections.abc import Sequence
 from pathlib import Path
+from typing import Annotated
 
-from ourodb.cli.admin import ask
+import typer
+
+from ourodb.cli.admin import ask, candidates
+from ourodb.cli.arguments import Admin, AsJson
 from ourodb.cli.credentials import ask_password, current, read_password
 from ourodb.cli.folding import refuse, say_result
 from ourodb.cli.local.ring import data_option
 
 
-def add(addresses: Sequence[str], name: str, password: str | None, *, as_json: bool) -> int:
-    """Create or update the superuser, and return the exit code; prompts for the password if it is None."""
+def add(
+    name: Annotated[str, typer.Argument(help="The user's name.")],
+    password: Annotated[
+        str | None, typer.Option(metavar="TEXT", help="The new password, or @FILE; prompts if missing.")
+    ] = None,
+    admin: Admin = None,
+    data: Annotated[
+        str | None, typer.Option(metavar="DIR", help="Folder of a node, or a ring, on this machine.")
+    ] = None,
+    as_json: AsJson = False,
+) -> int:
+    """Create a superuser, or make an existing user one with a new password."""
+    addresses = candidates(admin, data)
     try:
         chosen = read_password(password) if password else ask_password(f"New password of {name}: ")
     except OSError as error:

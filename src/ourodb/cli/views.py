@@ -1,23 +1,29 @@
 """``ouro views verify``: checks views and indexes against their tables' rows, and repairs them."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
-from typing import Any
+from typing import Annotated, Any
 
-from ourodb.cli.admin import AdminError, call_all
+import typer
+
+from ourodb.cli.admin import AdminError, call_all, candidates
+from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.folding import say, say_json
 
 VERIFY_SECONDS_MAX = 24 * 3600
 
 
-def verify(addresses: Sequence[str], name: str | None, *, as_json: bool) -> int:
-    """Make each node verify its views and indexes; returns the exit code, 2 if one of them failed.
-
-    Args:
-        name: KEYSPACE, or KEYSPACE.TABLE; None: all.
-    """
+def verify(
+    name: Annotated[
+        str | None,
+        typer.Argument(metavar="[KEYSPACE[.TABLE]]", help="Only this keyspace or table.", show_default="all"),
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Compare views and indexes with their tables' rows, and repair any difference."""
+    addresses = list(dict.fromkeys(candidates(admin, data)))
     keyspace, _, table = (name or "").partition(".")
     body = {"keyspace": keyspace or None, "table": table or None}
     answers = call_all(addresses, "/views/verify", body, timeout_s=VERIFY_SECONDS_MAX)
