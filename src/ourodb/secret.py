@@ -56,18 +56,24 @@ def make_secret(path: Path, made: bytes | None = None) -> bytes:
     if path.exists():
         raise FileExistsError(path)
     made = made or new_secret()
+    replace_file(path, made + b"\n")
+    return made
+
+
+def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Write a file atomically, since a node may be reading it; by default only its owner can. Raises OSError."""
     new = path.with_name(f".{path.name}.{os.getpid()}")
     handle = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     try:
         with os.fdopen(handle, "wb") as file:
-            file.write(made + b"\n")
+            os.fchmod(handle, mode)
+            file.write(content)
             file.flush()
-            os.fsync(file.fileno())
+            os.fsync(handle)
         new.replace(path)
     except BaseException:
         new.unlink()
         raise
-    return made
 
 
 def proof(secret: bytes, port: int, now_s: float) -> str:

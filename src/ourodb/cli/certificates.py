@@ -20,9 +20,10 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from ourodb.cli.credentials import CA
 from ourodb.cli.folding import refuse
-from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES, Signed, issue, new_authority, write
+from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES, PUBLIC, Signed, issue, new_authority
 from ourodb.config import expanded
 from ourodb.errors import ConfigurationProblem
+from ourodb.secret import replace_file
 
 CA_KEY: Final = "ca.key"
 NAME: Final = re.compile(r"(\*\.)?[A-Za-z0-9_][A-Za-z0-9_-]{0,62}(\.[A-Za-z0-9_-]{1,63})*")
@@ -48,7 +49,7 @@ def certificates(machines: Sequence[str], clients: Sequence[str], out: str, days
             what = (
                 "renewed" if (folder / file).exists() else "for that machine" if hosts else "for that client"
             )
-            write(folder / file, signed.public + signed.secret)
+            replace_file(folder / file, signed.public + signed.secret)
             told[file] = f"{what}; valid until {signed.certificate.not_valid_after_utc:%Y-%m-%d}"
     except ConfigurationProblem as problem:
         return refuse(f"ouro certificates: {problem}")
@@ -105,8 +106,8 @@ def _is_address(text: str) -> bool:
 
 def _make_authority(folder: Path) -> Signed:
     authority = new_authority("OuroDB authority")
-    write(folder / CA_KEY, authority.secret)
-    write(folder / CA, authority.public, is_secret=False)
+    replace_file(folder / CA_KEY, authority.secret)
+    replace_file(folder / CA, authority.public, PUBLIC)
     return authority
 
 

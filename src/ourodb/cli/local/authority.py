@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import datetime as dt
 import ipaddress
-import os
-import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,9 +14,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ourodb.cli.credentials import CA
+from ourodb.secret import replace_file
 
 NODE: Final = "node.pem"
 """Certificate and key."""
+PUBLIC: Final = 0o644
+"""The mode of a file without a key."""
 DAYS: Final = 3650
 COMMON_NAME_MAX: Final = 64
 """RFC 5280, appendix A."""
@@ -53,8 +54,8 @@ def make_authority(folder: Path, addresses: Iterable[str]) -> None:
         return
     authority = new_authority("OuroDB ring on this machine")
     node = issue(authority, "OuroDB node", ["localhost", *addresses], OF_NODES)
-    write(folder / NODE, node.public + node.secret)
-    write(folder / CA, authority.public, is_secret=False)
+    replace_file(folder / NODE, node.public + node.secret)
+    replace_file(folder / CA, authority.public, PUBLIC)
 
 
 def new_authority(name: str, above: Signed | None = None) -> Signed:
@@ -94,19 +95,6 @@ def issue(
     if hosts:
         draft = draft.add_extension(x509.SubjectAlternativeName(map(_host, hosts)), critical=False)
     return Signed(draft.sign(authority.key, hashes.SHA256()), key)
-
-
-def write(path: Path, content: bytes, *, is_secret: bool = True) -> None:
-    """Replace a file atomically, because a running node may be reading it."""
-    handle, partial = tempfile.mkstemp(dir=path.parent, prefix=".")
-    try:
-        with os.fdopen(handle, "wb") as file:
-            os.fchmod(handle, 0o600 if is_secret else 0o644)
-            file.write(content)
-        Path(partial).replace(path)
-    except OSError:
-        Path(partial).unlink()
-        raise
 
 
 def _host(host: str) -> x509.GeneralName:
