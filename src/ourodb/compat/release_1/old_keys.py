@@ -40,16 +40,14 @@ LOOKS_IN_VAIN: Final = 2
 class OldKeys:
     """Scans one node's store for old keys, as long as there may be any."""
 
-    __slots__ = ("_in_vain", "_is_over", "_running", "_scheduler", "_store", "_timer", "_uses")
+    __slots__ = ("_pauses", "_scheduler", "_store", "_timer", "_uses")
 
     def __init__(self, rows: Rows, scheduler: Scheduler) -> None:
         rows.on_altered = partial(respell_altered, rows.store)
         self._store = rows.store
         self._uses = rows.registered
         self._scheduler = scheduler
-        self._is_over = False
-        self._in_vain = 0
-        self._running: Iterator[int] | None = None
+        self._pauses: Iterator[int] | None = None
         self._timer: Timer | None = None
 
     def start(self, *, is_alone: bool) -> None:
@@ -69,46 +67,38 @@ class OldKeys:
         """Scan while no member is of release 1; called each round of gossip."""
         if not all_are_new:
             self.stop()
-            self._is_over = False
-            self._in_vain = 0
-        elif not self._is_over and self._timer is None:
-            self._is_over = _is_marked(self._store)
-            if not self._is_over:
-                self._begin()
+            self._pauses = None
+        elif self._pauses is None:
+            self._pauses = iter(()) if _is_marked(self._store) else self._scan_until_clean()
+            self._go_on()
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _begin(self) -> None:
-        self._running = self._look()
-        self._go_on()
-
-    def _look(self) -> Iterator[int]:
-        for table, use in list(self._uses()):
-            yield from respelled(self._store, table, use)
-
     def _go_on(self) -> None:
-        assert self._running is not None
-        try:
-            found = next(self._running, None)
-            if found is None:
-                self._in_vain += 1
-                if self._in_vain >= LOOKS_IN_VAIN:
+        assert self._pauses is not None
+        pause_ms = next(self._pauses, None)
+        self._timer = None if pause_ms is None else self._scheduler.after(pause_ms, self._go_on)
+
+    def _scan_until_clean(self) -> Iterator[int]:
+        """Scan in slices until the store can be marked; yields the pause after each, in milliseconds."""
+        in_vain = 0
+        while True:
+            try:
+                for table, use in list(self._uses()):
+                    for count in respelled(self._store, table, use):
+                        if count:
+                            in_vain = -1
+                        yield SLICE_GAP_MS
+                in_vain += 1
+                if in_vain >= LOOKS_IN_VAIN:
                     self._store.apply(((METADATA, KEYS_SPELLED, b"\x01"),))
-                    self._is_over = True
-                    self._timer = None
                     return
-            elif found:
-                self._in_vain = -1
-        except OuroError as error:
-            log.warning("old keys can't be looked for now", reason=str(error))
-            found = None
-        if found is None:
-            self._timer = self._scheduler.after(LOOK_EVERY_MS, self._begin)
-        else:
-            self._timer = self._scheduler.after(SLICE_GAP_MS, self._go_on)
+            except OuroError as error:
+                log.warning("old keys can't be looked for now", reason=str(error))
+            yield LOOK_EVERY_MS
 
 
 def respell_altered(store: Store, before: Table, table: Table, use: TableUse) -> None:
