@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from ourodb.backup.snapshot import Manifest, SnapshotStore
 
@@ -37,14 +38,9 @@ def stretches(keyspace: str, manifests: Sequence[Manifest]) -> list[Stretch] | N
     held: list[tuple[Place, tuple[int, int], int]] = []
     bounds = {b""}
     for source, manifest in enumerate(manifests):
-        ranges = manifest.facts.get("ranges")
-        if ranges is None:
+        if manifest.facts.get("ranges") is None:
             return None
-        for one in ranges:
-            if one["keyspace"] != keyspace:
-                continue
-            start = bytes.fromhex(one["start"])
-            end = None if one["end"] is None else bytes.fromhex(one["end"])
+        for (start, end), one in _ranges(keyspace, manifest):
             bounds |= {start} if end is None else {start, end}
             if one["applied"] is not None:
                 held.append(((start, end), (one["id"], one["applied"]), source))
@@ -66,18 +62,21 @@ def missing(keyspace: str, manifests: Sequence[Manifest]) -> tuple[int, int]:
     """How many ranges of a keyspace aren't whole in any snapshot, and how many it had when the newest one was made."""
     newest = max(manifests, key=lambda manifest: manifest.created_us)
     gaps = [part for part in stretches(keyspace, manifests) or () if part.source is None]
-    lacking = count = 0
-    for one in newest.facts.get("ranges", ()):
+    lacking = [
+        any((end is None or gap.start < end) and (gap.end is None or start < gap.end) for gap in gaps)
+        for (start, end), _ in _ranges(keyspace, newest)
+    ]
+    return sum(lacking), len(lacking)
+
+
+def _ranges(keyspace: str, manifest: Manifest) -> Iterator[tuple[Place, dict[str, Any]]]:
+    """Yield the positions of each range of a keyspace, and what the manifest says of it."""
+    for one in manifest.facts.get("ranges", ()):
         if one["keyspace"] == keyspace:
-            start, end = (
-                bytes.fromhex(one["start"]),
-                None if one["end"] is None else bytes.fromhex(one["end"]),
+            yield (
+                (bytes.fromhex(one["start"]), None if one["end"] is None else bytes.fromhex(one["end"])),
+                one,
             )
-            count += 1
-            lacking += any(
-                (end is None or gap.start < end) and (gap.end is None or start < gap.end) for gap in gaps
-            )
-    return lacking, count
 
 
 def _reaches(end: bytes | None, wanted: bytes | None) -> bool:
