@@ -92,7 +92,6 @@ def test_payloads_depend_on_key_and_version() -> None:
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
-        ({"workload": "nonsense"}, "workload 'nonsense' is none of kv, wide, range"),
         ({"reads": 1.5}, "share of reads"),
         ({"keys": 0}, "keys must be at least 1"),
         ({"rate": float("nan")}, "rate must be at least 0, not nan"),

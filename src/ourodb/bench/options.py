@@ -8,20 +8,6 @@ from dataclasses import dataclass
 from ourodb.cql.wire.codes import Consistency
 from ourodb.trust import NO_TLS, Trust
 
-WORKLOADS = (
-    "kv",
-    "wide",
-    "range",
-    "transfer",
-    "condition",
-    "append",
-    "scan",
-    "counter",
-    "unprepared",
-    "batch",
-)
-DISTRIBUTIONS = ("uniform", "zipf")
-COMPRESSIONS = ("none", "lz4")
 STAMP_BYTES = 16
 """Bytes of the key and version at the start of a value, which ``verify`` needs."""
 BATCH_ROWS_MAX = 100
@@ -127,9 +113,6 @@ class Options:
     def check(self) -> None:
         """Raise ``BenchError`` if an option is invalid or conflicts with another."""
         for what, value, choices in (
-            ("workload", self.workload, WORKLOADS),
-            ("distribution", self.distribution, DISTRIBUTIONS),
-            ("compression", self.compression, COMPRESSIONS),
             ("consistency", self.consistency, tuple(Consistency.__members__)),
             ("protocol", self.protocol, (3, 4, 5)),
         ):

@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from pathlib import Path
@@ -40,6 +40,7 @@ class Second(Counts):
     told: int = 0
 
 
+@dataclass
 class PhaseResult(Counts):
     """The merged results of one phase.
 
@@ -50,14 +51,12 @@ class PhaseResult(Counts):
         failures: the distinct reasons why processes ended early.
     """
 
-    def __init__(self, name: str, started_ns: int) -> None:
-        super().__init__()
-        self.name = name
-        self.started_ns = started_ns
-        self.ended_ns = started_ns
-        self.cpu_s = 0.0
-        self.seconds: dict[int, Second] = {}
-        self.failures: dict[str, None] = {}
+    name: str
+    started_ns: int
+    ended_ns: int = 0
+    cpu_s: float = 0.0
+    seconds: dict[int, Second] = field(default_factory=dict)
+    failures: dict[str, None] = field(default_factory=dict)
 
     @property
     def elapsed_s(self) -> float:
@@ -76,6 +75,7 @@ class PhaseResult(Counts):
         return second
 
 
+@dataclass
 class Outcome:
     """A run's results.
 
@@ -84,11 +84,10 @@ class Outcome:
         interrupted: Ctrl-C ended the run early.
     """
 
-    def __init__(self, options: Options) -> None:
-        self.options = options
-        self.phases: dict[str, PhaseResult] = {}
-        self.server: dict[str, str] = {}
-        self.interrupted = False
+    options: Options
+    server: dict[str, str]
+    phases: dict[str, PhaseResult] = field(default_factory=dict)
+    interrupted: bool = False
 
     @property
     def measured(self) -> PhaseResult | None:
@@ -112,8 +111,7 @@ def run(options: Options, watch: Watch) -> Outcome:
     options.check()
     if options.follow_tokens:
         options = _with_all_nodes(options)
-    outcome = Outcome(options)
-    outcome.server = prepare_schema(options)
+    outcome = Outcome(options, prepare_schema(options))
     crew = Crew(options)
     try:
         crew.start()
@@ -189,13 +187,13 @@ class Crew:
             theirs.close()
             self._pipes.append(ours)
             self._processes.append(process)
-        self._gather(lambda message: isinstance(message, Ready), _CONNECT_SECONDS_MAX)
+        _gather(self._pipes, lambda message: isinstance(message, Ready), _CONNECT_SECONDS_MAX)
 
     def phase(self, outcome: Outcome, phase: Phase, watch: Watch) -> None:
         """Run a phase in all processes. Ctrl-C ends it early and sets ``outcome.interrupted``."""
         count = len(self._pipes)
         start_ns = time.monotonic_ns() + _HEAD_START_NS
-        result = outcome.phases[phase.name] = PhaseResult(phase.name, start_ns)
+        result = outcome.phases[phase.name] = PhaseResult(phase.name, start_ns, ended_ns=start_ns)
         for number, pipe in enumerate(self._pipes):
             rate = phase.rate / count
             operations = (phase.operations + count - 1 - number) // count
@@ -219,14 +217,14 @@ class Crew:
             return True
 
         try:
-            self._gather(take, None, self._pipes[:busy])
+            _gather(self._pipes[:busy], take, None)
         except KeyboardInterrupt:
             outcome.interrupted = True
             for pipe in self._pipes:
                 with suppress(OSError):
                     pipe.send(None)
             with suppress(KeyboardInterrupt, BenchError):
-                self._gather(take, self._options.timeout_s + 1, self._pipes[:busy])
+                _gather(self._pipes[:busy], take, self._options.timeout_s + 1)
             result.ended_ns = max(result.ended_ns, start_ns + 1)
 
     def leave(self) -> None:
@@ -242,29 +240,25 @@ class Crew:
         for pipe in self._pipes:
             pipe.close()
 
-    def _gather(
-        self,
-        take: Callable[[object], bool],
-        seconds_max: float | None,
-        pipes: list[Connection] | None = None,
-    ) -> None:
-        """Pass messages to ``take`` until it has returned True once for each process."""
-        waiting = list(self._pipes if pipes is None else pipes)
-        deadline = None if seconds_max is None else time.monotonic() + seconds_max
-        while waiting:
-            left = None if deadline is None else deadline - time.monotonic()
-            if left is not None and left <= 0:
-                raise BenchError("a client process doesn't answer")
-            for pipe in wait(waiting, left):
-                assert isinstance(pipe, Connection)
-                try:
-                    message = pipe.recv()
-                except (EOFError, OSError):
-                    raise BenchError("a client process died") from None
-                if isinstance(message, BenchError):
-                    raise message
-                if take(message):
-                    waiting.remove(pipe)
+
+def _gather(pipes: list[Connection], take: Callable[[object], bool], seconds_max: float | None) -> None:
+    """Pass messages to ``take`` until it has returned True once for each process."""
+    waiting = list(pipes)
+    deadline = None if seconds_max is None else time.monotonic() + seconds_max
+    while waiting:
+        left = None if deadline is None else deadline - time.monotonic()
+        if left is not None and left <= 0:
+            raise BenchError("a client process doesn't answer")
+        for pipe in wait(waiting, left):
+            assert isinstance(pipe, Connection)
+            try:
+                message = pipe.recv()
+            except (EOFError, OSError):
+                raise BenchError("a client process died") from None
+            if isinstance(message, BenchError):
+                raise message
+            if take(message):
+                waiting.remove(pipe)
 
 
 def environment() -> dict[str, object]:

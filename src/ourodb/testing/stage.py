@@ -82,14 +82,12 @@ class Pause:
     seconds: float
 
 
+@dataclass(slots=True, eq=False)
 class Sent:
     """A statement that was sent; a script goes on when it has its outcome."""
 
-    __slots__ = ("at_s", "future")
-
-    def __init__(self) -> None:
-        self.at_s = time.monotonic()
-        self.future: ResponseFuture | None = None
+    at_s: float
+    future: ResponseFuture | None = None
 
 
 class Client:
@@ -113,7 +111,7 @@ class Client:
         is_prepared: bool = True,
     ) -> Sent:
         """Send a statement; to be yielded, gives a ``Reply``. Without a timeout the session's own counts."""
-        sent = Sent()
+        sent = Sent(time.monotonic())
         query: BoundStatement | SimpleStatement
         try:
             if is_prepared or values:
