@@ -31,10 +31,11 @@ from ourodb.cli.folding import say
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
-from ourodb.cli.local.process import CANT_START, WAS_REMOVED, offspring_command
-from ourodb.cli.local.residents import called, residents
+from ourodb.cli.local.process import CANT_START, WAS_REMOVED, how_it_ended, offspring_command
+from ourodb.cli.local.residents import residents
+from ourodb.cli.local.ring import LocalRing
 from ourodb.config import CORES_VARIABLE, Config
-from ourodb.net.contact import is_running, read_contact
+from ourodb.net.contact import is_running
 from ourodb.net.names import resolved
 from ourodb.trust import Trust
 
@@ -167,7 +168,7 @@ class Cores:
 
     def __init__(self, config: Config, plan: RingPlan, shared: Sequence[str]) -> None:
         self.config = config
-        self.plan = plan
+        self.ring = LocalRing(config.data_path, plan)
         self.cores = [Core(node) for node in plan.members]
         self._shared = shared
         self._stopping = asyncio.Event()
@@ -206,7 +207,6 @@ class Cores:
                 return
             lasted = loop.time() - started_s > LASTS_S
             core.ends = 0 if lasted else core.ends + 1
-            how = f"exit code {code}" if code >= 0 else f"signal {-code}"
             if code == WAS_REMOVED:
                 self._leave(core)
                 return
@@ -215,26 +215,20 @@ class Cores:
                 self._stopping.set()
                 return
             pause_s = PAUSES_S[min(core.ends, len(PAUSES_S)) - 1] if core.ends else 0.0
+            who, how = self.ring.called(core.plan), how_it_ended(code)
             when = "at once" if not pause_s else f"in {pause_s:.0f} s"
-            _say(
-                f"{self._called(core)} died ({how}) and is started again {when}; it said last: {core.last_line}"
-            )
+            _say(f"{who} died ({how}) and is started again {when}; it said last: {core.last_line}")
             try:
                 await asyncio.wait_for(self._stopping.wait(), pause_s)
             except TimeoutError:
                 continue
 
-    def _called(self, core: Core) -> str:
-        contact = read_contact(self.config.data_path / core.plan.name)
-        return called(core.plan.name, 0 if contact is None else contact.number)
-
     def _leave(self, core: Core) -> None:
         """Record that the cluster has removed this member, so that it is never started or awaited again."""
-        _say(f"{self._called(core)} isn't started again; it said last: {core.last_line}")
-        self.plan = self.plan.without([core.plan])
-        layout.save(self.config.data_path, self.plan)
+        _say(f"{self.ring.called(core.plan)} isn't started again; it said last: {core.last_line}")
+        self.ring.left([core.plan])
         core.ready.set()
-        if not self.plan.members:
+        if not self.ring.nodes:
             self._exit_code = WAS_REMOVED
             self._stopping.set()
 
@@ -268,7 +262,7 @@ class Cores:
         return await process.wait()
 
     def _arguments(self, node: NodePlan) -> list[str]:
-        arguments = self.plan.arguments(self.config.data_path, node)
+        arguments = self.ring.plan.arguments(self.config.data_path, node)
         alone = (LEFT_ALONE,) if self.config.core_addresses else (LEFT_ALONE, "--listen=")
         arguments = [word for word in arguments if not word.startswith(alone)]
         if self.config.join:
@@ -282,7 +276,7 @@ class Cores:
         for core in self.cores:
             await core.ready.wait()
         who = Credentials("", "", named=Trust(), secret=self.config.secret)
-        while nodes := self.plan.members:
+        while nodes := self.ring.nodes:
             found = residents(self.config.data_path)
             who.turn_to(self.config.data_path, found)
             places = [replace(node, address=one.host) for node, one in zip(nodes, found, strict=True)]
@@ -291,8 +285,7 @@ class Cores:
             await asyncio.sleep(LOOK_EVERY_S)
         else:
             return
-        self.plan = self.plan.formed()
-        layout.save(self.config.data_path, self.plan)
+        self.ring.formed()
         first, last = nodes[0], nodes[-1]
         ends = (f"-{last.cql_port}", f"-{last.peer_port}", f"-{last.admin_port}")
         if last.address != first.address:

@@ -34,7 +34,7 @@ from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.cli.local.numbers import chosen, numbers_of
-from ourodb.cli.local.process import WAS_REMOVED
+from ourodb.cli.local.process import WAS_REMOVED, how_it_ended
 from ourodb.cli.local.residents import residents
 from ourodb.cli.local.ring import LocalRing, data_option, how_to_start, shown
 from ourodb.cli.serve import parser
@@ -393,13 +393,9 @@ def _why_ended(ring: LocalRing, ended: Sequence[tuple[NodePlan, int]]) -> str:
     lines = []
     for node, code in ended:
         words = ring.last_words(node)[-LOG_LINES:] or ["it said nothing"]
-        lines.append(f"{ring.called(node)} ended ({_how(code)}); the end of {shown(ring.log(node))}:")
+        lines.append(f"{ring.called(node)} ended ({how_it_ended(code)}); the end of {shown(ring.log(node))}:")
         lines += [f"    {line}" for line in words]
     return "\n".join(lines)
-
-
-def _how(code: int) -> str:
-    return f"exit code {code}" if code >= 0 else f"signal {-code}"
 
 
 def _status(ring: LocalRing) -> Mapping[str, Any]:

@@ -80,6 +80,10 @@ def end(pid_file: Path, number: int) -> bool:
     return True
 
 
+def how_it_ended(code: int) -> str:
+    return f"exit code {code}" if code >= 0 else f"signal {-code}"
+
+
 def last_lines(log: Path, count: int = 5, *, start: int = 0) -> list[str]:
     """Return the last lines of a log.
 

@@ -73,15 +73,3 @@ def folder_here() -> Path | None:
         if is_known and any(is_running(node.data) for node in residents(folder)):
             return folder
     return next((folder for folder in folders if layout.is_there(folder)), None)
-
-
-def called(name: str, number: int) -> str:
-    """Name a node in a message: by its folder, and by its number too if the folder's name suggests another.
-
-    Args:
-        name: its folder's name.
-        number: its number in the cluster; 0 if unknown.
-    """
-    return (
-        name if name in (f"node{number}", f"core{number}") or not number else f"node {number} (folder {name})"
-    )

@@ -27,7 +27,6 @@ from ourodb.cli.local.process import (
     start_detached,
     who_listens,
 )
-from ourodb.cli.local.residents import called
 from ourodb.config import expanded
 from ourodb.net.contact import read_contact
 
@@ -81,8 +80,15 @@ class LocalRing:
         return 0 if contact is None else contact.number
 
     def called(self, node: NodePlan, numbers: Mapping[str, int] | None = None) -> str:
-        """Name the node in a message; ``numbers``, by folder name, replace those in the contact files."""
-        return called(node.name, self.number(node) if numbers is None else numbers[node.name])
+        """Name a node in a message: by its folder, and by its number too if the folder's name suggests another.
+
+        Args:
+            numbers: by folder name; they replace those in the contact files.
+        """
+        number = self.number(node) if numbers is None else numbers[node.name]
+        if not number or node.name in (f"node{number}", f"core{number}"):
+            return node.name
+        return f"node {number} (folder {node.name})"
 
     @contextmanager
     def held(self) -> Iterator[None]:
