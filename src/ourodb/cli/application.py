@@ -11,6 +11,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import redirect_stderr
 from dataclasses import fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -238,7 +239,8 @@ def shell(
     """Run CQL: at a prompt, or from -e, -f or standard input."""
     from ourodb.cli.shell.addresses import clients_ports
     from ourodb.cli.shell.run import shell as run_shell
-    from ourodb.cli.shell.shell import SPREADSHEET, Asked
+    from ourodb.cli.shell.session import Session
+    from ourodb.cli.shell.shell import SPREADSHEET
 
     form = "json" if json else format
     if spreadsheet and form != "csv":
@@ -251,9 +253,8 @@ def shell(
         addresses = clients_ports(address, data)
     except AdminError as error:
         return refuse(f"ouro shell: {error}")
-    shape = SPREADSHEET if spreadsheet else form
-    asked = Asked(addresses, keyspace, execute or (), file or (), shape, encoding, timeout)
-    return run_shell(asked)
+    connect = partial(Session, addresses, keyspace, timeout)
+    return run_shell(connect, execute or (), file or (), SPREADSHEET if spreadsheet else form, encoding)
 
 
 application.command()(status)

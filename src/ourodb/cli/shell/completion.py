@@ -6,7 +6,7 @@ The shell loads the names when it starts, and after each statement that may have
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
@@ -35,16 +35,13 @@ _BEFORE_KEYSPACES: Final = frozenset("USE KEYSPACE".split())
 _WORD: Final = re.compile(r'"[^"]*"?$|[A-Za-z0-9_]*$')
 
 
-class Names:
-    """A cache of the schema's names.
-
-    Attributes:
-        tables: columns by keyspace and table.
-    """
+class CqlCompleter(Completer):
+    """Completes keywords and schema names at the prompt."""
 
     def __init__(self, session: Session) -> None:
-        self.tables: dict[str, dict[str, list[str]]] = {}
         self._session = session
+        self._tables: dict[str, dict[str, list[str]]] = {}
+        """Columns by keyspace and table."""
 
     def refresh(self) -> None:
         """Reload the names; if the request fails, keep the old ones."""
@@ -53,21 +50,12 @@ class Names:
             columns = self._ask("SELECT keyspace_name, table_name, column_name FROM system_schema.columns")
         except (ConnectionLost, RequestError):
             return
-        self.tables = {keyspace: {} for (keyspace,) in keyspaces}
+        self._tables = {keyspace: {} for (keyspace,) in keyspaces}
         for keyspace, table, column in columns:
-            self.tables.setdefault(keyspace, {}).setdefault(table, []).append(column)
+            self._tables.setdefault(keyspace, {}).setdefault(table, []).append(column)
 
     def _ask(self, query: str) -> list[list[str]]:
         return [[(cell or b"").decode() for cell in row] for row in self._session.rows(query)]
-
-
-class CqlCompleter(Completer):
-    """Completes keywords and schema names at the prompt."""
-
-    def __init__(self, names: Names, keyspace: Callable[[], str]) -> None:
-        """``keyspace`` returns the current keyspace."""
-        self._names = names
-        self._keyspace = keyspace
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
         """The words that go on from what is before the cursor."""
@@ -81,7 +69,7 @@ class CqlCompleter(Completer):
                 yield Completion(word.lower() if is_lower else word, -len(begun), display_meta=kind)
 
     def _candidates(self, words: list[str], text: str) -> Iterator[tuple[str, str]]:
-        tables = self._names.tables
+        tables = self._tables
         if not words:
             yield from ((word, "") for word in _BEGINNINGS)
             return
@@ -91,7 +79,9 @@ class CqlCompleter(Completer):
         last = words[-1].upper()
         if last in _BEFORE_TABLES or last in _BEFORE_KEYSPACES:
             if last in _BEFORE_TABLES:
-                yield from ((quote_identifier(table), "table") for table in tables.get(self._keyspace(), {}))
+                yield from (
+                    (quote_identifier(table), "table") for table in tables.get(self._session.keyspace, {})
+                )
             dot = "." if last in _BEFORE_TABLES else ""
             yield from ((quote_identifier(keyspace) + dot, "keyspace") for keyspace in tables)
             return

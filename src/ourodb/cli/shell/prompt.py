@@ -14,7 +14,7 @@ from pygments.lexers.sql import SqlLexer
 
 from ourodb.cli.folding import say
 from ourodb.cli.shell.commands import Exit
-from ourodb.cli.shell.completion import CqlCompleter, Names
+from ourodb.cli.shell.completion import CqlCompleter
 from ourodb.cli.shell.output import visible
 from ourodb.cli.shell.session import ConnectionLost
 from ourodb.cli.shell.shell import Shell
@@ -40,10 +40,10 @@ def history_file() -> Path:
 
 def converse(shell: Shell) -> None:
     """Ask for statements and run them until the user leaves."""
-    names = Names(shell.session)
+    completer = CqlCompleter(shell.session)
     prompt: PromptSession[str] = PromptSession(
         history=_history(),
-        completer=CqlCompleter(names, lambda: shell.session.keyspace),
+        completer=completer,
         complete_while_typing=False,
         lexer=PygmentsLexer(SqlLexer),
         multiline=Condition(lambda: not is_whole(get_app().current_buffer.text)),
@@ -53,7 +53,7 @@ def converse(shell: Shell) -> None:
     print("HELP lists what there is beside CQL; Tab completes names; EXIT leaves.")
     while True:
         if shell.is_schema_new:
-            names.refresh()
+            completer.refresh()
             shell.is_schema_new = False
         keyspace = shell.session.keyspace
         try:

@@ -4,30 +4,31 @@ from __future__ import annotations
 
 import codecs
 import sys
+from collections.abc import Callable, Sequence
 
 from ourodb.cli.folding import refuse
 from ourodb.cli.shell.addresses import with_way_in
 from ourodb.cli.shell.commands import CommandError, Exit
 from ourodb.cli.shell.session import ConnectionLost, Session
-from ourodb.cli.shell.shell import Asked, Shell
+from ourodb.cli.shell.shell import Shell
 from ourodb.errors import RequestError
 
 
-def shell(asked: Asked) -> int:
-    """Connect, and run what was given or ask for it; returns the exit code."""
-    given = [*asked.files] or ([] if asked.texts or sys.stdin.isatty() else ["-"])
-    is_interactive = not given and not asked.texts
+def shell(
+    connect: Callable[[], Session], texts: Sequence[str], files: Sequence[str], form: str, encoding: str
+) -> int:
+    """Connect, and run the texts and files ("-" is standard input) or ask for statements; returns the exit code."""
+    given = [*files] or ([] if texts or sys.stdin.isatty() else ["-"])
+    is_interactive = not given and not texts
     try:
-        codecs.lookup(asked.encoding or "utf-8")
-        running = Shell(
-            Session(asked.addresses, asked.keyspace, asked.timeout_s), asked, is_interactive=is_interactive
-        )
+        codecs.lookup(encoding or "utf-8")
+        running = Shell(connect(), form, encoding, is_interactive=is_interactive)
         if is_interactive:
             from ourodb.cli.shell.prompt import converse
 
             converse(running)
             return 0
-        for text in asked.texts:
+        for text in texts:
             running.run_text(text)
         for path in given:
             running.run_file(path)
@@ -35,7 +36,7 @@ def shell(asked: Asked) -> int:
         pass
     except LookupError:
         return refuse(
-            f"ouro shell: there is no encoding {asked.encoding}; name one as Python does: --encoding latin-1"
+            f"ouro shell: there is no encoding {encoding}; name one as Python does: --encoding latin-1"
         )
     except RequestError as error:
         return refuse(f"ouro shell: {error.message}")

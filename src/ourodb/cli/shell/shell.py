@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from io import BufferedIOBase
 from pathlib import Path
 from typing import Final, cast
@@ -27,24 +26,7 @@ from ourodb.cql.wire.columns import ColumnSpec
 from ourodb.errors import RequestError
 
 SPREADSHEET: Final = "spreadsheet"
-
-
-@dataclass(frozen=True, slots=True)
-class Asked:
-    """What the command line says.
-
-    Attributes:
-        texts, files: statements to run instead of asking for them; "-" is standard input.
-        form: "table", "json", "csv", or "spreadsheet" for CSV that has only texts.
-    """
-
-    addresses: Sequence[tuple[str, int]]
-    keyspace: str
-    texts: Sequence[str]
-    files: Sequence[str]
-    form: str
-    encoding: str
-    timeout_s: float
+_FOR_PROGRAMS: Final[dict[str, type[Output]]] = {"json": JsonLines, "csv": Csv, SPREADSHEET: CsvOfTexts}
 
 
 class Shell:
@@ -55,14 +37,19 @@ class Shell:
         has_failed: a statement was refused.
     """
 
-    def __init__(self, session: Session, asked: Asked, *, is_interactive: bool) -> None:
-        """``is_interactive``: the shell prompts a user for statements, and before each further screen of rows."""
+    def __init__(self, session: Session, form: str, encoding: str, *, is_interactive: bool) -> None:
+        """
+        Args:
+            form: "table", "json", "csv", or "spreadsheet" for CSV that has only texts.
+            is_interactive: the shell prompts a user for statements, and before each further screen of rows.
+        """
         self.session = session
         self.is_schema_new = True
         self.has_failed = False
         screen_rows = SCREEN_ROWS if is_interactive else 0
         self._controls = Controls(session, self.greeting, self.run_file, is_interactive, screen_rows)
-        self._asked = asked
+        self._form = form
+        self._encoding = encoding
         self._open_files: list[str] = []
 
     def greeting(self) -> str:
@@ -86,14 +73,14 @@ class Shell:
         """
         if path == "-":
             standard_input = cast(BufferedIOBase, sys.stdin.buffer)
-            self._run_parts(decoded(standard_input, self._asked.encoding, "standard input"), "stdin")
+            self._run_parts(decoded(standard_input, self._encoding, "standard input"), "stdin")
             return
         if path in self._open_files:
             raise CommandError(f"{path} runs itself")
         self._open_files.append(path)
         try:
             with Path(path).expanduser().open("rb") as file:
-                self._run_parts(decoded(file, self._asked.encoding, path), path)
+                self._run_parts(decoded(file, self._encoding, path), path)
         except BrokenPipeError:
             raise
         except OSError as error:
@@ -115,7 +102,7 @@ class Shell:
             if statement.is_own and not statement.text.upper().startswith("DESC"):
                 told = run_command(self._controls, statement.text)
                 if told:
-                    say(told, sys.stdout if self._asked.form == "table" else sys.stderr)
+                    say(told, sys.stdout if self._form == "table" else sys.stderr)
             else:
                 self._ask(statement.text)
         except RequestError as error:
@@ -141,7 +128,7 @@ class Shell:
                 self.is_schema_new = self.is_schema_new or page.message is not None
                 break
             columns = page.message.metadata.columns or ()
-            if columns and columns[-1].name == "create_statement" and self._asked.form == "table":
+            if columns and columns[-1].name == "create_statement" and self._form == "table":
                 if page.message.rows:
                     cql = harmless("\n\n".join([(row[-1] or b"").decode() for row in page.message.rows]))
                     print(folded_cql(cql, width(sys.stdout)) if sys.stdout.isatty() else cql)
@@ -171,17 +158,13 @@ class Shell:
         return True
 
     def _output(self, columns: Sequence[ColumnSpec]) -> Output:
-        if self._asked.form == "json":
-            return JsonLines(sys.stdout, columns)
-        if self._asked.form == "csv":
-            return Csv(sys.stdout, columns)
-        if self._asked.form == SPREADSHEET:
-            return CsvOfTexts(sys.stdout, columns)
+        if self._form in _FOR_PROGRAMS:
+            return _FOR_PROGRAMS[self._form](sys.stdout, columns)
         return Table(sys.stdout, columns, self._controls.is_expanded)
 
     def _show_trace(self, tracing_id: bytes) -> None:
         """Print what a statement did; beside results for programs, on standard error."""
-        file = sys.stdout if self._asked.form == "table" else sys.stderr
+        file = sys.stdout if self._form == "table" else sys.stderr
         answer = self.session.trace(tracing_id)
         table = Table(file, answer.metadata.columns or (), None)
         table.page(answer.rows)
