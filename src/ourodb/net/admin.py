@@ -15,14 +15,15 @@ import json
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ourodb import limits
 from ourodb.errors import OuroError, Overloaded, RequestError
+from ourodb.net import page
 from ourodb.net.browsers import canonical, refusal
 from ourodb.net.clients import bind
 from ourodb.net.gate import READY, Gate, Refusal
-from ourodb.net.page import add_page
 from ourodb.net.tls import Mixed, Tls
 
 if TYPE_CHECKING:
@@ -149,11 +150,12 @@ class AdminServer:
 
         application = web.Application(client_max_size=BODY_BYTES_MAX, middlewares=[keep_pages_out])
         for (method, path), action in self.routes.items():
-            application.router.add_route(method, path, _handler(action))
+            application.router.add_route(method, path, partial(_handle, action))
         for path, upload in self.uploads.items():
-            application.router.add_post(path, self._upload_handler(upload))
+            application.router.add_post(path, partial(self._take_upload, upload))
         application.router.add_get("/metrics", self._scrape)
-        add_page(application.router)
+        for path in page.FILES:
+            application.router.add_get(path, page.serve)
         self._runner = web.AppRunner(application, access_log=None, shutdown_timeout=STOP_SECONDS_MAX)
         await self._runner.setup()
         assert self._socket is not None
@@ -173,29 +175,26 @@ class AdminServer:
             return WITHOUT_TLS if tls.is_required else None
         return WITHOUT_CERTIFICATE if tls.asks_clients and not request.get_extra_info("peercert") else None
 
-    def _upload_handler(self, upload: Upload) -> Callable[[web.Request], Awaitable[web.Response]]:
-        async def handle(request: web.Request) -> web.Response:
-            from aiohttp import web
+    async def _take_upload(self, upload: Upload, request: web.Request) -> web.Response:
+        from aiohttp import web
 
-            length = request.content_length
-            if length is None or length > limits.RESTORE_UPLOAD_BYTES_MAX:
-                reason = f"the body must have a length, and at most {limits.RESTORE_UPLOAD_BYTES_MAX} bytes"
-                return web.json_response({"error": reason}, status=413)
-            if self._uploading == limits.RESTORE_UPLOADS_MAX:
-                return web.json_response({"error": "too much is being restored at a time"}, status=503)
-            self._uploading += 1
-            try:
-                return web.json_response(dict(await upload(await self._body(request, length))))
-            except (TimeoutError, asyncio.IncompleteReadError):
-                return web.json_response({"error": "the body didn't come"}, status=408)
-            except OuroError as error:
-                request["error"] = str(error)
-                again = isinstance(error, RequestError) and error.retryable
-                return web.json_response({"error": str(error)}, status=503 if again else 400)
-            finally:
-                self._uploading -= 1
-
-        return handle
+        length = request.content_length
+        if length is None or length > limits.RESTORE_UPLOAD_BYTES_MAX:
+            reason = f"the body must have a length, and at most {limits.RESTORE_UPLOAD_BYTES_MAX} bytes"
+            return web.json_response({"error": reason}, status=413)
+        if self._uploading == limits.RESTORE_UPLOADS_MAX:
+            return web.json_response({"error": "too much is being restored at a time"}, status=503)
+        self._uploading += 1
+        try:
+            return web.json_response(dict(await upload(await self._body(request, length))))
+        except (TimeoutError, asyncio.IncompleteReadError):
+            return web.json_response({"error": "the body didn't come"}, status=408)
+        except OuroError as error:
+            request["error"] = str(error)
+            again = isinstance(error, RequestError) and error.retryable
+            return web.json_response({"error": str(error)}, status=503 if again else 400)
+        finally:
+            self._uploading -= 1
 
     async def _body(self, request: web.Request, length: int) -> bytes:
         """The body of an upload.
@@ -227,29 +226,26 @@ class AdminServer:
         return web.Response(body=text, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
 
 
-def _handler(action: Action) -> Callable[[web.Request], Awaitable[web.Response]]:
-    async def handle(request: web.Request) -> web.Response:
-        from aiohttp import web
+async def _handle(action: Action, request: web.Request) -> web.Response:
+    from aiohttp import web
 
-        try:
-            async with asyncio.timeout(BODY_SECONDS_MAX):
-                read = await request.read()
-            body = json.loads(read) if read else {}
-        except TimeoutError:
-            return web.json_response({"error": "the body didn't come"}, status=408)
-        except (ValueError, RecursionError) as error:
-            return web.json_response({"error": f"the body isn't valid JSON: {error}"}, status=400)
-        if not isinstance(body, dict):
-            return web.json_response({"error": "the body must be a JSON object"}, status=400)
-        request["asked"] = body
-        try:
-            reply = action(body)
-            told = dict(await reply if isinstance(reply, Awaitable) else reply)
-            if STATEMENTS in told and not request.get("sees_statements", True):
-                told[STATEMENTS] = []
-            return web.json_response(told)
-        except OuroError as error:
-            request["error"] = str(error)
-            return web.json_response({"error": str(error)}, status=400)
-
-    return handle
+    try:
+        async with asyncio.timeout(BODY_SECONDS_MAX):
+            read = await request.read()
+        body = json.loads(read) if read else {}
+    except TimeoutError:
+        return web.json_response({"error": "the body didn't come"}, status=408)
+    except (ValueError, RecursionError) as error:
+        return web.json_response({"error": f"the body isn't valid JSON: {error}"}, status=400)
+    if not isinstance(body, dict):
+        return web.json_response({"error": "the body must be a JSON object"}, status=400)
+    request["asked"] = body
+    try:
+        reply = action(body)
+        told = dict(await reply if isinstance(reply, Awaitable) else reply)
+        if STATEMENTS in told and not request.get("sees_statements", True):
+            told[STATEMENTS] = []
+        return web.json_response(told)
+    except OuroError as error:
+        request["error"] = str(error)
+        return web.json_response({"error": str(error)}, status=400)

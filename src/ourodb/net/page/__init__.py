@@ -9,7 +9,6 @@ Source: W3C, "Content Security Policy Level 3".
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final
 
@@ -35,17 +34,10 @@ HEADERS: Final = {
 }
 
 
-def add_page(router: web.UrlDispatcher) -> None:
-    """Serve the page at ``/``."""
-    for path, (name, kind) in FILES.items():
-        router.add_get(path, _handler(name, kind))
+async def serve(request: web.Request) -> web.Response:
+    """Respond with the file at the request's path."""
+    from aiohttp import web
 
-
-def _handler(name: str, kind: str) -> Callable[[web.Request], Awaitable[web.Response]]:
-    async def handle(request: web.Request) -> web.Response:
-        from aiohttp import web
-
-        text = files(__name__).joinpath(name).read_text(encoding="utf-8")
-        return web.Response(text=text, content_type=kind, charset="utf-8", headers=HEADERS)
-
-    return handle
+    name, kind = FILES[request.path]
+    text = files(__name__).joinpath(name).read_text(encoding="utf-8")
+    return web.Response(text=text, content_type=kind, charset="utf-8", headers=HEADERS)
