@@ -22,7 +22,7 @@ from ourodb.schema.changes import (
     SchemaChangeEvent,
 )
 from ourodb.schema.keyspaces import existing_keyspace
-from ourodb.schema.model import Keyspace, Schema, Signature, UserAggregate, UserFunction
+from ourodb.schema.model import Keyspace, Schema, Signature, UserAggregate, UserFunction, recast
 
 
 def shown(keyspace: str, name: str, types: Iterable[str] | None) -> str:
@@ -32,15 +32,7 @@ def shown(keyspace: str, name: str, types: Iterable[str] | None) -> str:
 
 def create_function(schema: Schema, change: CreateFunction) -> Outcome:
     keyspace = existing_keyspace(schema, change.keyspace)
-    made = UserFunction(
-        change.function,
-        change.argument_names,
-        change.argument_types,
-        change.return_type,
-        change.called_on_null,
-        change.language,
-        change.body,
-    )
+    made = recast(change, UserFunction, name=change.function)
     known = keyspace.functions.get(made.signature)
     if made.signature in keyspace.aggregates:
         raise InvalidRequest(f"Function '{made.name}' cannot replace an aggregate")
@@ -63,14 +55,7 @@ def create_function(schema: Schema, change: CreateFunction) -> Outcome:
 
 def create_aggregate(schema: Schema, change: CreateAggregate) -> Outcome:
     keyspace = existing_keyspace(schema, change.keyspace)
-    made = UserAggregate(
-        change.aggregate,
-        change.argument_types,
-        change.state_function,
-        change.state_type,
-        change.final_function,
-        change.initial,
-    )
+    made = recast(change, UserAggregate, name=change.aggregate)
     known = keyspace.aggregates.get(made.signature)
     if made.signature in keyspace.functions:
         raise InvalidRequest(f"Aggregate '{made.name}' cannot replace a function")

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from functools import cached_property
 from types import MappingProxyType
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -42,6 +42,12 @@ T = TypeVar("T")
 def frozen_map(entries: Mapping[str, T]) -> Mapping[str, T]:
     """An unchangeable copy, in the same order."""
     return MappingProxyType(dict(entries))
+
+
+def recast(source: object, kind: type[T], /, **given: Any) -> T:
+    """Make a dataclass or struct of the given fields, and of those that ``source`` has under the same names."""
+    names: tuple[str, ...] = kind.__match_args__  # type: ignore[attr-defined]
+    return kind(**{name: getattr(source, name) for name in names if hasattr(source, name)} | given)
 
 
 class ColumnKind(IntEnum):

@@ -19,7 +19,6 @@ from types import MappingProxyType
 from uuid import uuid5
 
 from ourodb import limits
-from ourodb.cql.types.composite import UserType
 from ourodb.errors import AlreadyExists, ConfigurationException, InvalidRequest, StoreDamaged
 from ourodb.schema.changes import Outcome, RestoreKeyspace, SchemaChangeEvent
 from ourodb.schema.indexes import with_new_incarnations
@@ -27,7 +26,7 @@ from ourodb.schema.keyspaces import LOCAL, check_room_for_keyspace
 from ourodb.schema.model import Column, Keyspace, Schema, Table, frozen_map
 from ourodb.schema.names import check_keyspace_name, is_system_keyspace, qualified
 from ourodb.schema.snapshot import decode_schema, encode_schema
-from ourodb.schema.types import fields_in_keys
+from ourodb.schema.types import fields_in_keys, fields_of
 
 
 def definition_of(keyspace: Keyspace, name: str | None = None) -> bytes:
@@ -134,8 +133,8 @@ def check_same(present: Keyspace, restored: Keyspace) -> None:
         current = present.types.get(name)
         if current is None:
             continue  # Dropped since, with all that used it.
-        fields = _fields(user_type)
-        if _fields(current)[: len(fields)] != fields:
+        fields = fields_of(user_type)
+        if fields_of(current)[: len(fields)] != fields:
             raise InvalidRequest(
                 f"the user type {qualified(present.name, name)} isn't that of the snapshot: its fields have other"
                 " names or types, or it has fewer"
@@ -164,11 +163,6 @@ def check_same(present: Keyspace, restored: Keyspace) -> None:
                 raise InvalidRequest(
                     f"the keys of the table {shown} spell user types with other fields than those of the snapshot"
                 )
-
-
-def _fields(user_type: UserType) -> list[tuple[str, str]]:
-    types = [part.cql_name for part in user_type.components]
-    return list(zip(user_type.field_names, types, strict=True))
 
 
 def _check_columns(there: Table, table: Table, shown: str) -> None:

@@ -4,7 +4,7 @@ User keyspaces are written in full. System keyspaces belong to the version of Ou
 what users can change is kept: replication, ``durable_writes``, and the incarnations that TRUNCATE gave to their tables.
 
 Format: one byte of version, then msgpack. Types are texts, as in ``system_schema``. Fields may be added with defaults;
-anything else is a new version.
+anything else is a new version. A field that has the name of one in the model is copied from it, and back (``recast``).
 """
 
 from __future__ import annotations
@@ -36,10 +36,11 @@ from ourodb.schema.model import (
     UserFunction,
     View,
     frozen_map,
+    recast,
 )
 from ourodb.schema.names import is_system_keyspace
 from ourodb.schema.system import initial_schema
-from ourodb.schema.types import type_parser
+from ourodb.schema.types import fields_of, type_parser
 
 VERSION: Final = 1
 VERSION_WITH_LEADERS: Final = 2
@@ -223,59 +224,29 @@ def _with_changes(keyspace: Keyspace, changed: _System) -> Keyspace:
 
 
 def _keyspace(keyspace: Keyspace) -> _Keyspace:
-    types = [
-        _Type(
-            user_type.name,
-            [
-                (name, part.cql_name)
-                for name, part in zip(user_type.field_names, user_type.components, strict=True)
-            ],
-        )
-        for user_type in keyspace.types.values()
-    ]
-    return _Keyspace(
-        keyspace.name,
-        keyspace.replication.strategy,
-        dict(keyspace.replication.options),
-        keyspace.durable_writes,
-        types,
-        [_table(table) for table in keyspace.tables.values()],
-        keyspace.consistency,
-        keyspace.sharding,
-        keyspace.history_seconds,
-        list(keyspace.functions.values()),
-        list(keyspace.aggregates.values()),
-        keyspace.redefined_at,
-        keyspace.takes_wishes,
+    return recast(
+        keyspace,
+        _Keyspace,
+        strategy=keyspace.replication.strategy,
+        replication=dict(keyspace.replication.options),
+        types=[_Type(name, fields_of(user_type)) for name, user_type in keyspace.types.items()],
+        tables=[_table(table) for table in keyspace.tables.values()],
+        functions=list(keyspace.functions.values()),
+        aggregates=list(keyspace.aggregates.values()),
     )
 
 
 def _table(table: Table) -> _Table:
-    dropped = [
-        _Dropped(column.name, column.type.cql_name, column.kind, column.dropped_at, column.id)
-        for column in table.dropped.values()
-    ]
-    return _Table(
-        table.name,
-        table.id,
-        table.incarnation,
-        _columns(table),
-        _options(table.options),
-        dropped,
-        table.next_column_id,
-        table.is_counter,
-        dict(table.key_fields),
-        table.compact_storage,
-        table.is_ordered,
-        [
-            _Index(
-                index.name, index.incarnation, index.column, index.part, index.class_name, dict(index.options)
-            )
-            for index in table.indexes.values()
-        ],
-        [_view(view) for view in table.views.values()],
-        [column.name for column in table.dropped.values() if column.keeps_later],
-        table.truncated_at_us,
+    return recast(
+        table,
+        _Table,
+        columns=_columns(table),
+        options=_options(table.options),
+        dropped=[recast(column, _Dropped, type=column.type.cql_name) for column in table.dropped.values()],
+        key_fields=dict(table.key_fields),
+        indexes=[recast(index, _Index, options=dict(index.options)) for index in table.indexes.values()],
+        views=[_view(view) for view in table.views.values()],
+        keep_later=[column.name for column in table.dropped.values() if column.keeps_later],
     )
 
 
@@ -304,52 +275,34 @@ def _options(options: TableOptions) -> dict[str, Any]:
 def _built(written: _Keyspace) -> Keyspace:
     types = _built_types(written)
     parse = type_parser(types.get)
-    tables = {}
-    for table in written.tables:
-        dropped = {
-            column.name: DroppedColumn(
-                column.name,
-                parse(column.type),
-                column.kind,
-                column.dropped_at,
-                column.id,
-                column.name in table.keep_later,
-            )
-            for column in table.dropped
-        }
-        tables[table.name] = Table(
-            keyspace=written.name,
-            name=table.name,
-            id=table.id,
-            incarnation=table.incarnation,
-            columns=_built_columns(table.columns, parse),
-            options=_built_options(table.options),
-            dropped=frozen_map(dropped),
-            next_column_id=table.next_column_id,
-            is_counter=table.is_counter,
-            key_fields=frozen_map(table.key_fields),
-            compact_storage=table.compact_storage,
-            is_ordered=table.is_ordered,
-            indexes=frozen_map({index.name: _built_index(index) for index in table.indexes}),
-            views=frozen_map(
-                {view.name: _built_view(view, written.name, table.name, parse) for view in table.views}
-            ),
-            truncated_at_us=table.truncated_at_us,
-        )
-    replication = Replication(written.strategy, frozen_map(written.replication))
-    return Keyspace(
-        written.name,
-        replication,
-        written.durable_writes,
-        frozen_map(tables),
-        types,
-        consistency=written.consistency,
-        sharding=written.sharding,
-        history_seconds=written.history_seconds,
+    return recast(
+        written,
+        Keyspace,
+        replication=Replication(written.strategy, frozen_map(written.replication)),
+        tables=frozen_map({table.name: _built_table(table, written.name, parse) for table in written.tables}),
+        types=types,
         functions=MappingProxyType({function.signature: function for function in written.functions}),
         aggregates=MappingProxyType({aggregate.signature: aggregate for aggregate in written.aggregates}),
-        redefined_at=written.redefined_at,
-        takes_wishes=written.takes_wishes,
+    )
+
+
+def _built_table(written: _Table, keyspace: str, parse: Callable[[str], CqlType]) -> Table:
+    dropped = {
+        one.name: recast(one, DroppedColumn, type=parse(one.type), keeps_later=one.name in written.keep_later)
+        for one in written.dropped
+    }
+    indexes = {one.name: recast(one, Index, options=frozen_map(one.options)) for one in written.indexes}
+    views = {one.name: _built_view(one, keyspace, written.name, parse) for one in written.views}
+    return recast(
+        written,
+        Table,
+        keyspace=keyspace,
+        columns=_built_columns(written.columns, parse),
+        options=_built_options(written.options),
+        dropped=frozen_map(dropped),
+        key_fields=frozen_map(written.key_fields),
+        indexes=frozen_map(indexes),
+        views=frozen_map(views),
     )
 
 
@@ -361,27 +314,9 @@ def _built_columns(written: Iterable[_Column], parse: Callable[[str], CqlType]) 
 
 
 def _built_view(written: _View, keyspace: str, base: str, parse: Callable[[str], CqlType]) -> View:
-    table = Table(
-        keyspace=keyspace,
-        name=written.name,
-        id=written.id,
-        incarnation=written.incarnation,
-        columns=_built_columns(written.columns, parse),
-        options=_built_options(written.options),
-        view_of=base,
-    )
+    columns, options = _built_columns(written.columns, parse), _built_options(written.options)
+    table = recast(written, Table, keyspace=keyspace, columns=columns, options=options, view_of=base)
     return View(table, written.where, written.has_all)
-
-
-def _built_index(written: _Index) -> Index:
-    return Index(
-        written.name,
-        written.incarnation,
-        written.column,
-        written.part,
-        written.class_name,
-        frozen_map(written.options),
-    )
 
 
 def _built_types(written: _Keyspace) -> Mapping[str, UserType]:

@@ -40,6 +40,11 @@ def type_parser(find: Callable[[str], UserType | None]) -> Callable[[str], CqlTy
     return parse
 
 
+def fields_of(user_type: UserType) -> list[tuple[str, str]]:
+    """The name of each field, with its type as CQL."""
+    return list(zip(user_type.field_names, [part.cql_name for part in user_type.components], strict=True))
+
+
 def mapped(part: CqlType, change: Callable[[CqlType], CqlType]) -> CqlType:
     """A type with ``change`` applied to each type directly inside it; the type itself when that changes nothing."""
     frozen = not part.is_multicell

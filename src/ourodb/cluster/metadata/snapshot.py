@@ -1,7 +1,8 @@
 """Encodes a whole view: the snapshot that a node starts from, and that a node far behind is sent.
 
 Format: one byte of version, then msgpack, deflated; the schema is nested as ``schema.snapshot`` writes it. Fields may
-be added with defaults; anything else is a new version.
+be added with defaults; anything else is a new version. A field that has the name of one in the view is copied from it,
+and back (``recast``).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import StoreDamaged
 from ourodb.ports import NodeId
-from ourodb.schema.model import Replication
+from ourodb.schema.model import Replication, recast
 from ourodb.schema.snapshot import decode_schema, encode_schema
 
 VERSION: Final = 1
@@ -33,7 +34,7 @@ class _Move(msgspec.Struct, frozen=True):
     id: int
     kind: str
     tokens: list[tuple[NodeId, tuple[int, ...]]]
-    stage: int
+    stage: Stage
     since: int
     copied: tuple[NodeId, ...]
     keyspace: str = ""
@@ -54,7 +55,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     members: list[Member]
     voters: tuple[NodeId, ...]
     next_node: NodeId
-    removed: list[UUID]
+    removed: tuple[UUID, ...]
     recent: list[tuple[bytes, bytes]]
     recoveries: int
     move: _Move | None = None
@@ -77,28 +78,18 @@ _decoder = msgspec.msgpack.Decoder(_View)
 
 def encode_view(view: ClusterView) -> bytes:
     """Views that the same entries led to give equal bytes, on nodes of one version."""
-    written = _View(
-        view.epoch,
-        view.cluster_id,
-        view.cluster_name,
-        encode_schema(view.schema),
-        list(view.members.values()),
-        view.voters,
-        view.next_node,
-        list(view.removed),
-        list(view.recent.items()),
-        view.recoveries,
-        None if view.move is None else _written_move(view.move),
-        view.wishes,
-        view.moved,
+    move = view.move
+    written = recast(
+        view,
+        _View,
+        schema=encode_schema(view.schema),
+        members=list(view.members.values()),
+        recent=list(view.recent.items()),
+        move=None if move is None else recast(move, _Move, tokens=sorted(move.tokens.items())),
         suspects=sorted(view.suspects.items()),
-        is_healing_paused=view.is_healing_paused,
-        operations=view.operations,
         ranges=list(view.ranges.values()),
-        next_range=view.next_range,
         knows=view.feature_level,
         access=_written_access(view.access) if view.access else None,
-        put_off=view.put_off,
     )
     return bytes([VERSION]) + zlib.compress(_encoder.encode(written), 1)
 
@@ -113,34 +104,6 @@ def _read_access(access: _Access | None) -> Access:
     return Access(
         MappingProxyType({role.name: role for role in access.roles}),
         MappingProxyType({(role, resource): said for role, resource, said in access.grants}),
-    )
-
-
-def _written_move(move: Move) -> _Move:
-    return _Move(
-        move.id,
-        move.kind,
-        sorted(move.tokens.items()),
-        int(move.stage),
-        move.since,
-        move.copied,
-        move.keyspace,
-        move.replication,
-        move.skipped,
-    )
-
-
-def _read_move(move: _Move) -> Move:
-    return Move(
-        move.id,
-        move.kind,
-        MappingProxyType(dict(move.tokens)),
-        Stage(move.stage),
-        move.since,
-        move.copied,
-        move.keyspace,
-        move.replication,
-        move.skipped,
     )
 
 
@@ -167,29 +130,20 @@ def decode_view(encoded: bytes) -> ClusterView:
             f"The snapshot of the metadata log can't be read: {error}. Restore a snapshot of this node's data."
         ) from error
     members = by_id({member.id: member for member in read.members})
-    move = None if read.move is None else _read_move(read.move)
-    return ClusterView(
-        epoch=read.epoch,
-        cluster_id=read.cluster_id,
-        cluster_name=read.cluster_name,
+    move = None
+    if read.move is not None:
+        move = recast(read.move, Move, tokens=MappingProxyType(dict(read.move.tokens)))
+    return recast(
+        read,
+        ClusterView,
         schema=decode_schema(read.schema),
         members=members,
-        voters=read.voters,
-        next_node=read.next_node,
-        removed=tuple(read.removed),
         recent=MappingProxyType(dict(read.recent)),
-        recoveries=read.recoveries,
         ring=Ring(tuple(members.values())),
         move=move,
-        wishes=read.wishes,
-        moved=read.moved,
         next_ring=None if move is None else ring_after(members, move),
         suspects=MappingProxyType(dict(read.suspects)),
-        is_healing_paused=read.is_healing_paused,
-        operations=read.operations,
         ranges=MappingProxyType({one.id: one for one in read.ranges}),
-        next_range=read.next_range,
         feature_level=read.knows,
         access=_read_access(read.access),
-        put_off=read.put_off,
     )

@@ -42,7 +42,7 @@ from ourodb.ring import bulk
 from ourodb.ring.paxos.acceptor import Acceptor
 from ourodb.ring.streaming.emptying import MARK, Emptying
 from ourodb.ring.streaming.source import Question, StreamRows, StreamStates, decode_states, encode, following
-from ourodb.schema.model import Table
+from ourodb.schema.model import Table, recast
 from ourodb.schema.names import is_system_keyspace
 from ourodb.storage.chunk import decode_chunk
 from ourodb.storage.families import METADATA
@@ -148,17 +148,7 @@ class _Task:
         return MARK + _NOTE_KEY.pack(move, self.table.incarnation) + self.moved.start
 
     def note(self) -> bytes:
-        return encode(
-            _Note(
-                self.is_over,
-                self.sources,
-                self.number,
-                self.are_states_here,
-                self.start,
-                self.rows_copied,
-                self.bytes_copied,
-            )
-        )
+        return encode(recast(self, _Note))
 
     def resume(self, note: bytes) -> None:
         """Resume from stored progress; a partly copied partition is copied again."""
