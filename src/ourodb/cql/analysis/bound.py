@@ -168,15 +168,15 @@ class Context:
         return tuple(found[column.name] for column in table.partition_key)
 
 
+@dataclass(slots=True, eq=False)
 class Constant:
     """A term whose bytes are known; None is null."""
 
-    __slots__ = ("evaluate", "type", "value")
+    type: CqlType
+    value: bytes | None
 
-    def __init__(self, type: CqlType, value: bytes | None) -> None:
-        self.type = type
-        self.value = value
-        self.evaluate: Evaluate = lambda values, environment: value
+    def evaluate(self, values: Sequence[Value], environment: Environment) -> Value:
+        return self.value
 
 
 class Marker:
@@ -186,9 +186,10 @@ class Marker:
         index: into the list of values.
         validator: to call with bytes that were bound, or None when any are fine.
         ordered: ``type.in_type_order`` where what is bound may have to be put in order, else None.
+        valid_length: a length at which all bytes are valid, or -1.
     """
 
-    __slots__ = ("evaluate", "index", "ordered", "type", "validator")
+    __slots__ = ("index", "ordered", "type", "valid_length", "validator")
 
     def __init__(self, type: CqlType, index: int, *, as_sent: bool = False) -> None:
         """
@@ -200,31 +201,15 @@ class Marker:
         self.validator: Validator | None = type.validator
         orders = type.needs_ordering and not as_sent
         self.ordered: Callable[[bytes], bytes] | None = type.in_type_order if orders else None
-        valid_length = type.fixed_length if type.valid_by_length else None
-        self.evaluate: Evaluate = _marker_evaluator(index, self.validator, self.ordered, valid_length)
+        self.valid_length = (type.fixed_length or -1) if type.valid_by_length else -1
 
-
-def _marker_evaluator(
-    index: int,
-    validator: Validator | None,
-    ordered: Callable[[bytes], bytes] | None,
-    valid_length: int | None,
-) -> Evaluate:
-    def unchecked(values: Sequence[Value], environment: Environment) -> Value:
-        return values[index]
-
-    if validator is None and ordered is None:
-        return unchecked
-
-    def checked(values: Sequence[Value], environment: Environment) -> Value:
-        value = values[index]
+    def evaluate(self, values: Sequence[Value], environment: Environment) -> Value:
+        value = values[self.index]
         if value is None or isinstance(value, UnsetType):
             return value
-        if validator is not None and len(value) != valid_length:
-            validator(value)
-        return value if ordered is None else ordered(value)
-
-    return checked
+        if self.validator is not None and len(value) != self.valid_length:
+            self.validator(value)
+        return value if self.ordered is None else self.ordered(value)
 
 
 @dataclass(slots=True, eq=False)

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.bound import BoundTerm, Marker
 from ourodb.cql.analysis.modifications import ModificationKind
 from ourodb.cql.plan.indexed_values import TOO_LONG
-from ourodb.cql.plan.modification import ModificationPlan, clustering_values, partition_values
+from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.select import PointPlan, SelectPlan
 from ourodb.cql.wire.primitives import Value
@@ -83,7 +84,7 @@ class BriefPlan:
             assert key is not None
             assert key.clustering is not None
             terms = [*key.partition, *key.clustering]
-            self.updates.append((number(update.keys, terms, _finder(update)), _maker(update)))
+            self.updates.append((number(update.keys, terms, partial(_row_of, update)), _maker(update)))
 
     def rows(self, values: Sequence[Value], options: ExecuteOptions) -> list[NamedRow]:
         """The row of each key.
@@ -98,15 +99,11 @@ class BriefPlan:
         return [NamedRow(finder[0], found[at]) for at, finder in enumerate(self._finders)]
 
 
-def _finder(update: ModificationPlan) -> _Find:
-    table, keys, key = update.table, update.keys, update.modification.key
-    assert key is not None
-
-    def find(values: Sequence[Value], options: ExecuteOptions) -> tuple[bytes, bytes]:
-        clustering = clustering_values(table, key, values, options) or ()
-        return keys.position(partition_values(table, key, values, options)), keys.clustering(clustering)
-
-    return find
+def _row_of(
+    update: ModificationPlan, values: Sequence[Value], options: ExecuteOptions
+) -> tuple[bytes, bytes]:
+    clustering = update.row(values, options) or ()
+    return update.position(values, options), update.keys.clustering(clustering)
 
 
 def _maker(update: ModificationPlan) -> Make | None:

@@ -17,9 +17,9 @@ from typing import TypeAlias
 
 from ourodb import limits
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context
-from ourodb.cql.analysis.modifications import Modification, ModificationKind, RowKey
+from ourodb.cql.analysis.modifications import Modification, ModificationKind
 from ourodb.cql.analysis.operations import CellIds, UpdateParameters
-from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key, checked
+from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key, key_values
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_condition, recipe_of_write
@@ -251,15 +251,21 @@ class ModificationPlan:
 
     def positions(self, values: Sequence[Value], options: ExecuteOptions) -> list[bytes]:
         """Return the positions of the partitions that it writes."""
-        key = self.modification.key
-        if key is not None:
-            found = [self.keys.position(partition_values(self.table, key, values, options))]
+        restrictions = self.modification.restrictions
+        if restrictions is None:
+            found = [self.position(values, options)]
         else:
-            assert self.modification.restrictions is not None
-            named = self.modification.restrictions.partition_keys(values, options)
-            found = [self.keys.position(partition) for partition in named]
+            found = restrictions.positions(values, options)
         only = options.partitions
         return found if only is None else [each for each in found if (self.table.keyspace, each) in only]
+
+    def position(self, values: Sequence[Value], options: ExecuteOptions) -> bytes:
+        """The position of the one partition that it is about. Only for plans with ``modification.key``."""
+        key = self.modification.key
+        assert key is not None
+        found = key_values(self.table.partition_key, key.partition, values, options)
+        check_partition_key(found)
+        return self.keys.position(found)
 
     def row(self, values: Sequence[Value], options: ExecuteOptions) -> tuple[bytes, ...] | None:
         """The clustering values of the one row that it is about; None for the static row.
@@ -268,7 +274,11 @@ class ModificationPlan:
         """
         key = self.modification.key
         assert key is not None
-        return clustering_values(self.table, key, values, options)
+        if key.clustering is None:
+            return None
+        found = key_values(self.table.clustering, key.clustering, values, options)
+        check_key_length(sum([len(value) for value in found]))
+        return found
 
     def rows(
         self, values: Sequence[Value], options: ExecuteOptions
@@ -427,32 +437,3 @@ def _ttl_value(value: bytes) -> int:
     if ttl > limits.TTL_SECONDS_MAX:
         raise InvalidRequest(f"ttl is too large. requested ({ttl}) maximum ({limits.TTL_SECONDS_MAX})")
     return ttl
-
-
-def partition_values(
-    table: Table, key: RowKey, values: Sequence[Value], options: ExecuteOptions
-) -> tuple[bytes, ...]:
-    """The values of the partition key, checked."""
-    found = _key_values(table.partition_key, key.partition, values, options)
-    check_partition_key(found)
-    return found
-
-
-def clustering_values(
-    table: Table, key: RowKey, values: Sequence[Value], options: ExecuteOptions
-) -> tuple[bytes, ...] | None:
-    """The clustering values, checked; None when the statement is about the static row."""
-    if key.clustering is None:
-        return None
-    # Short rows of compact tables lack the last ones.
-    columns = table.clustering[: len(key.clustering)]
-    found = _key_values(columns, key.clustering, values, options)
-    check_key_length(sum([len(value) for value in found]))
-    return found
-
-
-def _key_values(
-    columns: Sequence[Column], terms: Sequence[BoundTerm], values: Sequence[Value], options: ExecuteOptions
-) -> tuple[bytes, ...]:
-    pairs = zip(columns, terms, strict=True)
-    return tuple([checked(term.evaluate(values, options), column) for column, term in pairs])

@@ -142,5 +142,4 @@ def _source(term: BoundTerm) -> Source:
     if isinstance(term, Constant):
         return -1, term.value, -1, False, None
     assert isinstance(term, Marker)
-    valid_length = term.type.fixed_length if term.type.valid_by_length else None
-    return term.index, None, valid_length or -1, term.type.cql_name in ("text", "ascii"), term.validator
+    return term.index, None, term.valid_length, term.type.cql_name in ("text", "ascii"), term.validator

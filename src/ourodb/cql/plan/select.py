@@ -18,7 +18,8 @@ from typing import TypeAlias
 
 from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context
 from ourodb.cql.analysis.restrictions.filters import RowTest
-from ourodb.cql.analysis.restrictions.keys import PositionRange, checked
+from ourodb.cql.analysis.restrictions.keys import PositionRange, key_values
+from ourodb.cql.analysis.restrictions.statement import Restrictions
 from ourodb.cql.analysis.select import CheckedSelect, NearestTo
 from ourodb.cql.analysis.selection.selectable import NewGroup, RowFunction
 from ourodb.cql.plan.copying import RowCopier
@@ -54,9 +55,6 @@ NEAREST_MAX = 1000
 """Rows of a query for the nearest vectors."""
 
 _DOUBLE = struct.Struct(">d")
-
-RowKey: TypeAlias = Callable[[Sequence[Value], ExecuteOptions], tuple[bytes, bytes]]
-
 
 SortKey: TypeAlias = Callable[[LiveRow], bytes]
 """The key by which a row is sorted."""
@@ -142,15 +140,24 @@ class PointPlan:
     """The read of one row by its whole key.
 
     Attributes:
-        key: (values, options) -> (position, clustering key).
         encode: the result row.
     """
 
-    __slots__ = ("encode", "key")
+    __slots__ = ("_clustering", "_restrictions", "encode")
 
-    def __init__(self, key: RowKey, encode: EncodeRow) -> None:
-        self.key = key
+    def __init__(
+        self, restrictions: Restrictions, clustering: Sequence[BoundTerm], encode: EncodeRow
+    ) -> None:
+        self._restrictions = restrictions
+        self._clustering = clustering
         self.encode = encode
+
+    def key(self, values: Sequence[Value], options: ExecuteOptions) -> tuple[bytes, bytes]:
+        """Return the row's position and clustering key."""
+        restrictions = self._restrictions
+        assert restrictions.position is not None
+        found = key_values(restrictions.table.clustering, self._clustering, values, options)
+        return restrictions.position(values, options), restrictions.keys.clustering(found) if found else b""
 
 
 class SelectPlan:
@@ -413,11 +420,7 @@ class SelectPlan:
         ):
             return None
         terms = restrictions.clustering_terms
-        if terms is None:
-            return None
-        position = restrictions.position
-        assert position is not None
-        return PointPlan(_row_key(position, terms, self.keys, self.table), self.encode)
+        return None if terms is None else PointPlan(restrictions, terms, self.encode)
 
 
 def _or_all(slices: Sequence[Slice] | None) -> Sequence[Slice]:
@@ -437,28 +440,6 @@ def _key_types(table: Table) -> str:
     partition = ", ".join(column.type.cql_name for column in table.partition_key)
     clustering = [f"{column.type.cql_name}{' DESC' * column.descending}" for column in table.clustering]
     return f"({partition}), {', '.join(clustering)}"
-
-
-def _row_key(
-    position: Callable[[Sequence[Value], ExecuteOptions], bytes],
-    terms: Sequence[BoundTerm],
-    keys: TableKeys,
-    table: Table,
-) -> RowKey:
-    columns = table.clustering
-    clustering = keys.clustering
-    if not terms:
-        return lambda values, options: (position(values, options), b"")
-    evaluators = [term.evaluate for term in terms]
-
-    def of_terms(values: Sequence[Value], options: ExecuteOptions) -> tuple[bytes, bytes]:
-        found = [
-            checked(evaluate(values, options), column)
-            for evaluate, column in zip(evaluators, columns, strict=True)
-        ]
-        return position(values, options), clustering(found)
-
-    return of_terms
 
 
 def _is_harmless_limit(limit: BoundTerm | None) -> bool:

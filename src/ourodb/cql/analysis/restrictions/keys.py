@@ -14,7 +14,7 @@ from itertools import product
 from typing import TypeAlias
 
 from ourodb import limits
-from ourodb.cql.analysis.bound import Constant, Marker
+from ourodb.cql.analysis.bound import NO_ENVIRONMENT, NO_VALUES, BoundTerm, Constant, Marker
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.filters import RowFilter, RowTest
 from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Restriction, ValueTuple
@@ -39,6 +39,13 @@ def checked(value: Value, column: Column) -> bytes:
     if isinstance(value, UnsetType):
         raise InvalidRequest(f"Invalid unset value for column {column.name}")
     return value
+
+
+def key_values(
+    columns: Sequence[Column], terms: Sequence[BoundTerm], values: Sequence[Value], environment: Environment
+) -> tuple[bytes, ...]:
+    """The value of each key column's term. Short rows of compact tables have fewer terms than columns."""
+    return tuple([checked(term.evaluate(values, environment), columns[at]) for at, term in enumerate(terms)])
 
 
 def _checked_tuple(values: ValueTuple, columns: Sequence[Column]) -> tuple[bytes, ...]:
@@ -96,7 +103,7 @@ def position_closure(
 ) -> Callable[[Sequence[Value], Environment], bytes]:
     """(values, environment) -> position, for a partition key that is wholly restricted by ``=``; made for hot paths."""
     position = keys.position
-    terms = [restriction.term for restriction in restrictions]
+    terms = [restriction.term for restriction in restrictions if restriction.term is not None]
     if len(terms) == 1 and isinstance(terms[0], Marker) and terms[0].ordered is None:
         marker, column = terms[0], columns[0]
         index, validator = marker.index, marker.validator
@@ -111,22 +118,15 @@ def position_closure(
             return position((value,))
 
         return of_one_marker
-    if all(isinstance(term, Constant) for term in terms):
-        constants = [checked(term.value, column) for term, column in zip(terms, columns, strict=True)
-                     if isinstance(term, Constant)]  # fmt: skip
-        check_partition_key(constants)
-        fixed = position(constants)
-        return lambda values, environment: fixed
-    evaluators = [term.evaluate for term in terms if term is not None]
 
     def of_terms(values: Sequence[Value], environment: Environment) -> bytes:
-        components = [
-            checked(evaluate(values, environment), column)
-            for evaluate, column in zip(evaluators, columns, strict=True)
-        ]
+        components = key_values(columns, terms, values, environment)
         check_partition_key(components)
         return position(components)
 
+    if all(isinstance(term, Constant) for term in terms):
+        fixed = of_terms(NO_VALUES, NO_ENVIRONMENT)
+        return lambda values, environment: fixed
     return of_terms
 
 
@@ -250,8 +250,6 @@ def slices(
     Args:
         restrictions: in order of columns, each beginning where the one before ends; only the last may be a SLICE.
     """
-    if not restrictions:
-        return [keys.slice()]
     last = restrictions[-1]
     if last.kind is not Kind.SLICE:
         return union([keys.slice(equal) for equal in combinations(restrictions, values, environment)])

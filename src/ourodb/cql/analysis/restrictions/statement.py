@@ -254,10 +254,6 @@ class Restrictions:
             found = [] if wanted is None else [each for each in found if _within(each, wanted)]
         return found
 
-    def partition_keys(self, values: Sequence[Value], environment: Environment) -> list[tuple[bytes, ...]]:
-        """As ``positions``, as the values of the partition key columns."""
-        return [self.keys.partition_values(position) for position in self.positions(values, environment)]
-
     def position_range(self, values: Sequence[Value], environment: Environment) -> PositionRange | None:
         """The range to scan where ``is_range``; None when it is empty."""
         if self._leading:
