@@ -16,7 +16,7 @@ from ourodb import limits
 from ourodb.cql.analysis.bound import ColumnSpec, column_spec
 from ourodb.cql.analysis.modifications import Modification, ModificationKind
 from ourodb.cql.analysis.operations import BallotCellIds, CellIds, ListCellIds
-from ourodb.cql.analysis.row_values import elements_joiner
+from ourodb.cql.analysis.row_values import stored_value
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.modification import Changes, ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
@@ -449,13 +449,7 @@ def _value(
         clustering = () if row is None else row.clustering
         return clustering[column.position] if column.position < len(clustering) else None
     source = partition.static if column.kind is ColumnKind.STATIC else row
-    if source is None or column.id not in seen:
-        return None
-    if column.type.is_multicell:
-        elements = source.elements.get(column.id)
-        return elements_joiner(column.type)(elements) if elements else None
-    cell = source.cells.get(column.id)
-    return cell[0] if cell is not None else None
+    return None if source is None or column.id not in seen else stored_value(column)(source)
 
 
 def _encoded(result: CasResult, version: int) -> bytes:

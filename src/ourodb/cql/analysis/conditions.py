@@ -18,11 +18,12 @@ from typing import TypeAlias
 from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, column_spec
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.operations import column_of
-from ourodb.cql.analysis.row_values import elements_joiner
+from ourodb.cql.analysis.row_values import entries_of, entry_at, key_type, stored_value
 from ourodb.cql.analysis.terms import prepare
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import Operator
 from ourodb.cql.types import INT, CqlType, ListType, MapType, SetType, UserType
+from ourodb.cql.types.collection import CollectionType
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, ColumnKind, Table
@@ -92,8 +93,11 @@ def _target(
     target: ast.ColumnOrPart, column: Column, spec: ColumnSpec, context: Context
 ) -> tuple[ReadColumn, ColumnSpec]:
     """Return a reader for a condition's left side, and the spec that its right side must fit."""
-    whole = _whole_reader(column)
-    kind = column.type
+    stored, kind = stored_value(column), column.type
+
+    def whole(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bytes | None:
+        return None if row is None else stored(row)
+
     if isinstance(target, ast.ColumnRef):
         return whole, spec._replace(type=kind.frozen())
     if isinstance(target, ast.FieldRef):
@@ -144,25 +148,12 @@ def element_of(
             elements = kind.split(value) if value is not None else []
             return elements[index] if 0 <= index < len(elements) else None
 
-    elif isinstance(kind, MapType):
-        key_of = prepare(key, spec.of("key", kind.key), context).evaluate
-        compare = kind.key.compare
+    elif isinstance(kind, MapType | SetType):
+        role, what = ("key", "map") if isinstance(kind, MapType) else ("value", "set")
+        key_of = prepare(key, spec.of(role, key_type(kind)), context).evaluate
 
         def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
-            wanted = _accessed_key(key_of(values, environment), "map")
-            for one, element in kind.split(value) if value is not None else ():
-                if compare(one, wanted) == 0:
-                    return element
-            return None
-
-    elif isinstance(kind, SetType):
-        member_of = prepare(key, spec.of("value", kind.element), context).evaluate
-        compare = kind.element.compare
-
-        def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
-            wanted = _accessed_key(member_of(values, environment), "set")
-            elements = kind.split(value) if value is not None else []
-            return next((element for element in elements if compare(element, wanted) == 0), None)
+            return entry_at(kind, value, _accessed_key(key_of(values, environment), what))
 
     else:
         raise InvalidRequest(f"Element selection not supported for column {spec.name} of type {kind}")
@@ -174,26 +165,6 @@ def _accessed_key(key: Value, what: str) -> bytes:
     if key is None or isinstance(key, UnsetType):
         raise InvalidRequest(f"Invalid {'null' if key is None else 'unset'} value for {what} element access")
     return key
-
-
-def _whole_reader(column: Column) -> ReadColumn:
-    if column.type.is_multicell:
-        join = elements_joiner(column.type)
-        id = column.id
-
-        def read_elements(
-            row: LiveRow | None, values: Sequence[Value], environment: Environment
-        ) -> bytes | None:
-            elements = row.elements.get(id) if row is not None else None
-            return join(elements) if elements else None
-
-        return read_elements
-
-    def read_cell(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bytes | None:
-        cell = row.cells.get(column.id) if row is not None else None
-        return cell[0] if cell is not None else None
-
-    return read_cell
 
 
 def _satisfies(op: Operator, kind: CqlType, present: bytes | None, wanted: Value) -> bool:
@@ -273,29 +244,18 @@ def _contains(condition: ast.Relation, read: ReadColumn, spec: ColumnSpec, conte
     keys = condition.op is Operator.CONTAINS_KEY
     if keys and not isinstance(kind, MapType):
         raise InvalidRequest(f"Cannot use CONTAINS KEY on non-map column {spec.name}")
-    if isinstance(kind, MapType):
-        part = kind.key if keys else kind.element
-    elif isinstance(kind, ListType | SetType):
-        part = kind.element
-    else:
+    if not isinstance(kind, CollectionType):
         raise InvalidRequest(f"Cannot use CONTAINS on non-collection column {spec.name}")
-    name = "key" if keys else "value"
+    name, part, side = ("key", key_type(kind), 0) if keys else ("value", kind.element, 1)
     evaluate = prepare(condition.value, spec.of(name, part), context).evaluate
 
     def holds(row: LiveRow | None, values: Sequence[Value], environment: Environment) -> bool:
         wanted = evaluate(values, environment)
         if wanted is None:
             raise InvalidRequest(f'Invalid comparison with null for operator "{condition.op}"')
-        if wanted is UNSET:
+        if isinstance(wanted, UnsetType):
             raise InvalidRequest("Invalid 'unset' value in condition")
-        present = read(row, values, environment)
-        if present is None:
-            return False
-        elements = (
-            [entry[0 if keys else 1] for entry in kind.split(present)]
-            if isinstance(kind, MapType)
-            else kind.split(present)
-        )
-        return any(part.compare(element, wanted) == 0 for element in elements)  # type: ignore[arg-type]
+        entries = entries_of(kind, read(row, values, environment))
+        return any(part.compare(entry[side], wanted) == 0 for entry in entries)
 
     return holds

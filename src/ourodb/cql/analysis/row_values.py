@@ -6,18 +6,19 @@ Collections and user types that aren't frozen lie in the store element by elemen
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 from ourodb.cql.types.base import CqlType
-from ourodb.cql.types.collection import ListType, MapType, SetType
+from ourodb.cql.types.collection import CollectionType, ListType, MapType, SetType
 from ourodb.cql.types.composite import UserType
 from ourodb.schema.model import Column, ColumnKind
-from ourodb.storage.row import LiveElement, LiveRow
+from ourodb.storage.row import LiveCell, LiveElement, LiveRow
 
+T = TypeVar("T")
 RowValue: TypeAlias = Callable[[LiveRow], bytes | None]
 
 
-def elements_joiner(type: CqlType) -> Callable[[list[LiveElement]], bytes]:
+def _elements_joiner(type: CqlType) -> Callable[[list[LiveElement]], bytes]:
     """The value that live elements (not none of them) make together."""
     if isinstance(type, ListType):
         return lambda elements: type.join([element[1] for element in elements])
@@ -37,55 +38,74 @@ def elements_joiner(type: CqlType) -> Callable[[list[LiveElement]], bytes]:
     return fields
 
 
+def _in_its_row(column: Column, get: Callable[[LiveRow], T | None]) -> Callable[[LiveRow], T | None]:
+    """Let ``get`` look into the partition's static row, if the column is static."""
+    if column.kind is not ColumnKind.STATIC:
+        return get
+    return lambda row: None if row.partition.static is None else get(row.partition.static)
+
+
 def elements_of(column: Column) -> Callable[[LiveRow], list[LiveElement] | None]:
     """The live elements of a multicell column, None when there are none."""
-    column_id = column.id
-    if column.kind is ColumnKind.STATIC:
+    return _in_its_row(column, lambda row: row.elements.get(column.id))
 
-        def of_static(row: LiveRow) -> list[LiveElement] | None:
-            static = row.partition.static
-            return None if static is None else static.elements.get(column_id)
 
-        return of_static
-    return lambda row: row.elements.get(column_id)
+def cell_of(column: Column) -> Callable[[LiveRow], LiveCell | None]:
+    """The live cell of a simple column, None when there is none."""
+    return _in_its_row(column, lambda row: row.cells.get(column.id))
 
 
 def row_value(column: Column) -> RowValue:
     """The column's value in a row."""
-    column_id = column.id
     index = column.position
     if column.kind is ColumnKind.PARTITION_KEY:
         return lambda row: row.partition.values[index]
-    if column.kind is ColumnKind.CLUSTERING:
+    if column.kind is not ColumnKind.CLUSTERING:
+        return _in_its_row(column, stored_value(column))
 
-        def clustering(row: LiveRow) -> bytes | None:
-            # The row that stands for a partition of nothing but statics has none, and compact tables have short rows.
-            values = row.clustering
-            return values[index] if index < len(values) else None
+    def clustering(row: LiveRow) -> bytes | None:
+        # The row that stands for a partition of nothing but statics has none, and compact tables have short rows.
+        values = row.clustering
+        return values[index] if index < len(values) else None
 
-        return clustering
+    return clustering
+
+
+def stored_value(column: Column) -> RowValue:
+    """The value of a regular column in a row, or of a static column in the static row."""
+    column_id = column.id
     if column.type.is_multicell:
-        elements = elements_of(column)
-        join = elements_joiner(column.type)
+        join = _elements_joiner(column.type)
 
         def multicell(row: LiveRow) -> bytes | None:
-            found = elements(row)
+            found = row.elements.get(column_id)
             return join(found) if found else None
 
         return multicell
-    if column.kind is ColumnKind.STATIC:
 
-        def static(row: LiveRow) -> bytes | None:
-            static_row = row.partition.static
-            if static_row is None:
-                return None
-            cell = static_row.cells.get(column_id)
-            return None if cell is None else cell[0]
-
-        return static
-
-    def regular(row: LiveRow) -> bytes | None:
+    def simple(row: LiveRow) -> bytes | None:
         cell = row.cells.get(column_id)
         return None if cell is None else cell[0]
 
-    return regular
+    return simple
+
+
+def key_type(type: CollectionType) -> CqlType:
+    """What ``c[...]`` of a set or map takes."""
+    return type.key if isinstance(type, MapType) else type.element
+
+
+def entries_of(type: CollectionType, value: bytes | None) -> list[tuple[bytes, bytes]]:
+    """(key, value) of each entry of a map, (element, element) of a list or set; null has none."""
+    if not value:
+        return []
+    if isinstance(type, MapType):
+        return type.split(value)
+    assert isinstance(type, ListType | SetType)
+    return [(element, element) for element in type.split(value)]
+
+
+def entry_at(type: CollectionType, value: bytes | None, key: bytes) -> bytes | None:
+    """``value[key]`` of a map; of a set that is the element itself, if it is there."""
+    compare = key_type(type).compare
+    return next((entry for path, entry in entries_of(type, value) if compare(path, key) == 0), None)

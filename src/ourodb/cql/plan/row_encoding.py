@@ -100,9 +100,6 @@ def compile_columns(columns: Sequence[Column]) -> EncodeRow:
             blocks.append(compile_values([row_value(column) for column in run]))
     if len(blocks) == 1:
         return blocks[0]
-    if len(blocks) == 2:
-        first, second = blocks
-        return lambda row: first(row) + second(row)
     return lambda row: b"".join([block(row) for block in blocks])
 
 
@@ -112,21 +109,12 @@ def _is_simple_regular(column: Column) -> bool:
 
 def _regular_block(columns: Sequence[Column]) -> EncodeRow:
     """Simple regular columns, copied from the row's record if it has one."""
-    wanted = [column.id for column in columns]
-    copy = RowCopier([(ColumnKind.REGULAR, column_id) for column_id in wanted]).copy
+    copy = RowCopier([(ColumnKind.REGULAR, column.id) for column in columns]).copy
+    from_cells = compile_values([row_value(column) for column in columns])
 
     def encode(row: LiveRow) -> bytes:
         # The row is live, so nothing in its record has expired.
         copied = None if row.record is None else copy(_NO_KEY, (row.record,), NEVER)[0]
-        return _from_cells(row, wanted) if copied is None else copied
+        return from_cells(row) if copied is None else copied
 
     return encode
-
-
-def _from_cells(row: LiveRow, wanted: Sequence[int]) -> bytes:
-    cells = row.cells
-    parts = []
-    for column_id in wanted:
-        cell = cells.get(column_id)
-        parts.append(NULL if cell is None else _pack_int(len(cell[0])) + cell[0])
-    return b"".join(parts)

@@ -14,14 +14,14 @@ from typing import TypeAlias
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.like import like_test
 from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Membership, Restriction, ValueTuple
-from ourodb.cql.analysis.row_values import elements_of, row_value
+from ourodb.cql.analysis.row_values import elements_of, entries_of, row_value
 from ourodb.cql.types.base import CqlType
-from ourodb.cql.types.collection import CollectionType, ListType, MapType, SetType
+from ourodb.cql.types.collection import CollectionType, MapType, SetType
 from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, Index
 from ourodb.storage.indexes.entries import terms_of
-from ourodb.storage.row import LiveElement, LiveRow
+from ourodb.storage.row import LiveRow
 
 RowTest: TypeAlias = Callable[[LiveRow], bool]
 RowFilter: TypeAlias = Callable[[Sequence[Value], Environment], RowTest]
@@ -161,27 +161,10 @@ def _contains(column: Column, membership: Membership) -> RowFilter:
 
 
 def _entries(column: Column, type: CollectionType) -> Callable[[LiveRow], list[tuple[bytes, bytes]]]:
-    """(key, value) of each entry of a map, (b"", element) of each element of a list or set."""
-    if type.is_multicell:
-        found = elements_of(column)
-        is_set = isinstance(type, SetType)
-        is_map = isinstance(type, MapType)
-
-        def of_element(element: LiveElement) -> tuple[bytes, bytes]:
-            if is_map:
-                return element[0], element[1]
-            return b"", element[0] if is_set else element[1]
-
-        return lambda row: [of_element(element) for element in found(row) or ()]
-    get = row_value(column)
-
-    def of_frozen(row: LiveRow) -> list[tuple[bytes, bytes]]:
-        value = get(row)
-        if not value:
-            return []
-        if isinstance(type, MapType):
-            return type.split(value)
-        assert isinstance(type, (ListType, SetType))
-        return [(b"", element) for element in type.split(value)]
-
-    return of_frozen
+    """(key, value) of each entry of a map, likewise of a list or set, whose keys mean nothing."""
+    if not type.is_multicell:
+        get = row_value(column)
+        return lambda row: entries_of(type, get(row))
+    # The elements of a set are the paths of its cells.
+    found, side = elements_of(column), 0 if isinstance(type, SetType) else 1
+    return lambda row: [(element[0], element[side]) for element in found(row) or ()]

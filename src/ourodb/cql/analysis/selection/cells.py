@@ -15,7 +15,7 @@ from typing import TypeAlias
 
 from ourodb.cql.analysis.bound import BoundTerm
 from ourodb.cql.analysis.functions.core import Environment
-from ourodb.cql.analysis.row_values import elements_of
+from ourodb.cql.analysis.row_values import cell_of, elements_of, entries_of, entry_at, key_type
 from ourodb.cql.analysis.selection.selectable import RowFunction, Selectable
 from ourodb.cql.syntax.ast import CellProperty
 from ourodb.cql.types import native
@@ -24,8 +24,8 @@ from ourodb.cql.types.collection import CollectionType, ListType, MapType, SetTy
 from ourodb.cql.types.composite import UserType
 from ourodb.cql.wire.primitives import UnsetType, Value, write_bytes
 from ourodb.errors import InvalidRequest
-from ourodb.schema.model import Column, ColumnKind
-from ourodb.storage.row import LiveCell, LiveElement, LiveRow
+from ourodb.schema.model import Column
+from ourodb.storage.row import LiveElement, LiveRow
 
 _LONG = struct.Struct(">q")
 _INT = struct.Struct(">i")
@@ -37,22 +37,8 @@ Moment: TypeAlias = tuple[int, int, int]
 # --- elements, slices, fields -----------------------------------------------------------------------------------
 
 
-def key_type(type: CollectionType) -> CqlType:
-    """What ``c[...]`` of a set or map takes."""
-    return type.key if isinstance(type, MapType) else type.element
-
-
-def _entries(type: CollectionType, value: bytes) -> list[tuple[bytes, bytes]]:
-    """(key, entry) of a map, (element, element) of a set."""
-    if isinstance(type, MapType):
-        return type.split(value)
-    assert isinstance(type, SetType)
-    return [(element, element) for element in type.split(value)]
-
-
 def element(operand: Selectable, type: CollectionType, key: BoundTerm, key_text: str) -> Selectable:
     """``operand[key]`` of a map, or of a set (the element itself, if it is there)."""
-    compare = key_type(type).compare
     name = f"{operand.name}[{key_text}]"
 
     def bind(values: Sequence[Value], environment: Environment) -> RowFunction:
@@ -62,15 +48,7 @@ def element(operand: Selectable, type: CollectionType, key: BoundTerm, key_text:
         if isinstance(wanted, UnsetType):
             raise InvalidRequest(f"Invalid unset value for element selection on {operand.name}")
         whole = operand.bind(values, environment)
-
-        def on_row(row: LiveRow) -> bytes | None:
-            value = whole(row)
-            for path, entry in _entries(type, value) if value else ():
-                if compare(path, wanted) == 0:
-                    return entry
-            return None
-
-        return on_row
+        return lambda row: entry_at(type, whole(row), wanted)
 
     return Selectable(type.element, name, operand.columns, bind)
 
@@ -99,7 +77,7 @@ def piece(
                 return None
             found = [
                 entry
-                for entry in _entries(type, value)
+                for entry in entries_of(type, value)
                 if (least is None or compare(entry[0], least) >= 0)
                 and (greatest is None or compare(entry[0], greatest) <= 0)
             ]
@@ -150,18 +128,6 @@ class Part:
     field: int | None = None
 
 
-def _cell_of(column: Column) -> Callable[[LiveRow], LiveCell | None]:
-    column_id = column.id
-    if column.kind is ColumnKind.STATIC:
-
-        def of_static(row: LiveRow) -> LiveCell | None:
-            static = row.partition.static
-            return None if static is None else static.cells.get(column_id)
-
-        return of_static
-    return lambda row: row.cells.get(column_id)
-
-
 def _bound_value(term: BoundTerm | None, values: Sequence[Value], environment: Environment) -> bytes | None:
     if term is None:
         return None
@@ -193,10 +159,10 @@ def _moments(
     column: Column, target: Part, values: Sequence[Value], environment: Environment
 ) -> Callable[[LiveRow], list[Moment | None]]:
     if not column.type.is_multicell:
-        cell_of = _cell_of(column)
+        get = cell_of(column)
 
         def of_cell(row: LiveRow) -> list[Moment | None]:
-            cell = cell_of(row)
+            cell = get(row)
             return [] if cell is None else [cell[1:4]]
 
         return of_cell

@@ -31,7 +31,7 @@ from ourodb.cql.analysis.functions.core import (
     Function,
     assignment_of_types,
 )
-from ourodb.cql.analysis.row_values import row_value
+from ourodb.cql.analysis.row_values import key_type, row_value
 from ourodb.cql.analysis.selection import cells
 from ourodb.cql.analysis.selection.cells import Part
 from ourodb.cql.analysis.selection.selectable import Selectable, aggregate, call, of_term
@@ -450,7 +450,7 @@ def _key(
     """What stands in the brackets of ``operand[...]``."""
     whole = ColumnSpec(table.keyspace, table.name, operand.name, type)
     role = "key" if isinstance(type, MapType) else "value"
-    return prepare(term, whole.of(role, cells.key_type(type)), context)
+    return prepare(term, whole.of(role, key_type(type)), context)
 
 
 def _select_part(
