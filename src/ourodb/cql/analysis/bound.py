@@ -236,6 +236,17 @@ class _NoEnvironment:
 NO_ENVIRONMENT = _NoEnvironment()
 
 
+def required(value: Value, message: str, *names: str) -> bytes:
+    """Return a value that may be neither null nor unset.
+
+    Raises:
+        InvalidRequest: with ``message``, formatted with "null" or "unset", and then with ``names``.
+    """
+    if value is None or isinstance(value, UnsetType):
+        raise InvalidRequest(message.format("null" if value is None else "unset", *names))
+    return value
+
+
 def column_spec(table: Table, column: Column) -> ColumnSpec:
     """The spec of a column."""
     return ColumnSpec(table.keyspace, table.name, column.name, column.type)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, column_spec
+from ourodb.cql.analysis.bound import ColumnSpec, Context, Evaluate, column_spec, required
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.operations import column_of
 from ourodb.cql.analysis.row_values import entries_of, entry_at, key_type, stored_value
@@ -31,6 +31,7 @@ from ourodb.storage.row import LiveRow
 
 _INT = struct.Struct(">i")
 _EMPTY_COLLECTION = _INT.pack(0)
+_NO_KEY = "Invalid {} value for {} element access"
 
 ReadColumn: TypeAlias = Callable[[LiveRow | None, Sequence[Value], Environment], bytes | None]
 """The left side of a condition in the present row: wire bytes, or None for null."""
@@ -139,7 +140,7 @@ def element_of(
         index_of = prepare(key, spec.of("idx", INT), context).evaluate
 
         def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
-            bound = _accessed_key(index_of(values, environment), "list")
+            bound = required(index_of(values, environment), _NO_KEY, "list")
             if len(bound) != _INT.size:
                 raise InvalidRequest("Invalid value for list index")
             index = _INT.unpack(bound)[0]
@@ -153,18 +154,11 @@ def element_of(
         key_of = prepare(key, spec.of(role, key_type(kind)), context).evaluate
 
         def take(value: bytes | None, values: Sequence[Value], environment: Environment) -> bytes | None:
-            return entry_at(kind, value, _accessed_key(key_of(values, environment), what))
+            return entry_at(kind, value, required(key_of(values, environment), _NO_KEY, what))
 
     else:
         raise InvalidRequest(f"Element selection not supported for column {spec.name} of type {kind}")
     return take, spec.of("value", kind.element)
-
-
-def _accessed_key(key: Value, what: str) -> bytes:
-    """Return the key or index of an element access; it may be neither null nor unset."""
-    if key is None or isinstance(key, UnsetType):
-        raise InvalidRequest(f"Invalid {'null' if key is None else 'unset'} value for {what} element access")
-    return key
 
 
 def _satisfies(op: Operator, kind: CqlType, present: bytes | None, wanted: Value) -> bool:

@@ -22,6 +22,7 @@ from ourodb.cql.analysis.bound import (
     Evaluate,
     Marker,
     column_spec,
+    required,
 )
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.terms import prepare
@@ -432,7 +433,7 @@ def _assign_element(
     entry_of = prepare(assignment.value, spec.of("value", kind.element), context).evaluate
 
     def set_key(row: RowBuilder, parameters: UpdateParameters) -> None:
-        key = _required(key_of(parameters.values, parameters.options), "map key")
+        key = required(key_of(parameters.values, parameters.options), "Invalid {} map key")
         value = entry_of(parameters.values, parameters.options)
         if value is None:
             row.delete_element(column, key)
@@ -482,14 +483,14 @@ def _delete_element(
 
         return Operation(column, delete_index, reads=True)
     if isinstance(kind, SetType):
-        what, receiver = "set element", spec.of("value", kind.element)
+        missing, receiver = "Invalid {} set element", spec.of("value", kind.element)
     else:
         assert isinstance(kind, MapType)
-        what, receiver = "map key", spec.of("key", kind.key)
+        missing, receiver = "Invalid {} map key", spec.of("key", kind.key)
     evaluate = prepare(deletion.key, receiver, context).evaluate
 
     def delete_key(row: RowBuilder, parameters: UpdateParameters) -> None:
-        row.delete_element(column, _required(evaluate(parameters.values, parameters.options), what))
+        row.delete_element(column, required(evaluate(parameters.values, parameters.options), missing))
 
     return Operation(column, delete_key)
 
@@ -511,19 +512,11 @@ def _field(kind: UserType, name: str, column: Column) -> tuple[int, CqlType]:
     return index, kind.components[index]
 
 
-def _required(value: Value, what: str) -> bytes:
-    if value is None:
-        raise InvalidRequest(f"Invalid null {what}")
-    if value is UNSET:
-        raise InvalidRequest(f"Invalid unset {what}")
-    return value  # type: ignore[return-value]
-
-
 def _index_in(
     elements: Sequence[tuple[bytes, bytes]], index_of: Evaluate, parameters: UpdateParameters, doing: str
 ) -> int:
     """The index that a statement names, checked."""
-    bound = _required(index_of(parameters.values, parameters.options), "value for list index")
+    bound = required(index_of(parameters.values, parameters.options), "Invalid {} value for list index")
     if len(bound) != _INT.size:
         raise InvalidRequest("Invalid value for list index")
     index: int = _INT.unpack(bound)[0]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Constant, Context, required
 from ourodb.cql.analysis.restrictions.filters import RowTest
 from ourodb.cql.analysis.restrictions.keys import PositionRange, key_values
 from ourodb.cql.analysis.restrictions.statement import Restrictions
@@ -330,10 +330,8 @@ class SelectPlan:
         options: ExecuteOptions,
     ) -> None:
         """Source: ``SelectStatement.getRangeCommand``, ``StorageAttachedIndex``."""
-        vector = wanted.term.evaluate(values, options)
-        if vector is None or isinstance(vector, UnsetType):
-            what = "null" if vector is None else "unset"
-            raise InvalidRequest(f"Unsupported {what} value for column {wanted.column.name}")
+        value = wanted.term.evaluate(values, options)
+        vector = required(value, "Unsupported {} value for column {}", wanted.column.name)
         similarity = similarity_of(wanted.index)
         assert isinstance(wanted.column.type, VectorType)
         if not is_comparable(similarity, struct.unpack(f">{wanted.column.type.dimension}f", vector)):

@@ -9,21 +9,24 @@ Source: Apache Cassandra 5, ``RowFilter``.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TypeAlias
 
+from ourodb.cql.analysis.bound import required
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.like import like_test
-from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Membership, Restriction, ValueTuple
+from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Membership, Restriction
 from ourodb.cql.analysis.row_values import elements_of, entries_of, row_value
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import CollectionType, MapType, SetType
-from ourodb.cql.wire.primitives import UnsetType, Value
+from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, Index
 from ourodb.storage.indexes.entries import terms_of
 from ourodb.storage.row import LiveRow
 
 RowTest: TypeAlias = Callable[[LiveRow], bool]
+ValueTest: TypeAlias = Callable[[bytes], bool]
 RowFilter: TypeAlias = Callable[[Sequence[Value], Environment], RowTest]
 """(values, environment) -> the test of one row."""
 
@@ -33,28 +36,31 @@ def compile_filter(restriction: Restriction) -> list[RowFilter]:
     if restriction.kind is Kind.CONTAINS:
         return [_contains(restriction.first, membership) for membership in restriction.memberships]
     if restriction.kind is Kind.LIKE:
-        return [_like(restriction)]
+        return [_on_value(restriction.first, partial(like_test, restriction))]
     if restriction.kind is Kind.SLICE:
         if len(restriction.columns) > 1:
             raise InvalidRequest("Multi-column slice restrictions cannot be used for filtering.")
         bounds = (restriction.lower, restriction.upper)
-        return [_compares(restriction.first, bound) for bound in bounds if bound is not None]
+        return [
+            _on_value(restriction.first, partial(_compares, restriction.first, bound))
+            for bound in bounds
+            if bound is not None
+        ]
     if restriction.kind is Kind.EQ:
-        return [_equals(restriction, index, column) for index, column in enumerate(restriction.columns)]
+        return [
+            _on_value(column, partial(_equals, restriction, index))
+            for index, column in enumerate(restriction.columns)
+        ]
     if len(restriction.columns) > 1:
         raise InvalidRequest("Multicolumn IN filters are not supported")
-    return [_is_one_of(restriction)]
+    return [_on_value(restriction.first, partial(_is_one_of, restriction))]
 
 
 def _checked(value: Value, column: Column, what: str = "value") -> bytes:
-    if value is None:
-        raise InvalidRequest(f"Unsupported null {what} for column {column.name}")
-    if isinstance(value, UnsetType):
-        raise InvalidRequest(f"Unsupported unset {what} for column {column.name}")
-    return value
+    return required(value, "Unsupported {} {} for column {}", what, column.name)
 
 
-def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> Callable[[bytes], bool]:
+def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> ValueTest:
     """Return a test for equality with ``wanted``; texts are compared by the analyzer of ``index``, if given."""
     if index is not None:
         terms = terms_of(type, index)
@@ -66,73 +72,43 @@ def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> Calla
     return lambda value: compare(value, wanted) == 0
 
 
-def _like(restriction: Restriction) -> RowFilter:
-    get = row_value(restriction.first)
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        is_like = like_test(restriction, values, environment)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and is_like(value)
-
-        return test
-
-    return bind
-
-
-def _equals(restriction: Restriction, index: int, column: Column) -> RowFilter:
+def _on_value(column: Column, bind_test: Callable[[Sequence[Value], Environment], ValueTest]) -> RowFilter:
+    """The filter that a row passes if the column has a value, and that passes a test."""
     get = row_value(column)
-    evaluate = restriction.evaluate
 
     def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        wanted = _checked(evaluate(values, environment)[0][index], column)
-        equal = _equal_to(column.type, wanted, restriction.index)
+        passes = bind_test(values, environment)
 
         def test(row: LiveRow) -> bool:
             value = get(row)
-            return value is not None and equal(value)
+            return value is not None and passes(value)
 
         return test
 
     return bind
 
 
-def _is_one_of(restriction: Restriction) -> RowFilter:
+def _equals(
+    restriction: Restriction, index: int, values: Sequence[Value], environment: Environment
+) -> ValueTest:
+    column = restriction.columns[index]
+    wanted = _checked(restriction.evaluate(values, environment)[0][index], column)
+    return _equal_to(column.type, wanted, restriction.index)
+
+
+def _is_one_of(restriction: Restriction, values: Sequence[Value], environment: Environment) -> ValueTest:
     column = restriction.first
-    get = row_value(column)
     canonical = column.type.canonical
-    evaluate = restriction.evaluate
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        found: list[ValueTuple] = evaluate(values, environment)
-        wanted = frozenset(canonical(_checked(value, column)) for (value,) in found)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and canonical(value) in wanted
-
-        return test
-
-    return bind
+    wanted = {canonical(_checked(value, column)) for (value,) in restriction.evaluate(values, environment)}
+    return lambda value: canonical(value) in wanted
 
 
-def _compares(column: Column, bound: Bound) -> RowFilter:
-    get = row_value(column)
+def _compares(column: Column, bound: Bound, values: Sequence[Value], environment: Environment) -> ValueTest:
     compare = column.type.compare
     sign = -1 if bound.is_upper else 1
     least = 0 if bound.inclusive else 1
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        limit = _checked(bound.evaluate(values, environment)[0][0], column)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and compare(value, limit) * sign >= least
-
-        return test
-
-    return bind
+    limit = _checked(bound.evaluate(values, environment)[0][0], column)
+    return lambda value: compare(value, limit) * sign >= least
 
 
 def _contains(column: Column, membership: Membership) -> RowFilter:

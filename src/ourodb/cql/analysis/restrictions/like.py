@@ -9,11 +9,12 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from ourodb.cql.analysis.bound import required
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.relations import Restriction
 from ourodb.cql.types import ASCII, TEXT
 from ourodb.cql.types.text import BlobType
-from ourodb.cql.wire.primitives import UnsetType, Value
+from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, Index
 from ourodb.storage.indexes.texts import is_divided, words_of
@@ -64,10 +65,7 @@ def like_of(restriction: Restriction, values: Sequence[Value], environment: Envi
     assert restriction.term is not None
     assert index is not None
     value = restriction.term.evaluate(values, environment)
-    if value is None or isinstance(value, UnsetType):
-        what = "null" if value is None else "unset"
-        raise InvalidRequest(f"Unsupported {what} value for column {column.name}")
-    text = value.decode(encoding_of(column))
+    text = required(value, "Unsupported {} value for column {}", column.name).decode(encoding_of(column))
     # In values of other types the byte of % is a part of the value, and the rest would be no value without it.
     is_pattern = column.type in (TEXT, ASCII) or isinstance(column.type, BlobType)
     begins, ends = is_pattern and text.endswith("%"), is_pattern and text.startswith("%")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context, column_spec
+from ourodb.cql.analysis.bound import BoundTerm, ColumnSpec, Context, column_spec, required
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.tables import find_column
 from ourodb.cql.analysis.terms import prepare
@@ -251,14 +251,11 @@ def _restrict_in(item: ast.InRelation, column: Column, table: Table, context: Co
     if isinstance(item.values, ast.Marker):
         list_type = ListType(column.type)
         marker = context.bind(item.values, spec.of("in", list_type))
-        name = column.name
 
         def elements(values: Sequence[Value], environment: Environment) -> list[ValueTuple]:
-            bound = marker.evaluate(values, environment)
-            if bound is None:
-                raise InvalidRequest(f"Invalid null value for column {name}")
-            if isinstance(bound, UnsetType):
-                raise InvalidRequest(f"Invalid unset value for column {name}")
+            bound = required(
+                marker.evaluate(values, environment), "Invalid {} value for column {}", column.name
+            )
             return [(element,) for element in list_type.split(bound)]
 
         return Restriction((column,), Kind.IN, evaluate=elements)
@@ -337,9 +334,6 @@ def _tuple_value(
 
 def _tuples(terms: Sequence[ast.Term], columns: Sequence[Column], table: Table, context: Context) -> Evaluate:
     tuples = [_tuple_value(term, columns, table, context) for term in terms]
-    if len(tuples) == 1:
-        (only,) = tuples
-        return lambda values, environment: [only(values, environment)]
     return lambda values, environment: [value(values, environment) for value in tuples]
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ourodb.cql.analysis.bound import BoundTerm
+from ourodb.cql.analysis.bound import BoundTerm, required
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.row_values import cell_of, elements_of, entries_of, entry_at, key_type
 from ourodb.cql.analysis.selection.selectable import RowFunction, Selectable
@@ -42,11 +42,8 @@ def element(operand: Selectable, type: CollectionType, key: BoundTerm, key_text:
     name = f"{operand.name}[{key_text}]"
 
     def bind(values: Sequence[Value], environment: Environment) -> RowFunction:
-        wanted = key.evaluate(values, environment)
-        if wanted is None:
-            raise InvalidRequest(f"Invalid null value for element selection on {operand.name}")
-        if isinstance(wanted, UnsetType):
-            raise InvalidRequest(f"Invalid unset value for element selection on {operand.name}")
+        value = key.evaluate(values, environment)
+        wanted = required(value, "Invalid {} value for element selection on {}", operand.name)
         whole = operand.bind(values, environment)
         return lambda row: entry_at(type, whole(row), wanted)
 
