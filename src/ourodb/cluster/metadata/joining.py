@@ -24,7 +24,7 @@ from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.entries import decode_snapshot
 from ourodb.cluster.metadata.messages import Join, Joined, decode_body, encode_body
 from ourodb.cluster.metadata.peers import Peers
-from ourodb.cluster.metadata.returning import Obstacle, former_self, loss, next_step
+from ourodb.cluster.metadata.returning import Obstacle, address_text, former_self, loss, next_step
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cluster.metadata.submissions import Applied, InDoubt, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -117,7 +117,7 @@ class Joining:
         if attempt is None or now_ms < min(attempt.next_ms, attempt.until_ms):
             return
         if now_ms >= attempt.until_ms:
-            names = ", ".join(map(_named, attempt.seeds))
+            names = ", ".join(map(address_text, attempt.seeds))
             why = f"the last answer was: {attempt.reason}" if attempt.reason else "none of them answered"
             self._end(
                 ConfigurationProblem(
@@ -128,7 +128,7 @@ class Joining:
         seed = attempt.seeds[attempt.turn % len(attempt.seeds)]
         attempt.turn += 1
         attempt.next_ms = now_ms + limits.JOIN_RETRY_MS
-        attempt.progress(f"asking {_named(seed)} to let this node join")
+        attempt.progress(f"asking {address_text(seed)} to let this node join")
         attempt.asked = self._peers.ask_link(self._transport.link(seed), Verb.JOIN, encode_body(attempt.join))
 
     def on_connected(self) -> None:
@@ -214,37 +214,36 @@ class Admissions:
             ProtocolError: the request can't be read.
         """
         join = decode_body(Join, body)
-        view, member = self._consensus.view, join.member
-        if not self._consensus.me:
-            self._answer(link, request, Joined(later=_NO_MEMBER))
-            return
-        if join.cluster_name != view.cluster_name or join.cluster_id not in (None, view.cluster_id):
-            refusal = (
-                f"the cluster there is called {view.cluster_name!r} (id {view.cluster_id}), and this node is to be in"
-                f" {join.cluster_name!r}"
-                + (f" (id {join.cluster_id})" if join.cluster_id is not None else "")
-            )
-            self._answer(link, request, Joined(refusal=refusal))
-            return
-        if join.asks and (refusal := self.refusal(join.asks)):
-            self._answer(link, request, Joined(refusal=refusal))
-            return
-        replaces = NodeId(member.replaces)
-        if replaces and self._peers.is_up(replaces) and view.member_of_host(member.host_id) is None:
-            refusal = f"node {replaces} is up: only a node that is gone for good can be replaced"
-            self._answer(link, request, Joined(refusal=refusal))
-            return
-        if not join.is_forced and (refusal := loss(view, member, self._peers.is_up)):
-            self._answer(link, request, Joined(refusal=refusal))
-            return
-        if not link.is_connected and former_self(view, member) is not None:
-            # A newcomer may claim a wrong address, so a member loses its address only to a node that answers there.
-            self._answer(link, request, Joined(later="the node that was asked can't reach this one yet"))
+        member, rejection = join.member, self._rejection(link, join)
+        if rejection is not None:
+            self._answer(link, request, rejection)
             return
         is_under_way = member.host_id in self._waiting
         self._waiting[member.host_id] = (link, request)
         if not is_under_way:
             self._decide(member)
+
+    def _rejection(self, link: Link, join: Join) -> Joined | None:
+        """The response to a request that isn't put to the log; None if it is."""
+        view, member = self._consensus.view, join.member
+        if not self._consensus.me:
+            return Joined(later=_NO_MEMBER)
+        if join.cluster_name != view.cluster_name or join.cluster_id not in (None, view.cluster_id):
+            return Joined(
+                refusal=f"the cluster there is called {view.cluster_name!r} (id {view.cluster_id}), and this node is to"
+                f" be in {join.cluster_name!r}{'' if join.cluster_id is None else f' (id {join.cluster_id})'}"
+            )
+        if join.asks and (refusal := self.refusal(join.asks)):
+            return Joined(refusal=refusal)
+        replaces = NodeId(member.replaces)
+        if replaces and self._peers.is_up(replaces) and view.member_of_host(member.host_id) is None:
+            return Joined(refusal=f"node {replaces} is up: only a node that is gone for good can be replaced")
+        if not join.is_forced and (refusal := loss(view, member, self._peers.is_up)):
+            return Joined(refusal=refusal)
+        if not link.is_connected and former_self(view, member) is not None:
+            # A newcomer may claim a wrong address, so a member loses its address only to a node that answers there.
+            return Joined(later="the node that was asked can't reach this one yet")
+        return None
 
     def _decide(self, member: NewMember) -> None:
         """Submit the next command, until the newcomer is a member or is refused."""
@@ -282,7 +281,3 @@ class Admissions:
 
     def _answer(self, link: Link, request: int, joined: Joined) -> None:
         self._peers.answer(link, Verb.JOIN, request, encode_body(joined))
-
-
-def _named(address: Address) -> str:
-    return f"{address[0]}:{address[1]}"

@@ -84,7 +84,7 @@ def _step_of_members(
     former = former_self(view, new)
     if former is None or is_up(former.id) or view.member_of_host(new.host_id) is not None:
         return command
-    named = f"{_named(new.peer)} is the address of node {former.id}, which is"
+    named = f"{address_text(new.peer)} is the address of node {former.id}, which is"
     move = view.move
     if not former.tokens and former.id not in given_up:
         if move is None or former.id not in move.tokens:
@@ -126,7 +126,7 @@ def loss(view: ClusterView, new: NewMember, is_up: Callable[[NodeId], bool]) -> 
     if not rows:
         return ""
     text = (
-        f"node {gone.id} ({_named(gone.peer)}) is down, and has the only copies of some rows of keyspace"
+        f"node {gone.id} ({address_text(gone.peer)}) is down, and has the only copies of some rows of keyspace"
         f" {', '.join(rows)}: start it with its data, whose disk may only not be mounted; or give these rows up"
         f" for good, and let this node take its place: --replace {gone.id} --force (for a ring of ouro up: ouro up"
         " --force)"
@@ -152,5 +152,5 @@ def _without_port(address: Address) -> Address:
     return address[0], 0
 
 
-def _named(address: Address) -> str:
+def address_text(address: Address) -> str:
     return f"{address[0]}:{address[1]}"
