@@ -14,7 +14,7 @@ from __future__ import annotations
 import heapq
 import struct
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from itertools import islice
+from itertools import cycle, islice
 from operator import lt
 from typing import Any, Final
 
@@ -72,6 +72,32 @@ class CollectionType(CqlType):
         made: Callable[..., CollectionType] = type(self)
         return made(*self.parts, frozen=True) if self.is_multicell else self
 
+    def _typed(self, value: bytes) -> Iterable[tuple[CqlType, bytes]]:
+        """Each element with its type; of a map, keys and values in turn."""
+        return zip(cycle(self.parts), split_collection(value, self._kind))
+
+    def validate(self, value: bytes) -> None:
+        for part, element in self._typed(value):
+            if part.validator is not None:
+                part.validator(element)
+
+    def encode_ordered(self, value: bytes) -> bytes:
+        if not value:
+            return EMPTY_BYTES
+        elements = [part.encode_ordered(element) for part, element in self._typed(value)]
+        return VALUE_BYTES + b"".join(elements) + END_BYTES
+
+    def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
+        if buf[offset] != VALUE:
+            return decode_empty(buf, offset)
+        elements = []
+        offset += 1
+        while buf[offset] != END:
+            for part in self.parts:
+                element, offset = part.decode_ordered(buf, offset)
+                elements.append(element)
+        return _joined(len(elements) // len(self.parts), elements), offset + 1
+
 
 class _SequenceType(CollectionType):
     """What lists and sets share."""
@@ -90,13 +116,6 @@ class _SequenceType(CollectionType):
         """The serialized value with these elements, which for a set are in type order."""
         return join_collection(elements)
 
-    def validate(self, value: bytes) -> None:
-        elements = split_collection(value, self._kind)
-        validator = self.element.validator
-        if validator is not None:
-            for element in elements:
-                validator(element)
-
     def decode(self, value: bytes) -> list[Any] | None:
         if not value:
             return None
@@ -109,24 +128,6 @@ class _SequenceType(CollectionType):
         literal = self.element.literal
         inside = ", ".join([literal(element) for element in split_collection(value, self._kind)])
         return f"{self._brackets[0]}{inside}{self._brackets[1]}"
-
-    def encode_ordered(self, value: bytes) -> bytes:
-        if not value:
-            return EMPTY_BYTES
-        encode = self.element.encode_ordered
-        elements = [encode(element) for element in split_collection(value, self._kind)]
-        return VALUE_BYTES + b"".join(elements) + END_BYTES
-
-    def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        if buf[offset] != VALUE:
-            return decode_empty(buf, offset)
-        decode = self.element.decode_ordered
-        elements = []
-        offset += 1
-        while buf[offset] != END:
-            element, offset = decode(buf, offset)
-            elements.append(element)
-        return join_collection(elements), offset + 1
 
     def _encode_elements(self, obj: Any) -> list[bytes]:
         if isinstance(obj, (str, bytes, Mapping)) or not isinstance(obj, Iterable):
@@ -214,14 +215,6 @@ class MapType(CollectionType):
             by_order[order] = (by_order[order][0] if order in by_order else key, value)
         return [by_order[order] for order in in_order(by_order)]
 
-    def validate(self, value: bytes) -> None:
-        validate_key, validate_value = self.key.validator, self.element.validator
-        for key, element in self.split(value):
-            if validate_key is not None:
-                validate_key(key)
-            if validate_value is not None:
-                validate_value(element)
-
     def encode(self, obj: Any) -> bytes:
         items = obj.items() if isinstance(obj, Mapping) else obj
         try:
@@ -254,25 +247,6 @@ class MapType(CollectionType):
         elif _is_in_order([self.key.encode_ordered(key) for key, _ in entries]):
             return value
         return join_map(self.sort(entries))
-
-    def encode_ordered(self, value: bytes) -> bytes:
-        if not value:
-            return EMPTY_BYTES
-        encode_key, encode_value = self.key.encode_ordered, self.element.encode_ordered
-        entries = [encode_key(key) + encode_value(element) for key, element in self.split(value)]
-        return VALUE_BYTES + b"".join(entries) + END_BYTES
-
-    def decode_ordered(self, buf: bytes, offset: int) -> tuple[bytes, int]:
-        if buf[offset] != VALUE:
-            return decode_empty(buf, offset)
-        decode_key, decode_value = self.key.decode_ordered, self.element.decode_ordered
-        entries = []
-        offset += 1
-        while buf[offset] != END:
-            key, offset = decode_key(buf, offset)
-            element, offset = decode_value(buf, offset)
-            entries.append((key, element))
-        return join_map(entries), offset + 1
 
 
 def split_collection(value: bytes, kind: str = "list") -> list[bytes]:
@@ -312,23 +286,21 @@ def split_collection(value: bytes, kind: str = "list") -> list[bytes]:
 
 def join_collection(elements: Sequence[bytes]) -> bytes:
     """The serialized list or set of these elements."""
-    blocks = [_pack_int(len(elements))]
+    return _joined(len(elements), elements)
+
+
+def join_map(entries: Sequence[tuple[bytes, bytes]]) -> bytes:
+    """The serialized map of these entries."""
+    return _joined(len(entries), [part for entry in entries for part in entry])
+
+
+def _joined(count: int, elements: Sequence[bytes]) -> bytes:
+    blocks = [_pack_int(count)]
     for start in range(0, len(elements), SLICE_UNITS_MAX):
         parts = []
         for element in elements[start : start + SLICE_UNITS_MAX]:
             parts.append(_pack_int(len(element)))
             parts.append(element)
-        blocks.append(b"".join(parts))
-    return b"".join(blocks)
-
-
-def join_map(entries: Sequence[tuple[bytes, bytes]]) -> bytes:
-    """The serialized map of these entries."""
-    blocks = [_pack_int(len(entries))]
-    for start in range(0, len(entries), SLICE_UNITS_MAX):
-        parts: list[bytes] = []
-        for key, value in entries[start : start + SLICE_UNITS_MAX]:
-            parts += (_pack_int(len(key)), key, _pack_int(len(value)), value)
         blocks.append(b"".join(parts))
     return b"".join(blocks)
 
