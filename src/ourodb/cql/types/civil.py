@@ -3,13 +3,13 @@
 All in the proleptic Gregorian calendar and UTC; a timestamp without a zone is in UTC too (Cassandra takes the time
 zone of the server there). ``zones`` knows what zones are called.
 
-Source: Cassandra's ``TimestampSerializer``, ``SimpleDateSerializer`` and ``TimeSerializer``; days to dates and back
-after Howard Hinnant, "chrono-compatible low-level date algorithms".
+Source: Cassandra's ``TimestampSerializer``, ``SimpleDateSerializer`` and ``TimeSerializer``.
 """
 
 from __future__ import annotations
 
 import re
+from datetime import date
 from typing import Final
 
 from ourodb.cql.types.zones import offset_seconds
@@ -21,7 +21,8 @@ MILLIS_PER_DAY: Final = 86_400_000
 NANOS_PER_DAY: Final = 86_400_000_000_000
 
 _DAYS_PER_ERA: Final = 146_097
-_EPOCH_FROM_MARCH_0: Final = 719_468
+"""The calendar repeats itself every 400 years, so ``datetime`` needs to know only the first of these eras."""
+_EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 
 _ZONE: Final = (
     r"(?P<zone>\ ?(?:Z|UTC|GMT|UT|Coordinated\ Universal\ Time|Greenwich\ Mean\ Time)"
@@ -39,21 +40,15 @@ _TIME: Final = re.compile(r"\+?(\d{1,10}):\+?(\d{1,10}):\+?(\d{1,10})(?:\.(\d{1,
 
 def days_from_civil(year: int, month: int, day: int) -> int:
     """Days since 1970-01-01; ``day`` isn't checked."""
-    year -= month <= 2
-    era, year_of_era = divmod(year, 400)
-    day_of_year = (153 * (month - 3 if month > 2 else month + 9) + 2) // 5 + day - 1
-    day_of_era = year_of_era * 365 + year_of_era // 4 - year_of_era // 100 + day_of_year
-    return era * _DAYS_PER_ERA + day_of_era - _EPOCH_FROM_MARCH_0
+    era, years = divmod(year - 1, 400)
+    return era * _DAYS_PER_ERA + date(years + 1, month, 1).toordinal() + day - 1 - _EPOCH_ORDINAL
 
 
 def civil_from_days(days: int) -> tuple[int, int, int]:
     """Year, month and day of a number of days since 1970-01-01."""
-    era, day_of_era = divmod(days + _EPOCH_FROM_MARCH_0, _DAYS_PER_ERA)
-    year_of_era = (day_of_era - day_of_era // 1460 + day_of_era // 36_524 - day_of_era // 146_096) // 365
-    day_of_year = day_of_era - (365 * year_of_era + year_of_era // 4 - year_of_era // 100)
-    months = (5 * day_of_year + 2) // 153
-    month = months + 3 if months < 10 else months - 9
-    return era * 400 + year_of_era + (month <= 2), month, day_of_year - (153 * months + 2) // 5 + 1
+    era, days = divmod(days + _EPOCH_ORDINAL - 1, _DAYS_PER_ERA)
+    found = date.fromordinal(days + 1)
+    return era * 400 + found.year, found.month, found.day
 
 
 def parse_timestamp(text: str) -> int | None:
@@ -114,10 +109,7 @@ def parse_time(text: str) -> int | None:
 def timestamp_text(millis: int) -> str:
     """``2011-02-03T04:05:06.789Z``."""
     days, millis = divmod(millis, MILLIS_PER_DAY)
-    seconds, millis = divmod(millis, 1000)
-    minutes, second = divmod(seconds, 60)
-    hour, minute = divmod(minutes, 60)
-    return f"{date_text(days)}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z"
+    return f"{date_text(days)}T{time_text(millis * 1_000_000).removesuffix('000000')}Z"
 
 
 def date_text(days: int) -> str:
