@@ -147,17 +147,14 @@ class Coordinator:
     # Writes
 
     def write(self, keyspace: str, mutation: Mutation, level: int, now_s: int, done: OnWritten) -> None:
-        """Write one partition; the hot path.
+        """Write one partition.
 
         Args:
             now_s: this node's time, seconds.
         Raises:
             Unavailable, InvalidRequest, Overloaded: nothing was written.
         """
-        routes = self._routes.get(keyspace)
-        if routes is None:
-            routes = self.routes(keyspace)
-        route = routes.find(mutation.position)
+        route = self.route_of(keyspace, mutation.position)
         if isinstance(route, RangeRoute):
             self.range_writes.write(route, (mutation,), level, done)
             return

@@ -150,28 +150,17 @@ class Fetch:
         """Send the requests, and read locally if this node is among the replicas."""
         context = self._context
         peers = context.peers
-        epoch = self._epoch = self._route.epoch
+        self._epoch = self._route.epoch
         me = peers.me
         nodes = self._nodes
         now_ns = context.clock.monotonic_ns()
         self._pending = dict.fromkeys(nodes, now_ns)
         first = nodes[0]
         if len(nodes) > 1 or first != me:
-            command = self.command
-            request = self._request = peers.begin(command.kind, self)
-            links = peers.links
-            message = None
+            self._request = peers.begin(self.command.kind, self)
             for node in nodes:
-                if node == me:
-                    continue
-                if node == first:
-                    self._send(node)
-                    continue
-                if message is None:
-                    message = peers.message(command.verb, command.body(digest=True), request, epoch=epoch)
-                link = links.get(node)
-                if link is None or not link.send(DATA_LANE, message):
-                    self._give_up(node)
+                if node != me:
+                    self._send(node, digest=node != first)
         if me in self._pending and self._reads_side_by_side():
             # The requests leave at the end of this pass.
             context.writes.slicer.add(self._reading_here(), self._failed_here)
@@ -230,11 +219,11 @@ class Fetch:
 
     # Asking
 
-    def _send(self, node: NodeId) -> None:
-        """Ask for records."""
+    def _send(self, node: NodeId, *, digest: bool = False) -> None:
+        """Ask for records, or for their digest."""
         peers = self._context.peers
         link = peers.links.get(node)
-        body = self.command.body(digest=False)
+        body = self.command.body(digest=digest)
         message = peers.message(self.command.verb, body, self._request, epoch=self._epoch)
         if link is None or not link.send(DATA_LANE, message):
             self._give_up(node)

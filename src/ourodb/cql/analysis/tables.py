@@ -17,12 +17,9 @@ def find_table(name: QualifiedName, context: Context) -> Table:
         InvalidRequest: there is no such table or keyspace.
     """
     keyspace = meant_keyspace(name.keyspace, context.keyspace)
-    found = context.schema.keyspaces.get(keyspace)
-    if found is None:
+    if keyspace not in context.schema.keyspaces:
         raise InvalidRequest(f"keyspace {keyspace} does not exist")
-    table = found.tables.get(name.name)
-    if table is None and name.name in found.views:
-        return found.views[name.name].table
+    table = context.schema.table(keyspace, name.name)
     if table is None:
         raise InvalidRequest(f"table {name.name} does not exist")
     return table
