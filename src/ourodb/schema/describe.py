@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from ourodb.cql.syntax import ast
-from ourodb.cql.types import TEXT, CqlType, ListType, MapType
+from ourodb.cql.types import TEXT, CqlType, ListType, MapType, UserType
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.errors import InvalidRequest
 from ourodb.schema import cql_text
@@ -40,6 +40,14 @@ _LISTED: Final = {
     ast.DescribeKind.AGGREGATES: "aggregate",
 }
 
+_NOT_FOUND: Final = {
+    ast.DescribeKind.TABLE: "Table '{}' not found in keyspace '{}'",
+    ast.DescribeKind.INDEX: "Table for existing index '{}' not found in '{}'",
+    ast.DescribeKind.VIEW: "Materialized view '{}' not found in '{}'",
+    ast.DescribeKind.TYPE: "User defined type '{}' not found in '{}'",
+    ast.DescribeKind.FUNCTION: "User defined function '{}' not found in '{}'",
+    ast.DescribeKind.AGGREGATE: "User defined aggregate '{}' not found in '{}'",
+}
 SNITCH: Final = "DynamicEndpointSnitch"
 
 
@@ -104,55 +112,36 @@ def _elements(statement: ast.Describe, schema: Schema, in_use: str | None) -> It
         return _all_of(keyspace, internals)
     if kind is ast.DescribeKind.ONLY_KEYSPACE:
         return [_Element(keyspace.name, "keyspace", keyspace.name, cql_text.create_keyspace(keyspace))]
-    if kind is ast.DescribeKind.TABLE:
-        table = keyspace.tables.get(name)
-        if table is None:
-            raise InvalidRequest(f"Table '{name}' not found in keyspace '{keyspace.name}'")
-        return _with_indexes(keyspace, table, internals)
-    if kind is ast.DescribeKind.INDEX:
-        for table in keyspace.tables.values():
-            if name in table.indexes:
-                return [_index(table, table.indexes[name])]
-        raise InvalidRequest(f"Table for existing index '{name}' not found in '{keyspace.name}'")
-    if kind is ast.DescribeKind.VIEW:
-        if name in keyspace.views:
-            return [_view(keyspace.views[name])]
-        raise InvalidRequest(f"Materialized view '{name}' not found in '{keyspace.name}'")
-    if kind is ast.DescribeKind.TYPE:
-        user_type = keyspace.types.get(name)
-        if user_type is None:
-            raise InvalidRequest(f"User defined type '{name}' not found in '{keyspace.name}'")
-        return [_Element(keyspace.name, "type", name, cql_text.create_type(user_type))]
-    wanted = "function" if kind is ast.DescribeKind.FUNCTION else "aggregate"
-    found = [
-        element
-        for element in _functions(keyspace)
-        if element.type == wanted and element.name.startswith(f"{name}(")
-    ]
+    found = _named(keyspace, kind, name, internals)
     if not found:
-        raise InvalidRequest(f"User defined {wanted} '{name}' not found in '{keyspace.name}'")
+        raise InvalidRequest(_NOT_FOUND[kind].format(name, keyspace.name))
     return found
+
+
+def _named(keyspace: Keyspace, kind: ast.DescribeKind, name: str, internals: bool) -> list[_Element]:
+    """Describe what has this kind and name; nothing if there is none."""
+    tables = keyspace.tables
+    if kind is ast.DescribeKind.TABLE:
+        return _with_indexes(keyspace, tables[name], internals) if name in tables else []
+    if kind is ast.DescribeKind.INDEX:
+        return [_index(table, table.indexes[name]) for table in tables.values() if name in table.indexes][:1]
+    if kind is ast.DescribeKind.VIEW:
+        return [_view(keyspace.views[name])] if name in keyspace.views else []
+    if kind is ast.DescribeKind.TYPE:
+        return [_type(keyspace.types[name])] if name in keyspace.types else []
+    wanted = "function" if kind is ast.DescribeKind.FUNCTION else "aggregate"
+    return [each for each in _functions(keyspace) if each.type == wanted and each.name.startswith(f"{name}(")]
 
 
 def _functions(keyspace: Keyspace) -> list[_Element]:
     """Functions, then aggregates, each by name."""
-    found = [
-        _Element(
-            keyspace.name,
-            "function",
-            f"{name}({', '.join(types)})",
-            cql_text.create_function(keyspace.name, keyspace.functions[name, types]),
-        )
-        for name, types in sorted(keyspace.functions)
+    holder, functions, aggregates = keyspace.name, keyspace.functions, keyspace.aggregates
+    texts = [("function", key, cql_text.create_function(holder, functions[key])) for key in sorted(functions)]
+    texts += [
+        ("aggregate", key, cql_text.create_aggregate(holder, aggregates[key])) for key in sorted(aggregates)
     ]
-    return found + [
-        _Element(
-            keyspace.name,
-            "aggregate",
-            f"{name}({', '.join(types)})",
-            cql_text.create_aggregate(keyspace.name, keyspace.aggregates[name, types]),
-        )
-        for name, types in sorted(keyspace.aggregates)
+    return [
+        _Element(holder, kind, f"{name}({', '.join(types)})", text) for kind, (name, types), text in texts
     ]
 
 
@@ -163,24 +152,16 @@ def _generic(
     if qualifier is None and name in schema.keyspaces:
         return _all_of(schema.keyspaces[name], internals)
     keyspace = _keyspace(schema, qualifier or in_use or name)
-    table = keyspace.tables.get(name)
-    if table is not None:
-        return _with_indexes(keyspace, table, internals)
-    if name in keyspace.views:
-        return [_view(keyspace.views[name])]
-    for holder in keyspace.tables.values():
-        if name in holder.indexes:
-            return [_index(holder, holder.indexes[name])]
+    for kind in (ast.DescribeKind.TABLE, ast.DescribeKind.VIEW, ast.DescribeKind.INDEX):
+        if found := _named(keyspace, kind, name, internals):
+            return found
     raise InvalidRequest(f"'{name}' not found in keyspace '{keyspace.name}'")
 
 
 def _all_of(keyspace: Keyspace, internals: bool) -> list[_Element]:
     """The keyspace, its types, each after those that it is made of, and its tables."""
     elements = [_Element(keyspace.name, "keyspace", keyspace.name, cql_text.create_keyspace(keyspace))]
-    elements += [
-        _Element(keyspace.name, "type", user_type.name, cql_text.create_type(user_type))
-        for user_type in in_dependency_order(keyspace.types)
-    ]
+    elements += map(_type, in_dependency_order(keyspace.types))
     elements += _functions(keyspace)
     for name in _sorted(keyspace.tables):
         elements += _with_indexes(keyspace, keyspace.tables[name], internals)
@@ -192,6 +173,10 @@ def _with_indexes(keyspace: Keyspace, table: Table, internals: bool) -> list[_El
     indexes = [_index(table, table.indexes[name]) for name in _sorted(table.indexes)]
     views = [_view(table.views[name]) for name in _sorted(table.views)]
     return [_table(keyspace, table, internals), *indexes, *views]
+
+
+def _type(user_type: UserType) -> _Element:
+    return _Element(user_type.keyspace, "type", user_type.name, cql_text.create_type(user_type))
 
 
 def _view(view: View) -> _Element:
