@@ -248,14 +248,7 @@ class UserType(_ComponentsType):
 
 def join_components(components: Sequence[bytes | None]) -> bytes:
     """The serialized tuple or user type value of these components."""
-    parts = []
-    for component in components:
-        if component is None:
-            parts.append(_NULL_LENGTH)
-        else:
-            parts.append(_pack_int(len(component)))
-            parts.append(component)
-    return b"".join(parts)
+    return b"".join([_NULL_LENGTH if part is None else _pack_int(len(part)) + part for part in components])
 
 
 def _class_name(keyspace: str, name: str, field_names: Sequence[str], class_names: Sequence[str]) -> str:

@@ -15,7 +15,6 @@ from ourodb.cql.types.ordered import (
     COMPLEMENT,
     EMPTY_BYTES,
     EMPTY_DESC,
-    EMPTY_DESC_BYTES,
     VALUE,
     VALUE_DESC,
     cut_short,
@@ -30,8 +29,6 @@ _SIGN: Final = 0x80
 # By first byte of the value: what the ordered form begins with. And back: by second byte of the ordered form.
 _HEADS_SIGNED: Final = tuple(bytes((VALUE, byte ^ _SIGN)) for byte in _BYTES)
 _HEADS_UNSIGNED: Final = tuple(bytes((VALUE, byte)) for byte in _BYTES)
-_HEADS_SIGNED_DESC: Final = tuple(head.translate(COMPLEMENT) for head in _HEADS_SIGNED)
-_HEADS_UNSIGNED_DESC: Final = tuple(head.translate(COMPLEMENT) for head in _HEADS_UNSIGNED)
 _FIRSTS_SIGNED: Final = tuple(bytes((byte ^ _SIGN,)) for byte in _BYTES)
 _FIRSTS_UNSIGNED: Final = tuple(bytes((byte,)) for byte in _BYTES)
 _FIRSTS_SIGNED_DESC: Final = tuple(bytes((byte ^ 0x7F,)) for byte in _BYTES)
@@ -73,7 +70,6 @@ class FixedIntegerType(SimpleType):
         self._size: int = length + 1
         self._is_signed = signed
         self._heads: tuple[bytes, ...] = _HEADS_SIGNED if signed else _HEADS_UNSIGNED
-        self._heads_desc: tuple[bytes, ...] = _HEADS_SIGNED_DESC if signed else _HEADS_UNSIGNED_DESC
         self._firsts: tuple[bytes, ...] = _FIRSTS_SIGNED if signed else _FIRSTS_UNSIGNED
         self._firsts_desc: tuple[bytes, ...] = _FIRSTS_SIGNED_DESC if signed else _FIRSTS_UNSIGNED_DESC
         self.least: int = -(1 << (8 * length - 1)) if signed else 0
@@ -104,11 +100,6 @@ class FixedIntegerType(SimpleType):
         if end > len(buf):
             raise cut_short(buf, offset)
         return self._firsts[buf[offset + 1]] + buf[offset + 2 : end], end
-
-    def encode_ordered_desc(self, value: bytes) -> bytes:
-        if value:
-            return self._heads_desc[value[0]] + value[1:].translate(COMPLEMENT)
-        return EMPTY_DESC_BYTES
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
         if buf[offset] != VALUE_DESC:

@@ -35,7 +35,6 @@ EMPTY_BYTES: Final = bytes([EMPTY])
 VALUE_BYTES: Final = bytes([VALUE])
 END_BYTES: Final = bytes([END])
 NULL_BYTES: Final = bytes([NULL])
-EMPTY_DESC_BYTES: Final = bytes([EMPTY_DESC])
 
 COMPLEMENT: Final = bytes(0xFF - byte for byte in range(256))
 """Table for ``bytes.translate`` that complements every byte."""

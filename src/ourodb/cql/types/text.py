@@ -9,7 +9,6 @@ from ourodb.cql.types.ordered import (
     COMPLEMENT,
     EMPTY_BYTES,
     EMPTY_DESC,
-    EMPTY_DESC_BYTES,
     VALUE,
     VALUE_DESC,
     decode_empty,
@@ -36,13 +35,6 @@ class BytesOrderedType(SimpleType):
         if 0 in value:
             value = value.replace(b"\x00\xff", b"\x00")
         return value, end + 2
-
-    def encode_ordered_desc(self, value: bytes) -> bytes:
-        if not value:
-            return EMPTY_DESC_BYTES
-        if 0 in value:
-            value = value.replace(b"\x00", b"\x00\xff")
-        return b"\xdf%b\xff\xfe" % value.translate(COMPLEMENT)
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
         if buf[offset] != VALUE_DESC:

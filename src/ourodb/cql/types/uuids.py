@@ -17,7 +17,6 @@ from ourodb.cql.types.ordered import (
     COMPLEMENT,
     EMPTY_BYTES,
     EMPTY_DESC,
-    EMPTY_DESC_BYTES,
     VALUE,
     VALUE_DESC,
     cut_short,
@@ -139,12 +138,6 @@ class TimeUuidType(UuidType):
             raise cut_short(buf, offset)
         _, high, middle, low, rest = _split_ordered(buf, offset)
         return _joined(low, middle, high, rest ^ _SIGNS), end
-
-    def encode_ordered_desc(self, value: bytes) -> bytes:
-        if not value:
-            return EMPTY_DESC_BYTES
-        low, middle, high, rest = _split(value)
-        return _ordered(VALUE_DESC, high ^ 0xFFFF, middle ^ 0xFFFF, low ^ 0xFFFF_FFFF, rest ^ _SIGNS_DESC)
 
     def decode_ordered_desc(self, buf: bytes, offset: int) -> tuple[bytes, int]:
         if buf[offset] != VALUE_DESC:
