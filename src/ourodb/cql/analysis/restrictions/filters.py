@@ -142,5 +142,5 @@ def _entries(column: Column, type: CollectionType) -> Callable[[LiveRow], list[t
         get = row_value(column)
         return lambda row: entries_of(type, get(row))
     # The elements of a set are the paths of its cells.
-    found, side = elements_of(column), 0 if isinstance(type, SetType) else 1
-    return lambda row: [(element[0], element[side]) for element in found(row) or ()]
+    found, is_set = elements_of(column), isinstance(type, SetType)
+    return lambda row: [(cell[0], cell[0] if is_set else cell[1]) for cell in found(row) or ()]
