@@ -10,6 +10,7 @@ import hashlib
 import hmac
 import os
 import secrets
+import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -62,8 +63,9 @@ def make_secret(path: Path, made: bytes | None = None) -> bytes:
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
     """Write a file atomically, since a node may be reading it; by default only its owner can. Raises OSError."""
-    new = path.with_name(f".{path.name}.{os.getpid()}")
-    handle = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    # Others may write to the folder: a name that they can guess could be a file that they have open.
+    handle, name = tempfile.mkstemp(dir=path.parent, prefix=".")
+    new = Path(name)
     try:
         with os.fdopen(handle, "wb") as file:
             os.fchmod(handle, mode)

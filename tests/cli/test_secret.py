@@ -11,7 +11,7 @@ import pytest
 from ourodb.config import Config
 from ourodb.daemon import load_secret
 from ourodb.errors import ConfigurationProblem
-from ourodb.secret import make_secret, read_secret
+from ourodb.secret import make_secret, read_secret, replace_file
 
 pytestmark = pytest.mark.slow
 
@@ -42,3 +42,10 @@ def test_a_secret_is_there_whole_or_not_at_all(tmp_path: Path, monkeypatch: pyte
         make_secret(path)
     assert read_secret(path) == made
     assert [one.name for one in tmp_path.iterdir()] == ["secret"]
+
+
+def test_a_file_may_have_the_longest_name(tmp_path: Path) -> None:
+    """Certificates are named after their hosts."""
+    path = tmp_path / ("a" * 255)
+    replace_file(path, b"key")
+    assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"key"]
