@@ -43,18 +43,14 @@ class Walk:
     Attributes:
         first: sequence number of the first write in it; 0 when it holds none.
         next: the one after its last write.
-        gap: offset of the first record that doesn't continue the one before it; -1 when all do.
-        gap_sequence: the sequence number missing there.
         end: offset behind the last whole record.
         size: bytes in the file.
-        broken: why the walk could not go on although it doesn't look like a torn tail; empty when it could.
+        broken: what the log has behind ``end`` that doesn't look like a torn tail; empty when it has nothing such.
     """
 
     path: Path
     first: int
     next: int
-    gap: int
-    gap_sequence: int
     end: int
     size: int
     broken: str
@@ -72,7 +68,7 @@ def inspect(path: Path) -> Walk:
     with path.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         if size == 0:
-            return Walk(path, 0, 0, -1, 0, 0, 0, "")
+            return Walk(path, 0, 0, 0, 0, "")
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             return _walk(path, content, size)
 
@@ -80,11 +76,9 @@ def inspect(path: Path) -> Walk:
 def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
     unpack = HEADER.unpack_from
     header_bytes = HEADER.size
-    first = following = end = at = gap_sequence = 0
-    gap = -1
+    first = following = end = at = 0
     broken = ""
     head = b""
-    start = 0
     inside = False
     while at < size:
         left = BLOCK_BYTES - at % BLOCK_BYTES
@@ -113,7 +107,7 @@ def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
             broken = "a record longer than its block"
             break
         if not inside:
-            start, head = at, b""
+            head = b""
         if len(head) < BATCH.size:
             head += content[body : min(body + length, body + BATCH.size - len(head))]
         at = body + length
@@ -122,17 +116,16 @@ def _walk(path: Path, content: mmap.mmap, size: int) -> Walk:
             continue
         if len(head) < BATCH.size:
             broken = "a record without a batch"
-            at = start
             break
         sequence, count = BATCH.unpack(head)
         if not first:
             first = following = sequence
         elif sequence != following:
-            gap, gap_sequence = start, following
+            broken = f"a gap, where the writes from sequence {following} are missing,"
             break
         following = sequence + count
         end = at
-    return Walk(path, first, following, gap, gap_sequence, end, size, broken)
+    return Walk(path, first, following, end, size, broken)
 
 
 def check(walks: list[Walk], synced: int) -> str:
@@ -149,8 +142,6 @@ def check(walks: list[Walk], synced: int) -> str:
     for walk in walks:
         if walk.broken:
             return f"{walk.path} has {walk.broken} after offset {walk.end}"
-        if walk.gap >= 0:
-            return f"{walk.path} misses writes from sequence {walk.gap_sequence} at offset {walk.gap}"
         if not walk.first:
             continue
         if following and walk.first != following and following <= synced:

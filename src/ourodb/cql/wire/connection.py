@@ -389,21 +389,14 @@ class ServerConnection:
 
     def take_outgoing(self) -> bytes:
         """All that is to be written, packed as tightly as the protocol allows; b"" when there is nothing."""
-        outgoing = self._outgoing
+        outgoing, unframed, self._unframed = self._outgoing, self._unframed, b""
         if not outgoing:
-            unframed, self._unframed = self._unframed, b""
             return unframed
-        if self._segmented:
-            data = encode_segments(outgoing, bool(self.compression))
-            if self._unframed:
-                data = self._unframed + data
-                self._unframed = b""
-        else:
-            data = outgoing[0] if len(outgoing) == 1 else b"".join(outgoing)
+        data = encode_segments(outgoing, bool(self.compression)) if self._segmented else b"".join(outgoing)
         outgoing.clear()
         self.outgoing_bytes = 0
         self.writes += 1
-        return data
+        return unframed + data if unframed else data
 
 
 def _check_cql_version(asked: str | None) -> None:

@@ -45,9 +45,6 @@ _HEADER_LZ4_BYTES: Final = 8
 _TRAILER_BYTES: Final = 4
 _COMPRESS_BYTES_MIN: Final = 64
 
-_header_plain = struct.Struct("<IH").unpack_from
-_header_lz4 = struct.Struct("<Q").unpack_from
-_pack_header_lz4 = struct.Struct("<Q").pack
 _crc32_of = struct.Struct("<I").unpack_from
 _pack_crc32 = struct.Struct("<I").pack
 
@@ -85,8 +82,17 @@ def _crc24_tables(header_bytes: int) -> tuple[tuple[int, ...], ...]:
     return tuple(tables)
 
 
-_P0, _P1, _P2 = _crc24_tables(3)
-_Z0, _Z1, _Z2, _Z3, _Z4 = _crc24_tables(5)
+_TABLES_PLAIN: Final = _crc24_tables(3)
+_TABLES_LZ4: Final = _crc24_tables(5)
+
+
+def _header_crc(bits: int, compressed: bool) -> int:
+    """The CRC24 of the header that the low bytes of ``bits`` are."""
+    crc = 0
+    for table in _TABLES_LZ4 if compressed else _TABLES_PLAIN:
+        crc ^= table[bits & 0xFF]
+        bits >>= 8
+    return crc
 
 
 class SegmentDecoder:
@@ -125,29 +131,14 @@ class SegmentDecoder:
         offset = 0
         size = len(data)
         needed = header_bytes
+        checked_bits = 8 * header_bytes - 24
         while offset + header_bytes <= size:
-            if compressed:
-                (bits,) = _header_lz4(data, offset)
-                expected = bits >> 40
-                crc = (
-                    _Z0[bits & 0xFF]
-                    ^ _Z1[bits >> 8 & 0xFF]
-                    ^ _Z2[bits >> 16 & 0xFF]
-                    ^ _Z3[bits >> 24 & 0xFF]
-                    ^ _Z4[bits >> 32 & 0xFF]
-                )
-                uncompressed = bits >> _LENGTH_BITS & _LENGTH_MASK
-                self_contained = bits & _SELF_CONTAINED_LZ4 != 0
-            else:
-                bits, high = _header_plain(data, offset)
-                expected = bits >> 24 | high << 8
-                crc = _P0[bits & 0xFF] ^ _P1[bits >> 8 & 0xFF] ^ _P2[bits >> 16 & 0xFF]
-                uncompressed = 0
-                self_contained = bits & _SELF_CONTAINED_PLAIN != 0
+            start = offset + header_bytes
+            bits = int.from_bytes(data[offset:start], "little")
+            crc, expected = _header_crc(bits, compressed), bits >> checked_bits
             if crc != expected:
                 self.error = _crc_mismatch("header", expected, crc)
                 return payloads
-            start = offset + header_bytes
             end = start + (bits & _LENGTH_MASK)
             if end + _TRAILER_BYTES > size:
                 needed = end + _TRAILER_BYTES - offset
@@ -158,6 +149,7 @@ class SegmentDecoder:
             if crc != expected:
                 self.error = _crc_mismatch("body", expected, crc)
                 return payloads
+            uncompressed = bits >> _LENGTH_BITS & _LENGTH_MASK if compressed else 0
             if uncompressed:
                 try:
                     payload = lz4.block.decompress(payload, uncompressed_size=uncompressed)
@@ -166,7 +158,9 @@ class SegmentDecoder:
                 if len(payload) != uncompressed:
                     self.error = ProtocolError("The payload of a segment can't be decompressed", fatal=True)
                     return payloads
-            payloads.append((payload, self_contained))
+            payloads.append(
+                (payload, bits & (_SELF_CONTAINED_LZ4 if compressed else _SELF_CONTAINED_PLAIN) != 0)
+            )
             offset = end + _TRAILER_BYTES
         if offset < size:
             self._partial += data[offset:] if offset else data
@@ -183,30 +177,15 @@ def _crc_mismatch(where: str, read: int, computed: int) -> ProtocolError:
 
 def encode_segment(payload: bytes, self_contained: bool, compressed: bool) -> tuple[bytes, bytes, bytes]:
     """Header, payload and trailer of one segment; ``payload`` is at most ``SEGMENT_PAYLOAD_BYTES_MAX``."""
-    length = len(payload)
-    if compressed:
-        uncompressed = 0
-        if length >= _COMPRESS_BYTES_MIN:
-            block = lz4.block.compress(payload, store_size=False)
-            if len(block) < length:
-                payload, uncompressed, length = block, length, len(block)
-        bits = length | uncompressed << _LENGTH_BITS
-        if self_contained:
-            bits |= _SELF_CONTAINED_LZ4
-        crc = (
-            _Z0[bits & 0xFF]
-            ^ _Z1[bits >> 8 & 0xFF]
-            ^ _Z2[bits >> 16 & 0xFF]
-            ^ _Z3[bits >> 24 & 0xFF]
-            ^ _Z4[bits >> 32]
-        )
-        header = _pack_header_lz4(bits | crc << 40)
-    else:
-        bits = length
-        if self_contained:
-            bits |= _SELF_CONTAINED_PLAIN
-        crc = _P0[bits & 0xFF] ^ _P1[bits >> 8 & 0xFF] ^ _P2[bits >> 16]
-        header = (bits | crc << 24).to_bytes(6, "little")
+    bits = len(payload)
+    if compressed and len(payload) >= _COMPRESS_BYTES_MIN:
+        block = lz4.block.compress(payload, store_size=False)
+        if len(block) < len(payload):
+            payload, bits = block, len(block) | len(payload) << _LENGTH_BITS
+    if self_contained:
+        bits |= _SELF_CONTAINED_LZ4 if compressed else _SELF_CONTAINED_PLAIN
+    size = _HEADER_LZ4_BYTES if compressed else _HEADER_PLAIN_BYTES
+    header = (bits | _header_crc(bits, compressed) << 8 * size - 24).to_bytes(size, "little")
     return header, payload, _pack_crc32(crc32(payload, CRC32_INITIAL))
 
 
