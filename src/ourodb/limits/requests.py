@@ -304,6 +304,15 @@ ENGINE_LOG_BYTES_MAX: Final = 1 * MIB
 ENGINE_LOGS_MAX: Final = 3
 """Size and number of RocksDB's own info logs."""
 
+ARENA_BLOCK_BYTES: Final = 512 * KIB
+"""A memtable grows by these. Below ``heap.LARGE_BLOCK_BYTES``, so the next one reuses them without page faults."""
+
+RECENT_SLOTS: Final = 1 << 14
+"""Of ``TableUse.recent``. A write that was overtaken by another one with its slot reads the stored row."""
+
+MARK_LAG_US_MAX: Final = 5_000_000
+"""A table's mark is written again when its rows are this much newer."""
+
 FETCHES_AT_ONCE_MAX: Final = 64
 """Keys that aren't in memory which a mutation asks for in one go."""
 
@@ -327,6 +336,9 @@ CACHED_RECORDS_MAX: Final = 1 << 18
 
 CACHED_RECORD_BYTES_MAX: Final = 16 * 1024
 """A longer record is cached only for a caller that has waited for it: copying it costs more than finding it."""
+
+CACHED_WRITE_BYTES_MAX: Final = 512
+"""A longer record enters the row cache only when it is read: it would push out several others."""
 
 CACHED_SLICE_BYTES_MAX: Final = 128 * KIB
 """A longer slice isn't cached, and neither is one of more than ROWS_PER_STEP rows."""

@@ -6,7 +6,6 @@ The file ``SYNCED`` beside RocksDB's own records how far the log was on disk at 
 from __future__ import annotations
 
 import os
-import struct
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -38,8 +37,6 @@ BLOCK_BYTES: Final = 8 * 1024
 FULL_DISK: Final = "No space left"
 """The text by which the engine's errors report a full disk."""
 
-_SEQUENCE = struct.Struct(">Q")
-
 
 def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     """The engine, with all of its families.
@@ -48,21 +45,6 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
         StoreInUse, StoreDamaged, StoreError: it can't be opened; the message says what to do.
     """
     _check_logs(path)
-    engine = _open(path, memtable_bytes, cache_bytes)
-    _step_back()
-    return engine
-
-
-def destroy(path: Path) -> None:
-    """Delete the engine's files, and no others. Raises StoreError: they are in use, or can't be deleted."""
-    try:
-        Rdict.destroy(str(path))
-        (path / SYNCED).unlink(missing_ok=True)
-    except Exception as error:
-        raise StoreError(f"the store in {path} can't be deleted: {error}") from error
-
-
-def _open(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:
@@ -77,7 +59,7 @@ def _open(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
         NAMES[PAST]: _options_of_past(memtable_bytes, cache),
     }
     try:
-        return Rdict(str(path), main, column_families=families)
+        engine = Rdict(str(path), main, column_families=families)
     except Exception as error:
         text = str(error)
         if "lock" in text.lower() and ("LOCK" in text or "Resource temporarily" in text):
@@ -94,6 +76,17 @@ def _open(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
                 f"the store in {path} can't be opened: its disk is full. Make room, and start the node again"
             ) from error
         raise StoreError(f"the store in {path} can't be opened: {text}") from error
+    _step_back()
+    return engine
+
+
+def destroy(path: Path) -> None:
+    """Delete the engine's files, and no others. Raises StoreError: they are in use, or can't be deleted."""
+    try:
+        Rdict.destroy(str(path))
+        (path / SYNCED).unlink(missing_ok=True)
+    except Exception as error:
+        raise StoreError(f"the store in {path} can't be deleted: {error}") from error
 
 
 def _step_back() -> None:
@@ -138,7 +131,9 @@ def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
     options.set_keep_log_file_num(limits.ENGINE_LOGS_MAX)
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)
-    options.set_compression_type(DBCompressionType.lz4())
+    options.set_arena_block_size(min(memtable_bytes // 8, limits.ARENA_BLOCK_BYTES))
+    # The few files of the first level are soon rewritten. The last entry holds for all further levels.
+    options.set_compression_per_level([DBCompressionType.none(), DBCompressionType.lz4()])
     if has_gets:
         options.set_memtable_prefix_bloom_ratio(0.02)
         options.set_memtable_whole_key_filtering(True)
@@ -168,9 +163,9 @@ def _check_logs(path: Path) -> None:
     if not path.is_dir():
         return
     mark = path / SYNCED
-    known = mark.read_bytes()[:8] if mark.exists() else b""
-    synced = _SEQUENCE.unpack(known)[0] if len(known) == 8 else 0
-    if not (path / "CURRENT").exists() and (synced or _has_rows(path)):
+    synced = _sequence(mark.read_bytes()[:8]) if mark.exists() else 0
+    # An interrupted restore has logs or data files, an interrupted first start has none.
+    if not (path / "CURRENT").exists() and (synced or wal.logs_of(path) or any(path.glob("*.sst"))):
         reason = f"{path / 'CURRENT'} is missing"
     else:
         reason = wal.check([wal.inspect(log_file) for log_file in wal.logs_of(path)], synced)
@@ -181,28 +176,24 @@ def _check_logs(path: Path) -> None:
         )
 
 
-def _has_rows(path: Path) -> bool:
-    """Whether the folder has logs or data files: an interrupted restore has some, an interrupted first start none."""
-    return bool(wal.logs_of(path)) or any(path.glob("*.sst"))
+def _sequence(known: bytes) -> int:
+    return int.from_bytes(known, "big") if len(known) == 8 else 0
 
 
 def open_synced(path: Path, engine: Any) -> int:
     """Open ``SYNCED``, and check that the replay recovered everything that it records as durable."""
     descriptor = os.open(path / SYNCED, os.O_RDWR | os.O_CREAT, 0o644)
-    known = os.pread(descriptor, 8, 0)
-    if len(known) == 8:
-        promised = _SEQUENCE.unpack(known)[0]
-        found = engine.latest_sequence_number()
-        if found < promised:
-            os.close(descriptor)
-            raise StoreDamaged(
-                f"the write-ahead log in {path} ends at change {found}, but {promised} were on disk:"
-                " acknowledged writes are lost, and the node won't serve without them. Restore it from a snapshot"
-                " with 'ouro restore'"
-            )
+    promised, found = _sequence(os.pread(descriptor, 8, 0)), engine.latest_sequence_number()
+    if found < promised:
+        os.close(descriptor)
+        raise StoreDamaged(
+            f"the write-ahead log in {path} ends at change {found}, but {promised} were on disk:"
+            " acknowledged writes are lost, and the node won't serve without them. Restore it from a snapshot"
+            " with 'ouro restore'"
+        )
     return descriptor
 
 
 def write_synced(descriptor: int, sequence: int) -> None:
     """Record that all changes up to this sequence number are on disk."""
-    os.pwrite(descriptor, _SEQUENCE.pack(sequence), 0)
+    os.pwrite(descriptor, sequence.to_bytes(8, "big"), 0)
