@@ -141,7 +141,7 @@ class Store(Protocol):
         """Read a value for which ``get`` returned LATER off the loop, and call ``done`` on the loop with it or the
         error.
 
-        The value is from some moment before ``done``, so writes to the key wait until it was called.
+        The value is from some moment before ``done``; a write that doesn't read may have replaced it since.
         """
         ...
 

@@ -28,7 +28,6 @@ from ourodb.storage.record import (
     encode_row,
     greatest_timestamp,
     is_plain,
-    raw_clustering,
     restamp,
     uniform_cells,
     uniform_marker,
@@ -48,7 +47,6 @@ def test_row_is_read_back(row: Row) -> None:
     record = encode_row(row)
     assert parts(decode_row(record)) == parts(row)
     assert parts(decode_row(b"before" + record, 6)) == parts(row)
-    assert raw_clustering(record) == row.raw_clustering
     at = [cell[0] for cell in row.cells.values()]
     at += [part[0] for part in (row.marker, row.deletion) if part is not None]
     assert greatest_timestamp(record) == max(at)

@@ -19,7 +19,7 @@ from ourodb.storage.families import DATA, EXPIRY, METADATA
 from ourodb.storage.keys import next_position
 from ourodb.storage.memory import MemoryStore
 from ourodb.storage.mutation import Mutation, MutationBuilder, row_suffix
-from ourodb.storage.record import UniformShape
+from ourodb.storage.record import ANY_PARTS, UniformShape
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.scan import SKIP_KEYS_MAX
@@ -82,6 +82,7 @@ def test_write_that_must_wait_writes_nothing() -> None:
     """Half of a mutation in the store would be half a mutation after a crash."""
     store = ColdStore()
     rows = Rows(store).register(WIDE)
+    rows.use.parts = ANY_PARTS
     builder = MutationBuilder(rows.keys, rows.keys.position([ONE, ONE]), 10, NOW)
     builder.static_row().cell(WIDE.columns["s"], ONE)
     builder.row([ONE, ONE]).marker()
@@ -91,7 +92,6 @@ def test_write_that_must_wait_writes_nothing() -> None:
     while (wait := rows.apply(mutation, NOW)) is not None:
         assert isinstance(wait, Wait)
         assert not list(MemoryStore.scan(store, DATA, b"", END))
-        assert not rows.use.has_headers
         store.fetch(DATA, wait.key, lambda value: None)
         waits += 1
     assert waits == 1, "what it needs is fetched in one go"
@@ -124,7 +124,7 @@ def test_refused_write_leaves_no_belief_behind() -> None:
     for refused in (mutation, deletion):
         with pytest.raises(Overloaded):
             rows.apply(refused, NOW)
-    assert not rows.use.has_headers
+    assert not rows.use.is_marked
     store.full = False
     rows.apply(mutation, NOW)
     rows.apply(deletion, NOW)

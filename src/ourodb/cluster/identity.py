@@ -14,7 +14,7 @@ import msgspec
 
 from ourodb.errors import StoreDamaged
 from ourodb.ports import Random, Store, value_of
-from ourodb.storage.families import METADATA
+from ourodb.storage.families import METADATA, TABLE_USE
 
 KEY = b"node/identity"
 CLEAN_KEY = b"node/clean"
@@ -52,6 +52,8 @@ class _Stored(msgspec.Struct):
     has_former_peers: bool = True
     """Release 1 doesn't write this field."""
     asked: str | None = None
+    keeps_marks: bool = False
+    """Older releases drop this field when they start. They write rows that the marks of tables don't tell of."""
 
 
 def load_identity(store: Store, random: Random, now_s: int) -> Identity:
@@ -76,6 +78,10 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
             ) from error
         if mark is None:
             stored.counter_incarnation = _next(stored.counter_incarnation, now_s)
+    if not stored.keeps_marks:
+        marks = store.scan(METADATA, TABLE_USE, TABLE_USE + b"\xff" * 5)
+        store.apply([(METADATA, key, value[:1]) for key, value in marks])
+        stored.keeps_marks = True
     store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)), (METADATA, CLEAN_KEY, None)))
     store.settle()
     host, note = UUID(bytes=stored.host_id), (mark or b"")[1:]

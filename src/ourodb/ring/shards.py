@@ -12,7 +12,6 @@ from ourodb.cql.plan.recipes import IncrementRecipe
 from ourodb.ports import Clock, Later
 from ourodb.replication.replica.writes import log_if_bug
 from ourodb.schema.model import Column, Table
-from ourodb.storage.apply import apply_over
 from ourodb.storage.counter import increment
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import TableKeys
@@ -76,8 +75,10 @@ class Shards:
                 added = recipe.added(record, stored, self._node, self._incarnation, wall_us)
                 if added is None:
                     break
-                apply_over(rows.store, rows.use, one.position, suffix, key, stored, added)
-                written.append(Mutation(one.incarnation, one.position, [(suffix, added)], now_s))
+                mutation = Mutation(one.incarnation, one.position, [(suffix, added)], now_s)
+                if rows.apply(mutation, now_s) is not None:
+                    break
+                written.append(mutation)
         except Exception as error:
             # Those before have to be answered.
             log_if_bug(error)

@@ -1,22 +1,27 @@
 """Applies mutations: merges each record into the stored one, and writes everything in one atomic batch.
 
-The batch also holds the marks that reads and the purge rely on: that the table has headers at all
-(``TableUse.has_headers``), and the entries of the purge index. Each is written once and then assumed to be there, until
-the store loses a batch.
+The batch also holds the entries of the purge index. A table's *mark* says what its keys may hold, and is written before
+the record that makes it necessary. Both are written once and then assumed to be there, until the store loses a batch.
 
-Nearly all writes are rows without TTL or tombstones: a get, a merge if the row exists, a put. ``apply_over`` handles
-one of them, and ``apply_all_plain`` a bundle. ``apply_all`` takes any mutations, of any tables.
+Most writes needn't read: a row that has every column that was ever written in its table, and is newer than all under
+its key, is the result of any merge. The mark bounds what was stored before the node started, and ``recent`` the rest.
+
+Nearly all writes are rows without TTL or tombstones, which ``apply_all_plain`` handles. ``apply_all`` takes any
+mutations, of any tables.
 """
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from ourodb.checksum import crc32
 from ourodb.errors import StoreError
-from ourodb.limits import CHUNK_BYTES_MAX, FETCHES_AT_ONCE_MAX
+from ourodb.limits import CHUNK_BYTES_MAX, FETCHES_AT_ONCE_MAX, MARK_LAG_US_MAX, RECENT_SLOTS
 from ourodb.ports import LATER, Later, Store, Write, value_of
 from ourodb.schema.tombstone_gc import TIMEOUT
+from ourodb.storage.clearing import is_empty
 from ourodb.storage.expiry import FAR, entry, first_due
 from ourodb.storage.families import DATA, EXPIRY, METADATA, TABLE_USE
 from ourodb.storage.indexes.entries import NOTHING, TableIndexes
@@ -26,12 +31,16 @@ from ourodb.storage.mutation import KeyedRecord, Mutation
 from ourodb.storage.past import Past
 from ourodb.storage.ranges import Fragment, add, overlapping
 from ourodb.storage.record import (
+    ANY_PARTS,
     RANGE_FORMAT,
+    ROW_FORMAT,
     decode_range,
     encode_range,
     is_of_counters,
     is_plain,
+    parts_of,
     restamp,
+    timestamps_of,
 )
 from ourodb.storage.row import Wait
 from ourodb.storage.times import latest_of
@@ -40,6 +49,7 @@ INDEXED_MAX: Final = 4096
 """Entries of the purge index remembered per table, so that steady writes to a partition don't write them again."""
 
 HAS_HEADERS: Final = 0x01
+_NO_SLOTS: Final = array("q")
 
 
 class UnknownIncarnation(StoreError):
@@ -53,7 +63,11 @@ class TableUse:
         incarnation: the first four bytes of the table's keys.
         has_headers: a header, an element of a static column or a range tombstone was ever written. Reads don't look for
             them until then.
-        is_marked: that flag is in the store; it is written with the first of them.
+        is_marked: the mark in the store is up to date.
+        parts: all that its rows have ever had (``record.parts_of``); ``ANY_PARTS`` if that isn't known.
+        marked_us: no row is more than ``MARK_LAG_US_MAX`` newer.
+        earlier_us: no row that was stored before the mark was loaded is newer.
+        recent: the greatest timestamp written since, by the hash of the key; all tables of a node share it.
         gc_grace_s: as in the newest version of the table.
         purge_mode: when tombstones may be purged (``schema.tombstone_gc``).
         purged_after_s: the least time from a tombstone's arrival to its purge.
@@ -80,13 +94,52 @@ class TableUse:
         self.gathered: dict[bytes, list[dict[bytes, None]]] = {}
         self.past: Past | None = None
         self.indexes: TableIndexes | None = None
-        self.has_headers = self.is_marked = has_headers
+        self.has_headers = has_headers
+        self.is_marked = True
+        self.parts = ANY_PARTS
+        self.marked_us = self.earlier_us = 0
+        self.recent = _NO_SLOTS
 
     @classmethod
-    def stored(cls, store: Store, incarnation: bytes, gc_grace_s: int) -> TableUse:
+    def stored(cls, store: Store, incarnation: bytes, gc_grace_s: int, recent: array[int]) -> TableUse:
         """Load a table's state from a store."""
-        flags = value_of(store, METADATA, TABLE_USE + incarnation) or b"\x00"
-        return cls(incarnation, gc_grace_s, has_headers=bool(flags[0] & HAS_HEADERS))
+        mark = value_of(store, METADATA, TABLE_USE + incarnation) or b"\x00"
+        use = cls(incarnation, gc_grace_s, has_headers=bool(mark[0] & HAS_HEADERS))
+        use.recent = recent
+        if len(mark) > 1:
+            use.marked_us = int.from_bytes(mark[1:9], "big")
+            use.parts = int.from_bytes(mark[9:], "big", signed=True)
+            # A crash of the machine may lose the latest marks and keep rows after them (``wal.check``).
+            use.earlier_us = use.marked_us + 4 * MARK_LAG_US_MAX
+        elif is_empty(store, DATA, incarnation, (int.from_bytes(incarnation, "big") + 1).to_bytes(4, "big")):
+            use.parts = 0
+        return use
+
+    def note(self, store: Store, key: bytes, suffix: bytes, record: bytes) -> bool:
+        """Take note of a record, before it is written. Returns whether the stored one needn't be read for that."""
+        if suffix[0] != ROW and not self.has_headers:
+            self.has_headers, self.is_marked = True, False
+        is_newest = False
+        if record[0] == ROW_FORMAT and self.parts != ANY_PARTS:
+            parts = parts_of(record)
+            least_us, greatest_us = timestamps_of(record)
+            if parts & ~self.parts or greatest_us > self.marked_us + MARK_LAG_US_MAX:
+                self.parts |= parts
+                self.marked_us, self.is_marked = max(self.marked_us, greatest_us), False
+            slot = crc32(key) % RECENT_SLOTS
+            recent_us = self.recent[slot]
+            self.recent[slot] = max(recent_us, greatest_us)
+            is_whole = parts == self.parts and parts != ANY_PARTS
+            is_newest = is_whole and least_us > max(recent_us, self.earlier_us)
+        if not self.is_marked:
+            self._mark(store)
+        return is_newest and self.indexes is None and self.past is None
+
+    def _mark(self, store: Store) -> None:
+        mark = bytes((HAS_HEADERS if self.has_headers else 0,)) + self.marked_us.to_bytes(8, "big")
+        mark += self.parts.to_bytes(self.parts.bit_length() // 8 + 1, "big", signed=True)
+        store.apply(((METADATA, TABLE_USE + self.incarnation, mark),))
+        self.is_marked = True
 
     @property
     def is_quiet(self) -> bool:
@@ -117,31 +170,6 @@ class TableUse:
         if len(indexed) >= INDEXED_MAX:
             del indexed[next(iter(indexed))]
         indexed[index_entry] = None
-
-
-def apply_over(
-    store: Store,
-    use: TableUse,
-    position: bytes,
-    suffix: bytes,
-    key: bytes,
-    stored: bytes | None,
-    record: bytes,
-) -> None:
-    """Apply one row record that has neither TTL nor tombstones. The caller has just read what is under the key."""
-    if stored is not None:
-        record = merge(stored, record)
-        if record is stored:
-            return
-    use.is_written = True
-    if use.watched is not None and use.watched == position:
-        use.watched = None
-    if use.gathered:
-        use.touch(position, (suffix,))
-    if use.indexes is None:
-        store.apply(((DATA, key, record),))
-    else:
-        store.apply(((DATA, key, record), *use.indexes.changes(position, suffix, stored, record)))
 
 
 def apply_all(
@@ -175,17 +203,26 @@ def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], 
     Returns whether the mutations are applied; if not, none of them is.
     """
     keys: list[bytes] = []
+    asked: list[bytes] = []
     for use, mutation in changes:
         if not use.is_quiet or (keeps_past and use.past is None):
             return False
         for suffix, record in mutation.writes:
             if suffix[0] != ROW or not (is_plain(record) or is_of_counters(record)):
                 return False
-            keys.append(use.incarnation + mutation.position + suffix)
-    found = store.get_all(DATA, keys, CHUNK_BYTES_MAX)
-    if len(found) < len(keys):
+            key = use.incarnation + mutation.position + suffix
+            keys.append(key)
+            if not use.note(store, key, suffix, record):
+                asked.append(key)
+    found = store.get_all(DATA, asked, CHUNK_BYTES_MAX)
+    if len(found) < len(asked):
         return False
-    pending: dict[bytes, bytes] = {}
+    known: dict[bytes, bytes] = {}
+    for at, value in enumerate(found):
+        if isinstance(value, bytes):
+            known[asked[at]] = value
+        elif value is not None:
+            return False
     writes: list[Write] = []
     at = 0
     for use, mutation in changes:
@@ -193,13 +230,11 @@ def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], 
         at_us = 0 if past is None else latest_of(mutation)
         for _, record in mutation.writes:
             key = keys[at]
-            stored = pending.get(key) or found[at]
+            stored = known.get(key)
             at += 1
-            if stored is not None and not isinstance(stored, bytes):
-                return False
             merged = record if stored is None else merge(stored, record)
             if merged != stored:
-                pending[key] = merged
+                known[key] = merged
                 writes.append((DATA, key, merged))
                 use.is_written = True
                 if past is not None:
@@ -219,19 +254,9 @@ class Merged:
     """
 
     __slots__ = (
-        "_before",
-        "_entries",
-        "_first_headers",
-        "_keeps_past",
-        "_now_s",
-        "_pasts",
-        "_ranges",
-        "_store",
-        "_stored",
-        "cold",
-        "fetched",
+        "_before", "_entries", "_keeps_past", "_now_s", "_pasts", "_ranges", "_store", "_stored", "cold", "fetched",
         "pending",
-    )
+    )  # fmt: skip
 
     def __init__(self, store: Store, now_s: int, *, keeps_past: bool = False) -> None:
         self.pending: dict[bytes, bytes] = {}
@@ -243,7 +268,6 @@ class Merged:
         self._now_s = now_s
         self._ranges: dict[bytes, list[Fragment]] = {}
         self._entries: dict[bytes, TableUse] = {}
-        self._first_headers: list[TableUse] = []
         self._keeps_past = keeps_past
         self._before: list[Write] = []
         """The writes that record old values in PAST."""
@@ -269,8 +293,8 @@ class Merged:
             if foreign:
                 record = restamp(record, arrived_s)
             due_s = min(due_s, first_due(record, use.purged_after_s, now_s))
-            if suffix[0] != ROW and not use.is_marked and use not in self._first_headers:
-                self._first_headers.append(use)
+            key = prefix + suffix
+            is_blind = use.note(store, key, suffix, record)
             if record[0] == RANGE_FORMAT:
                 end, deletion = decode_range(record)
                 gathered = self._ranges.setdefault(prefix + RANGE_TOMBSTONE_BYTE, [])
@@ -278,9 +302,8 @@ class Merged:
                 if past is not None:
                     self._pasts[prefix + RANGE_TOMBSTONE_BYTE] = past, at_us
                 continue
-            key = prefix + suffix
             stored = pending.get(key)
-            if stored is None:
+            if stored is None and not is_blind:
                 found = store.get(DATA, key)
                 if found is LATER:
                     if key not in self.fetched:
@@ -306,7 +329,7 @@ class Merged:
             self._entries[entry(due_s, now_s, use.incarnation, mutation.position)] = use
 
     def others(self, changes: Iterable[tuple[TableUse, Mutation]]) -> list[Write]:
-        """Return the writes that accompany the records: index entries, range tombstones, marks, the purge index.
+        """Return the writes that accompany the records: index entries, range tombstones, the purge index.
 
         Args:
             changes: the mutations that the records came from.
@@ -321,8 +344,6 @@ class Merged:
             if base in self._pasts:
                 past, at_us = self._pasts[base]
                 writes.extend([past.before(key, before.get(key), at_us) for _, key, _ in changed])
-        flags = bytes((HAS_HEADERS,))
-        writes.extend([(METADATA, TABLE_USE + use.incarnation, flags) for use in self._first_headers])
         writes.extend(
             [(EXPIRY, entry, b"") for entry, use in self._entries.items() if entry not in use.indexed]
         )
@@ -352,8 +373,6 @@ class Merged:
                 use.watched = None
             if use.gathered:
                 use.touch(mutation.position, [suffix for suffix, _ in mutation.writes])
-        for use in self._first_headers:
-            use.has_headers = use.is_marked = True
         for index_entry, use in self._entries.items():
             if index_entry not in use.indexed:
                 use.remember(index_entry)

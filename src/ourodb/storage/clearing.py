@@ -6,6 +6,14 @@ from ourodb.errors import OuroError
 from ourodb.ports import Store
 
 
+def is_empty(store: Store, family: int, start: bytes, end: bytes) -> bool:
+    """Whether there is no key in [start, end). What is damaged isn't empty."""
+    try:
+        return next(store.scan(family, start, end), None) is None
+    except OuroError:
+        return False
+
+
 class Clearing:
     """Ranges to delete together. All are checked first, because each range deletion slows the engine's next scan."""
 
@@ -15,12 +23,7 @@ class Clearing:
 
     def add(self, family: int, start: bytes, end: bytes) -> None:
         """Add [start, end) unless it is empty: a range tombstone slows every read near it."""
-        try:
-            is_empty = next(self._store.scan(family, start, end), None) is None
-        except OuroError:
-            # It is damaged, and goes all the same.
-            is_empty = False
-        if not is_empty:
+        if not is_empty(self._store, family, start, end):
             self._found.append((family, start, end))
 
     def carry_out(self) -> None:

@@ -30,8 +30,7 @@ NAMES: Final = ("data", "metadata", "log", "hints", "expiry", "past")
 """The families' names on disk, by number."""
 
 TABLE_USE: Final = b"table-use/"
-"""METADATA: prefix + incarnation -> a byte of flags, what the table's keys have ever held."""
-
+"""METADATA: prefix + incarnation -> the table's mark: u8 flags | u64 ``marked_us`` | ``parts`` (``apply.TableUse``)."""
 
 PAXOS: Final = b"paxos/"
 """METADATA: prefix + incarnation + position -> what was promised and accepted there (``ring.paxos``)."""

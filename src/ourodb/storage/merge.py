@@ -12,7 +12,6 @@ Range tombstones span keys, and are merged in ``storage.ranges``.
 
 from __future__ import annotations
 
-import struct
 from typing import Final, TypeVar
 
 from ourodb.storage.counter import merge_shards, surviving
@@ -35,10 +34,10 @@ from ourodb.storage.record import (
     decode_row,
     encode_header,
     encode_row,
+    greatest_timestamp,
     updated_row,
 )
 
-_timestamp_at: Final = struct.Struct(">q").unpack_from
 _T = TypeVar("_T", bound=tuple[int, ...])
 
 _SHAPE_MASK: Final = ~(MARKER | EXPIRING_ALL)
@@ -67,8 +66,7 @@ def merge_rows(stored: bytes, incoming: bytes) -> bytes:
         stored_start = 30 if stored_flags & EXPIRING_ALL else 18
         end = start + 2 + 2 * (incoming[start] << 8 | incoming[start + 1])
         if incoming[start:end] == stored[stored_start : stored_start + end - start]:
-            timestamp = _timestamp_at(incoming, 10)
-            stored_timestamp = _timestamp_at(stored, 10)
+            timestamp, stored_timestamp = greatest_timestamp(incoming), greatest_timestamp(stored)
             if timestamp > stored_timestamp:
                 if flags & MARKER >= stored_flags & MARKER:
                     return incoming
@@ -88,8 +86,8 @@ def merge_rows(stored: bytes, incoming: bytes) -> bytes:
     right = decode_row(incoming)
     if left.raw_clustering != right.raw_clustering:
         # Equal values, different bytes: the newer record's are shown.
-        left_raw = (_timestamp_at(stored, 10), left.raw_clustering or ())
-        right_raw = (_timestamp_at(incoming, 10), right.raw_clustering or ())
+        left_raw = (greatest_timestamp(stored), left.raw_clustering or ())
+        right_raw = (greatest_timestamp(incoming), right.raw_clustering or ())
         left.raw_clustering = max(left_raw, right_raw)[1] or None
     merge_row_into(left, right)
     return encode_row(left)

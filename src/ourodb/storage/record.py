@@ -63,6 +63,9 @@ HEADER_STATIC: Final = 0x04
 NEVER: Final = -(1 << 63)
 """A timestamp below all others: a deletion with it shadows nothing."""
 
+ANY_PARTS: Final = -1
+"""Of a row with a deletion or raw clustering, which may outlast a merge with any newer row: see ``parts_of``."""
+
 Cell = tuple[int, int, int, bytes, int]
 """(timestamp, kind, local time: when it expires or was deleted, value, ttl)."""
 Marker = tuple[int, int, int, int]
@@ -282,6 +285,18 @@ def is_plain(record: bytes) -> bool:
     return record[0] == ROW_FORMAT and (record[1] == UNIFORM | MARKER or record[1] == UNIFORM)
 
 
+def parts_of(record: bytes) -> int:
+    """Return what a row record has: bit 0 for its marker, and bit n + 1 for the column n."""
+    flags = record[1]
+    if flags & (DELETION | RAW_CLUSTERING):
+        return ANY_PARTS
+    parts = 1 if flags & MARKER else 0
+    start = 30 if flags & EXPIRING_ALL else 18 if flags & UNIFORM else 18 + 20 * parts
+    for at in range(start + 2, start + 2 + 2 * (record[start] << 8 | record[start + 1]), 2):
+        parts |= 2 << (record[at] << 8 | record[at + 1])
+    return parts
+
+
 def is_of_counters(record: bytes) -> bool:
     """Whether a record is a row with nothing but counters. Nothing in it will ever be due, either."""
     if record[0] != ROW_FORMAT or record[1]:
@@ -323,6 +338,11 @@ def greatest_timestamp(record: bytes) -> int:
     return timestamp
 
 
+def timestamps_of(record: bytes) -> tuple[int, int]:
+    """Return the least and the greatest timestamp of a row record."""
+    return _TIMESTAMPS.unpack_from(record, 2)
+
+
 def uniform_cells(record: bytes) -> dict[int, tuple[bytes, int, int, int]]:
     """The cells of a UNIFORM record as a read gives them: (value, timestamp, ttl, expires_at) by column id."""
     flags = record[1]
@@ -353,23 +373,8 @@ def uniform_marker(record: bytes) -> tuple[int, int, int] | None:
     flags = record[1]
     if not flags & MARKER:
         return None
-    (greatest,) = _TIMESTAMP.unpack_from(record, 10)
-    if flags & EXPIRING_ALL:
-        return greatest, *_TTL.unpack_from(record, 18)
-    return greatest, 0, 0
-
-
-def raw_clustering(record: bytes) -> tuple[bytes, ...] | None:
-    """The clustering values as written, where the record of a row keeps them."""
-    flags = record[1]
-    if not flags & RAW_CLUSTERING:
-        return None
-    offset = 18
-    if flags & UNIFORM:
-        offset += 12 if flags & EXPIRING_ALL else 0
-    elif flags & MARKER:
-        offset += 20
-    return _decode_raw_clustering(record, offset + 16 if flags & DELETION else offset)[0]
+    ttl, expires_at = _TTL.unpack_from(record, 18) if flags & EXPIRING_ALL else (0, 0)
+    return greatest_timestamp(record), ttl, expires_at
 
 
 def _decode_raw_clustering(record: bytes, offset: int) -> tuple[tuple[bytes, ...], int]:

@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import Final
 
 from ourodb.storage.keys import TableKeys
-from ourodb.storage.record import NEVER, RAW_CLUSTERING, raw_clustering, uniform_cells, uniform_marker
+from ourodb.storage.record import NEVER, RAW_CLUSTERING, decode_row, uniform_cells, uniform_marker
 from ourodb.storage.tombstones import UNWATCHED, TombstoneWatch
 
 LiveCell = tuple[bytes, int, int, int]
@@ -131,7 +131,7 @@ class LiveRow:
             if self.clustering_key is None:
                 return ()
             if self.record is not None and self.record[1] & RAW_CLUSTERING:
-                values = raw_clustering(self.record)
+                values = decode_row(self.record).raw_clustering
             if values is None:
                 values = self.partition.keys.clustering_values(self.clustering_key)[0]
             self._clustering = values

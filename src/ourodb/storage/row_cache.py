@@ -1,8 +1,8 @@
 """The records that were read lately, in a dict in front of the engine: a hit costs a fraction of the engine's get.
 
 The cache says what the engine has, including that it has nothing under a key. Writes that wait for the end of the pass
-lie over it, and reach it only once the engine has taken them, so a lost batch leaves no trace. Only reads bring keys
-in; a write replaces the record of a key that is there.
+lie over it, and reach it only once the engine has taken them, so a lost batch leaves no trace. Reads and small writes
+bring keys in; any write replaces the record of a key that is there.
 
 A hit changes nothing, and the oldest keys leave first. A full cache admits only one of several keys that it is offered.
 So a key that is read often soon gets in, and reads that spread over far more keys than fit pay for few evictions.
@@ -88,18 +88,18 @@ class RowCache:
             for key in written:
                 self.slices.forget(key)
         records = self.records
-        grown = 0
         for key, record in written.items():
             old = records.get(key, LATER)
-            if isinstance(old, Later):
-                continue
             length = 0 if record is None else len(record)
+            if isinstance(old, Later):
+                if 0 < length <= limits.CACHED_WRITE_BYTES_MAX:
+                    self.offer(key, record)
+                continue
             if length > limits.CACHED_RECORD_BYTES_MAX:
                 self.forget(key)
                 continue
             records[key] = record
-            grown += length if old is None else length - len(old)
-        self.size_bytes += grown
+            self.size_bytes += length if old is None else length - len(old)
         if self._excess_bytes() > 0:
             self._evict()
 

@@ -14,6 +14,7 @@ A stream sees the store as it was when each of its slices began, and resolves ev
 from __future__ import annotations
 
 import struct
+from array import array
 from collections.abc import Callable, Generator, Iterator, Sequence
 from itertools import chain
 from typing import Final
@@ -23,7 +24,7 @@ from ourodb.errors import OuroError, StoreError
 from ourodb.ports import FrozenStore, Later, Pairs, ScanSlice, Store, value_of
 from ourodb.schema.model import Schema, Table
 from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
-from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain, apply_over
+from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain
 from ourodb.storage.clearing import Clearing
 from ourodb.storage.compared import Compared
 from ourodb.storage.families import DATA, GIVEN, METADATA, PAXOS, TABLE_USE
@@ -45,7 +46,13 @@ from ourodb.storage.keys import (
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.past import Past, apart_where_ranges_meet
 from ourodb.storage.ranges import Fragment, RangeCursor, covering, overlapping
-from ourodb.storage.record import HEADER_STATIC, NEVER, ROW_FORMAT, decode_header, decode_row, is_of_counters
+from ourodb.storage.record import (
+    ANY_PARTS,
+    HEADER_STATIC,
+    NEVER,
+    decode_header,
+    decode_row,
+)
 from ourodb.storage.resolve import (
     RESOLVED_AT_ONCE,
     StoredElement,
@@ -106,6 +113,7 @@ class Rows:
         """The epochs recorded by ``note_altered``."""
         self._kept: dict[int, TableRows] = {}
         """The truncated tables whose old rows may still be read."""
+        self._recent = array("q", bytes(8 * limits.RECENT_SLOTS))
         self.tombstones = tombstones or TombstoneBounds()
         store.follow_batches(self._batch_ended)
 
@@ -190,8 +198,7 @@ class Rows:
             UnknownIncarnation: the table was dropped, or isn't registered yet.
             OuroError: ``refusal``.
         """
-        if self.refusal is not None:
-            self.check_open_at(mutation.incarnation, mutation.position)
+        self.check_open_at(mutation.incarnation, mutation.position)
         return self.known(mutation.incarnation).apply(mutation, now_s)
 
     def apply_many(
@@ -342,8 +349,11 @@ class Rows:
 
     def _new_use(self, table: Table) -> TableUse:
         use = TableUse.stored(
-            self.store, _INCARNATION.pack(table.incarnation), table.options.gc_grace_seconds
+            self.store, _INCARNATION.pack(table.incarnation), table.options.gc_grace_seconds, self._recent
         )
+        if table.is_counter or not table.name:
+            # Shards, and the ledgers of ranges, are also written past ``TableUse.note``.
+            use.parts = ANY_PARTS
         use.stamped_from_s = self.given.latest(table.incarnation) - limits.COMPARED_SKEW_S
         return use
 
@@ -456,17 +466,6 @@ class TableRows:
         Raises:
             Overloaded, StoreReadOnly: from the store.
         """
-        writes = mutation.writes
-        if len(writes) == 1:
-            suffix, record = writes[0]
-            # UNIFORM with or without MARKER, and nothing else; or counters.
-            if ((record[1] == 3 or record[1] == 1) and record[0] == ROW_FORMAT) or is_of_counters(record):
-                key = self._incarnation + mutation.position + suffix
-                stored = self.store.get(DATA, key)
-                if isinstance(stored, Later):
-                    return Wait(key)
-                apply_over(self.store, self.use, mutation.position, suffix, key, stored, record)
-                return None
         return apply_all(self.store, ((self.use, mutation),), now_s)
 
     def watch(self) -> TombstoneWatch:

@@ -94,16 +94,8 @@ class Writes:
         """
         if len(mutation.writes) > 1:
             self.write_all((mutation,), now_s, done, again)
-            return
-        try:
-            wait = self.rows.apply(mutation, now_s)
-        except OuroError as error:
-            done(as_request_error(error))
-            return
-        if wait is not None:
-            self._when_ready(wait.key, again or (lambda: self.write(mutation, now_s, done)), done)
         else:
-            self._applied(done)
+            self.run(partial(self.rows.apply, mutation, now_s), done, again=again)
 
     def write_all(
         self,
