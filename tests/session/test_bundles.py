@@ -272,7 +272,8 @@ def test_cold_rows(rings: Any, layout: tuple[int, bool], monkeypatch: pytest.Mon
         return found
 
     assert pipeline.run(INSERT, [(key, b"before") for key in keys.all], Consistency.ALL) == WRITTEN
-    assert cold(INSERT, keys.rows) == WRITTEN
+    # A whole row would be written without a read.
+    assert cold("UPDATE ks.t SET v = ? WHERE k = ?", [row[::-1] for row in keys.rows]) == WRITTEN
     assert cold(SELECT, keys.keys + Keys().keys) == keys.found + [[]] * COUNT
 
 
