@@ -301,7 +301,7 @@ def test_a_new_disk_is_empty() -> None:
     machine.process.store.apply([(DATA, b"a", b"1")])
     machine.process.store.settle()
     machine.kill()
-    machine.wipe()
+    machine.disk.wipe()
     world.run_for(0.01)
     world.start([machine])
     assert list(machine.process.store.scan(DATA, b"", b"z")) == []

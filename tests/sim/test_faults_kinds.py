@@ -65,7 +65,7 @@ def test_the_further_the_later_and_tails_are_long() -> None:
     assert network.latency(0, 1) is network.latency(4, 3) is WAN
     assert network.latency(0, CLIENTS) is LAN
     for target, latency in ((4, RACK), (2, LAN), (1, WAN)):
-        delays = sorted(network.delay_ns(0, target) for _ in range(40_000))
+        delays = sorted(network.channel(0, target).delay_ns() for _ in range(40_000))
         most = (latency.base_us + latency.jitter_us) * 1000
         late = [delay for delay in delays if delay > most]
         assert delays[0] >= latency.base_us * 1000
@@ -77,7 +77,7 @@ def test_the_further_the_later_and_tails_are_long() -> None:
 def test_what_is_twice_as_late_is_half_as_likely() -> None:
     world, _ = talkers()
     world.network.set_latency(0, 1, Latency(0, 0, 1, 1_000, 6))
-    delays = [world.network.delay_ns(0, 1) for _ in range(20_000)]
+    delays = [world.network.channel(0, 1).delay_ns() for _ in range(20_000)]
     above = [sum(delay > doubled * MS for delay in delays) for doubled in (1, 2, 4, 8)]
     for one, next_one in itertools.pairwise(above):
         assert 1.5 < one / next_one < 3
@@ -147,14 +147,14 @@ def test_impairments_add_up_and_are_mended_one_by_one() -> None:
     network.impair([(0, 1)], slow)
     network.impair([(0, 1)], slower)
     network.impair([(0, 1)], slow)
-    assert network.delay_ns(0, 1) == (100 + 1_000 + 10_000 + 1_000) * 1000
-    assert network.delay_ns(1, 0) < 1 * MS, "a path has one way"
+    assert network.channel(0, 1).delay_ns() == (100 + 1_000 + 10_000 + 1_000) * 1000
+    assert network.channel(1, 0).delay_ns() < 1 * MS, "a path has one way"
     network.mend([(0, 1)], slow)
     network.mend([(0, 1)], slower)
     assert network.is_impaired
-    assert network.delay_ns(0, 1) == 1_100_000
+    assert network.channel(0, 1).delay_ns() == 1_100_000
     network.mend([(0, 1)], slow)
-    assert network.delay_ns(0, 1) == 100_000
+    assert network.channel(0, 1).delay_ns() == 100_000
     assert not network.is_impaired
 
 

@@ -476,7 +476,7 @@ def test_cuts_that_overlap_are_healed_one_by_one() -> None:
 def test_latency_is_drawn_within_its_bounds() -> None:
     world, _ = talkers()
     world.network.set_latency(0, 1, Latency(100, 50, spike_one_in=10, spike_us=1_000_000))
-    delays = [world.network.delay_ns(0, 1) for _ in range(2_000)]
+    delays = [world.network.channel(0, 1).delay_ns() for _ in range(2_000)]
     assert min(delays) >= 100_000
     usual = sorted(delays)[:1_600]
     assert max(usual) <= 150_000
@@ -487,5 +487,5 @@ def test_data_centres_are_far_apart() -> None:
     world = World(1)
     world.add_machines(4, Talker, data_centers=2)
     assert [machine.data_center for machine in world.machines] == ["dc1", "dc2", "dc1", "dc2"]
-    assert world.network.delay_ns(0, 1) > 10 * MS > world.network.delay_ns(0, 2) - 40 * MS
+    assert world.network.channel(0, 1).delay_ns() > 10 * MS > world.network.channel(0, 2).delay_ns() - 40 * MS
     assert world.network.latency(0, 2).base_us < 1_000 < world.network.latency(0, 3).base_us

@@ -9,13 +9,13 @@ after Ctrl-C.
 from __future__ import annotations
 
 import argparse
+import gc
 import math
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from ourodb.cli.console import console
 from ourodb.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.faults.kinds import FAULTS, kinds_of
 from ourodb.sim.network import CLIENTS
@@ -23,7 +23,7 @@ from ourodb.sim.ouro import build_node, inspect
 from ourodb.sim.profiles import OPTIONS, command, drawn
 from ourodb.sim.run import LOCAL_QUORUM, QUORUM, Plan, Verdict, run
 from ourodb.sim.shrink import SECONDS_MIN, TRIES_MAX, shrink
-from ourodb.sim.sweep import Bar, fresh_seeds, seeds_of, sweep
+from ourodb.sim.sweep import Progress, fresh_seeds, seeds_of, sweep
 from ourodb.sim.workloads import WORKLOADS
 from ourodb.sim.workloads.sides import SINGLE
 
@@ -96,14 +96,15 @@ def _sweep(
     plans = (drawn(seed, workloads=workloads, **said) for seed in seeds)
     total = len(seeds) if isinstance(seeds, Sized) else chosen.fresh
     is_fresh = chosen.seeds is None
-    with Bar("seeds", total, console(sys.stderr)) as bar:
+    progress = Progress("seeds", total)
 
-        def on_verdict(verdict: Verdict) -> None:
-            bar.on_verdict(verdict)
-            if is_fresh or not verdict.is_ok:
-                bar.tell(verdict.line())
+    def on_verdict(verdict: Verdict) -> None:
+        if is_fresh or not verdict.is_ok:
+            progress.tell(f"{verdict.line()}\n")
+        progress.on_verdict(verdict)
 
-        swept = sweep(plans, judged, workers=chosen.workers, goes_on=chosen.keep_going, on_verdict=on_verdict)
+    swept = sweep(plans, judged, workers=chosen.workers, goes_on=chosen.keep_going, on_verdict=on_verdict)
+    progress.tell()
     for verdict in swept.failures:
         smallest = _shrunk(verdict) if chosen.shrink else verdict
         _print(told(smallest))
@@ -119,8 +120,9 @@ def _sweep(
 
 def _shrunk(verdict: Verdict) -> Verdict:
     """Return the smallest run that fails in the same way, with its story."""
-    with Bar("shrinking", TRIES_MAX, console(sys.stderr)) as bar:
-        smallest = shrink(verdict, judged, tries_max=TRIES_MAX, on_try=bar.on_verdict)
+    progress = Progress("shrinking", TRIES_MAX)
+    smallest = shrink(verdict, judged, tries_max=TRIES_MAX, on_try=progress.on_verdict)
+    progress.tell()
     return judged(replace(smallest.plan, story=True))
 
 
@@ -258,4 +260,7 @@ def _period(text: str) -> int | None:
 
 
 if __name__ == "__main__":
+    # What is imported stays, and so does most of what a run allocates: few searches for cycles are enough.
+    gc.freeze()
+    gc.set_threshold(30_000, 4, 1)
     sys.exit(main())

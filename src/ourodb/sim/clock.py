@@ -31,10 +31,17 @@ class SimClock:
         self._mark_local_ns = uptime_ns
         self._wall_ahead_us = EPOCH_US + offset_us + (loop.now_ns - uptime_ns) // 1000
         self.drift_ppm = drift_ppm
+        self._read_at_ns = loop.now_ns
+        self._reading_ns = uptime_ns
+        """The monotonic clock at ``_read_at_ns``. A node reads it many times in a pass, while time stands still."""
 
     def monotonic_ns(self) -> int:
-        elapsed_ns = self._loop.now_ns - self._mark_ns
-        return self._mark_local_ns + elapsed_ns * (MILLION + self.drift_ppm) // MILLION
+        now_ns = self._loop.now_ns
+        if now_ns != self._read_at_ns:
+            self._read_at_ns = now_ns
+            elapsed_ns = now_ns - self._mark_ns
+            self._reading_ns = self._mark_local_ns + elapsed_ns * (MILLION + self.drift_ppm) // MILLION
+        return self._reading_ns
 
     def wall_us(self) -> int:
         return self._wall_ahead_us + self.monotonic_ns() // 1000
@@ -57,5 +64,5 @@ class SimClock:
         """Restart the monotonic clock. The wall clock is unaffected."""
         wall_us = self.wall_us()
         self._mark_ns = self._loop.now_ns
-        self._mark_local_ns = uptime_ns
+        self._mark_local_ns = self._reading_ns = uptime_ns
         self._wall_ahead_us += wall_us - self.wall_us()

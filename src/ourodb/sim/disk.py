@@ -21,6 +21,7 @@ fail.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -45,7 +46,7 @@ SIM_WARM_KEYS_MAX: Final = 1_024
 SIM_ABSENT_KEYS_MAX: Final = 16_384
 """Missing keys that a simulated store caches: more than any one request reads at once."""
 
-_RECORD_BYTES = 16
+_RECORD_BYTES: Final = 16
 """Overhead of a log record, beyond its keys and values."""
 
 ABSENT_LATER: Final = 8
@@ -116,9 +117,10 @@ class Disk:
         Args:
             size: bytes of their keys and values.
         """
-        if self.settled < self.applied:
-            self.settled = self.applied
-            self._records.append((self.settled, _RECORD_BYTES + size))
+        applied = self.applied
+        if self.settled < applied:
+            self.settled = applied
+            self._records.append((applied, _RECORD_BYTES + size))
 
     def synced(self, settled: int) -> None:
         """Mark the first ``settled`` entries as durable."""
@@ -246,8 +248,8 @@ class SimStore:
         self._sync_period_ns = sync_period_ms * 1_000_000 if sync_period_ms is not None else None
         self._is_period_running = False
         self._boot = disk.boots
-        self._warm: dict[tuple[int, bytes], None] = {}
-        self._absent: dict[tuple[int, bytes], None] = {}
+        self._warm: OrderedDict[tuple[int, bytes], None] = OrderedDict()
+        self._absent: OrderedDict[tuple[int, bytes], None] = OrderedDict()
         """Keys that the store has reported missing without delay. It does so again for these."""
         self._unsettled: list[bytes] = []
         self._has_applied = False
@@ -302,28 +304,28 @@ class SimStore:
 
     def _touch(self, family: int, key: bytes, value: bytes | Later | None) -> None:
         known = self._absent if value is None else self._warm
-        known.pop((family, key), None)
-        known[family, key] = None
+        name = family, key
+        known[name] = None
+        known.move_to_end(name)
         if len(known) > (SIM_ABSENT_KEYS_MAX if value is None else SIM_WARM_KEYS_MAX):
-            del known[next(iter(known))]
+            known.popitem(last=False)
 
     # Writing
 
     def apply(self, writes: Iterable[Write]) -> None:
         self._check_writable()
         self._has_applied = True
-        content = self._disk.content
+        content, listed = self._disk.content, list(writes)
         undo: Undo = []
         noted = self._unsettled
-        for write in writes:
-            family, key, value = write
+        for family, key, value in listed:
             before: Any = content.get(family, key)
             undo.append((family, key, before))
-            content.apply((write,))
             self._touch(family, key, value)
             noted.append(key)
             if value is not None:
                 noted.append(value)
+        content.apply(listed)
         self._disk.record(undo)
         if self._sync_period_ns is not None and not self._is_period_running:
             self._is_period_running = True

@@ -1,14 +1,22 @@
-"""Checks that replicas of a range that have applied the same log entries are equal, byte for byte."""
+"""Checks the stores of a healed cluster: replicas of a range are equal, and indexes and views match their rows."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 
 from ourodb.cluster.topology.ranges import Range
+from ourodb.errors import OuroError
 from ourodb.node import Node
+from ourodb.ports import NodeId
+from ourodb.schema.model import Table
+from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.families import DATA
+from ourodb.storage.indexes.verifying import Drift
 from ourodb.storage.keys import TableKeys
 
+SCAN_SECONDS = 5
+"""Time that the nodes get to compare their indexes with their rows."""
 SHOWN_MAX = 3
 
 
@@ -48,3 +56,25 @@ def _stored(node: Node, range_: Range) -> dict[bytes, bytes]:
         end = keys.end if range_.end is None else keys.incarnation + range_.end
         stored.update(node.ports.store.scan(DATA, keys.incarnation + range_.start, end))
     return stored
+
+
+def drifts(nodes: Mapping[NodeId, Node], tables: Sequence[Table], stage: Stage) -> Script[list[str]]:
+    """Return the mismatches between each node's rows and its entries of indexes and views."""
+    indexed = [table for table in tables if table.indexed_by]
+    found: list[str] = []
+
+    def compare(me: NodeId, drifts: list[Drift] | OuroError) -> None:
+        if isinstance(drifts, OuroError):
+            found.append(f"node {me} can't compare its indexes with its rows: {drifts}")
+            return
+        found.extend(
+            f"node {me}: of the entries of {table.name} {drift.missing} were missing, {drift.stale} stale"
+            for table, drift in zip(indexed, drifts, strict=True)
+            if drift.missing or drift.stale
+        )
+
+    if indexed:
+        for me, node in nodes.items():
+            node.processor.index_builds.verify(indexed, partial(compare, me))
+        yield stage.sleep(SCAN_SECONDS)
+    return found

@@ -37,7 +37,7 @@ from ourodb.limits import (
 from ourodb.net.peer_links import FRESH_S, STEADY_S, LaneState
 from ourodb.peer.handshake import LANES
 from ourodb.ports import DATA, Address, Scheduler, Timer
-from ourodb.sim.network import Host, Network
+from ourodb.sim.network import Channel, Host, Network
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import MS, S
 from ourodb.sim.trace import Kind
@@ -56,16 +56,16 @@ class Process(Scheduler, Protocol):
 
     index: int
     address: Address
+    network: Network
     program: Program
     transport: SimTransport
     is_alive: bool
-    is_settling: bool
 
     def post(self, kind: int, action: Callable[[Any], None], argument: Any) -> None: ...
 
     def take_messages(self, action: Callable[[bytes], None], messages: list[bytes]) -> None: ...
 
-    def arm(self) -> None: ...
+    def mark(self, lane: Lane) -> None: ...
 
     def refusal_of(self, other: Any, called: Address | None = None) -> str | None: ...
 
@@ -77,83 +77,81 @@ class Process(Scheduler, Protocol):
 class Call:
     """One attempt to connect a lane."""
 
-    __slots__ = ("_is_reached", "_lane", "_network")
+    __slots__ = ("_back", "_is_reached", "_lane", "_there")
 
-    def __init__(self, network: Network, lane: Lane) -> None:
-        self._network = network
+    def __init__(self, lane: Lane) -> None:
         self._lane = lane
         self._is_reached = False
-        process = lane.process
+        process, network = lane.process, lane.process.network
         target = network.machines.get(lane.link.address)
         if target is not None:
-            network.loop.after(network.delay_ns(process.index, target.index), self._knock, target)
+            self._there = network.channel(process.index, target.index)
+            self._back = network.channel(target.index, process.index)
+            self._there.carry(self._knock, target)
         process.after(PEER_CONNECT_MS_MAX, self._on_no_answer)
         process.after(PEER_HANDSHAKE_MS_MAX, self._fail)
 
     def _knock(self, target: Host) -> None:
         """Handle the connection request at the peer's machine."""
-        network, source = self._network, self._lane.process.index
-        if not network.is_open(source, target.index):
+        if not self._there.is_open:
             return
         receiver = target.process
         if receiver is None:
-            network.loop.after(network.delay_ns(target.index, source), self._on_refusal, target)
+            self._back.carry(self._on_refusal)
         else:
             self._is_reached = True
             receiver.post(Kind.CALLED, self._accept, receiver)
 
+    def _is_awaited(self) -> bool:
+        """Whether an answer can reach the lane, and the lane still wants it."""
+        return self._lane.is_called_by(self) and self._back.is_open
+
     def _accept(self, receiver: Process) -> None:
         """Answer the handshake. Runs in a pass of the peer."""
-        lane, network = self._lane, self._network
-        source = lane.process.index
-        if not lane.is_called_by(self) or not network.is_open(receiver.index, source):
+        lane = self._lane
+        if not self._is_awaited():
             return
         refusal = receiver.refusal_of(lane.process)
         if refusal is not None:
-            network.loop.after(
-                network.delay_ns(receiver.index, source), self._on_rebuff, (receiver.index, refusal)
-            )
+            self._back.carry(self._on_rebuff, refusal)
             return
-        connection = Connection(network, lane, receiver)
+        connection = Connection(lane, receiver, self._there, self._back)
         receiver.accept(connection, (lane.process.address, lane.number))
-        network.loop.after(network.delay_ns(receiver.index, source), self._on_answer, connection)
+        self._back.carry(self._on_answer, connection)
 
     def _on_answer(self, connection: Connection) -> None:
-        network, process = self._network, self._lane.process
-        if self._lane.is_called_by(self) and network.is_open(connection.receiver.index, process.index):
-            process.post(Kind.CONNECTED, self._connected, connection)
+        if self._is_awaited():
+            self._lane.process.post(Kind.CONNECTED, self._connected, connection)
         else:
             connection.abandon()
 
     def _connected(self, connection: Connection) -> None:
         """Finish the handshake. Runs in a pass of the connecting process."""
-        if not self._lane.is_called_by(self):
-            connection.abandon()
-        elif self._lane.process.refusal_of(connection.receiver, self._lane.link.address) is not None:
+        lane = self._lane
+        is_refused = lane.is_called_by(self) and lane.process.refusal_of(
+            connection.receiver, lane.link.address
+        )
+        # The admission check cancels this attempt if it was meant for another node.
+        if is_refused or not lane.is_called_by(self):
             connection.abandon()
             self._fail()
-        elif not self._lane.is_called_by(self):
-            # The admission check cancelled this attempt: it was meant for another node.
-            connection.abandon()
         elif connection.is_open:
-            self._lane.connected(connection)
+            lane.connected(connection)
         else:
             # It broke as soon as it was there.
             self._fail()
 
-    def _on_rebuff(self, rebuff: tuple[int, str]) -> None:
+    def _on_rebuff(self, reason: str) -> None:
         """Handle a peer's rejection of the handshake."""
-        place, reason = rebuff
-        process = self._lane.process
-        if self._lane.is_called_by(self) and self._network.is_open(place, process.index):
-            process.post(Kind.DISCONNECTED, self._rebuffed, reason)
+        if self._is_awaited():
+            self._lane.process.post(Kind.DISCONNECTED, self._rebuffed, reason)
 
     def _rebuffed(self, reason: str) -> None:
         self._fail()
         self._lane.process.program.peer_refused(reason)
 
-    def _on_refusal(self, target: Host) -> None:
-        if self._network.is_open(target.index, self._lane.process.index):
+    def _on_refusal(self, _: object) -> None:
+        if self._back.is_open:
             self._lane.process.post(Kind.DISCONNECTED, self._fail, True)
 
     def _on_no_answer(self) -> None:
@@ -176,18 +174,17 @@ class Lane:
     """
 
     __slots__ = (
-        "_call", "_network", "_queue", "_queue_bytes", "_since_ns", "connection", "is_wanted", "link", "number",
+        "_call", "_queue", "_queue_bytes", "_since_ns", "connection", "is_wanted", "link", "number",
         "process", "state",
     )  # fmt: skip
 
-    def __init__(self, network: Network, process: Process, link: SimLink, number: int) -> None:
+    def __init__(self, process: Process, link: SimLink, number: int) -> None:
         self.process = process
         self.link = link
         self.number = number
         self.state = LaneState.IDLE
         self.is_wanted = False
         self.connection: Connection | None = None
-        self._network = network
         self._call: Call | None = None
         self._queue: list[bytes] = []
         self._queue_bytes = 0
@@ -195,16 +192,15 @@ class Lane:
 
     def send(self, message: bytes) -> bool:
         """See ``Link.send``."""
-        if self.state is LaneState.IDLE:
+        waiting_bytes = self._queue_bytes
+        if self.connection is not None:
+            waiting_bytes += self.connection.waiting_bytes
+        elif self.state is LaneState.IDLE:
             self.is_wanted = True
-            if self.link.is_failing or self.link.is_forgotten:
+            if self.link.failures or self.link.is_forgotten:
                 return False
             self.connect()
         size = len(message)
-        waiting_bytes = self._queue_bytes
-        connection = self.connection
-        if connection is not None:
-            waiting_bytes += connection.waiting_bytes
         number = self.number
         if waiting_bytes and waiting_bytes + size > PEER_QUEUE_BYTES_MAX[number]:
             return False
@@ -214,7 +210,7 @@ class Lane:
         queue.append(message)
         self._queue_bytes += size
         if len(queue) == 1:
-            self.process.transport.mark(self)
+            self.process.mark(self)
         return True
 
     def flush(self) -> None:
@@ -228,8 +224,8 @@ class Lane:
         """Try to open the connection now."""
         self.state = LaneState.CONNECTING
         self.is_wanted = True
-        self._since_ns = self._network.loop.now_ns
-        self._call = Call(self._network, self)
+        self._since_ns = self.process.network.loop.now_ns
+        self._call = Call(self)
 
     def connect_anew(self) -> None:
         """Connect without backoff, since the peer is alive. Restart an attempt that may predate its return."""
@@ -248,12 +244,12 @@ class Lane:
         self.state = LaneState.READY
         self.connection = connection
         self._call = None
-        self._since_ns = self._network.loop.now_ns
+        self._since_ns = self.process.network.loop.now_ns
         self.link.connected()
-        self.process.transport.mark(self)
+        self.process.mark(self)
 
     def failed(self, *, refused: bool) -> None:
-        """Handle a failed connection attempt."""
+        """Handle a connection attempt that failed, or a connection that didn't last."""
         self._reset()
         self.link.failed(self.number, refused)
 
@@ -261,28 +257,20 @@ class Lane:
         """Handle the loss of the connection."""
         if connection is not self.connection:
             return
-        was_steady = self._age_ns() > STEADY_S * S
-        self._reset()
-        if was_steady:
+        if self._age_ns() > STEADY_S * S:
+            self._reset()
             self.link.lost(self.number)
         else:
-            self.link.failed(self.number, False)
+            self.failed(refused=False)
 
-    def close(self) -> None:
-        """Drop the queued messages and the connection."""
+    def close(self, *, with_machine: bool = False) -> None:
+        """Drop the queued messages and the connection; ``with_machine`` also what the kernel would retransmit."""
         if self.connection is not None:
-            self.connection.abandon()
+            self.connection.abandon(with_machine=with_machine)
         self._reset()
 
-    def end(self, *, with_machine: bool) -> None:
-        """Close the lane because its process has ended."""
-        if self.connection is not None and with_machine:
-            self.connection.lose()
-            self.connection = None
-        self.close()
-
     def _age_ns(self) -> int:
-        return self._network.loop.now_ns - self._since_ns
+        return self.process.network.loop.now_ns - self._since_ns
 
     def _reset(self) -> None:
         self.state = LaneState.IDLE
@@ -297,59 +285,42 @@ class SimLink:
 
     Attributes:
         address, is_connected: see ``ports.Link``.
-        is_failing: the last connection attempt failed, or a connection didn't last; ``send`` drops messages.
+        failures: attempts in a row that failed, or whose connection didn't last; after one, ``send`` drops messages.
         is_forgotten: the link is closed for good.
     """
 
-    __slots__ = (
-        "_failures",
-        "_network",
-        "_process",
-        "_timer",
-        "address",
-        "is_connected",
-        "is_forgotten",
-        "lanes",
-    )
+    __slots__ = ("_process", "_timer", "address", "failures", "is_connected", "is_forgotten", "lanes")
 
-    def __init__(self, network: Network, process: Process, address: Address) -> None:
+    def __init__(self, process: Process, address: Address) -> None:
         self.address = address
         self.is_connected = False
         self.is_forgotten = False
-        self.lanes = tuple(Lane(network, process, self, number) for number in LANES)
-        self._network = network
+        self.lanes = tuple(Lane(process, self, number) for number in LANES)
         self._process = process
-        self._failures = 0
+        self.failures = 0
         self._timer: Timer | None = None
-
-    @property
-    def is_failing(self) -> bool:
-        return self._failures > 0
 
     def send(self, lane: int, message: bytes) -> bool:
         return self.lanes[lane].send(message)
 
     def connected(self) -> None:
         """Handle a lane that has connected."""
-        is_first = sum(lane.state is LaneState.READY for lane in self.lanes) == 1
         self.recover()
-        if is_first:
+        if self._ready_lanes() == 1:
             self._process.program.peer_connected(self.address)
 
     def lost(self, lane: int) -> None:
         """Handle the end of a lane's connection that had lasted a while."""
-        self._judge()
         self._tell_lost(lane, False)
         self._try_again(0)
 
     def failed(self, lane: int, refused: bool) -> None:
         """Back off, because a lane couldn't connect or stay connected."""
-        self._failures += 1
-        self._judge()
+        self.failures += 1
         self._tell_lost(lane, refused)
-        doublings = min(self._failures - 1, 10)
+        doublings = min(self.failures - 1, 10)
         delay_ms = min(PEER_BACKOFF_MS_MIN << doublings, PEER_BACKOFF_MS_MAX)
-        self._try_again(delay_ms - self._network.chance.below(delay_ms // 2))
+        self._try_again(delay_ms - self._process.network.chance.below(delay_ms // 2))
 
     def forget(self) -> None:
         """Close the link for good."""
@@ -362,7 +333,7 @@ class SimLink:
 
     def recover(self) -> None:
         """End the backoff and connect the wanted lanes: a connection to or from the peer shows that it is reachable."""
-        self._failures = 0
+        self.failures = 0
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -370,16 +341,16 @@ class SimLink:
             lane.connect_anew()
         self._judge()
 
-    def _tell_lost(self, lane: int, refused: bool) -> None:
-        program = self._process.program
-        if self._is_any_ready():
-            program.peer_lane_lost(self.address, lane)
-        else:
-            program.peer_disconnected(self.address, refused)
-
     def _try_again(self, delay_ms: int) -> None:
         if self._timer is None and not self.is_forgotten:
             self._timer = self._process.after(delay_ms, self._retry)
+
+    def _tell_lost(self, lane: int, refused: bool) -> None:
+        self._judge()
+        if self._ready_lanes():
+            self._process.program.peer_lane_lost(self.address, lane)
+        else:
+            self._process.program.peer_disconnected(self.address, refused)
 
     def _retry(self) -> None:
         """Connect all wanted lanes if one is connected already; otherwise only the first, as a probe."""
@@ -391,12 +362,12 @@ class SimLink:
         for lane in wanted:
             lane.connect()
 
-    def _is_any_ready(self) -> bool:
-        return any(lane.state is LaneState.READY for lane in self.lanes)
+    def _ready_lanes(self) -> int:
+        return sum(lane.state is LaneState.READY for lane in self.lanes)
 
     def _judge(self) -> None:
         is_ready = self.lanes[DATA].state is LaneState.READY
-        self.is_connected = is_ready or (not self._failures and self._is_any_ready())
+        self.is_connected = is_ready or (not self.failures and self._ready_lanes() > 0)
 
 
 class SimTransport:
@@ -404,21 +375,18 @@ class SimTransport:
 
     Attributes:
         links: by address.
-        marked: lanes that may have something to send at the end of this pass.
     """
 
-    __slots__ = ("_network", "_process", "links", "marked")
+    __slots__ = ("_process", "links")
 
-    def __init__(self, network: Network, process: Process) -> None:
-        self._network = network
+    def __init__(self, process: Process) -> None:
         self._process = process
         self.links: dict[Address, SimLink] = {}
-        self.marked: list[Lane] = []
 
     def link(self, address: Address) -> SimLink:
         link = self.links.get(address)
         if link is None:
-            link = self.links[address] = SimLink(self._network, self._process, address)
+            link = self.links[address] = SimLink(self._process, address)
         return link
 
     def forget(self, address: Address) -> None:
@@ -427,22 +395,12 @@ class SimTransport:
             link.forget()
             self._process.close_incoming(address)
 
-    def mark(self, lane: Lane) -> None:
-        """Schedule a flush of the lane at the end of this pass."""
-        self.marked.append(lane)
-        if not self._process.is_settling:
-            self._process.arm()
+    def lanes(self) -> list[Lane]:
+        return [lane for link in self.links.values() for lane in link.lanes]
 
     def connections(self) -> list[Connection]:
         """Return the outgoing connections that this process believes to be open."""
-        lanes = (lane for link in self.links.values() for lane in link.lanes)
-        return [lane.connection for lane in lanes if lane.connection is not None]
-
-    def end(self, *, with_machine: bool) -> None:
-        """Close all links because the process has ended."""
-        for link in self.links.values():
-            for lane in link.lanes:
-                lane.end(with_machine=with_machine)
+        return [lane.connection for lane in self.lanes() if lane.connection is not None]
 
 
 class Connection:
@@ -456,19 +414,18 @@ class Connection:
     """
 
     __slots__ = (
-        "_arrived", "_cut", "_early", "_handled_bytes", "_is_dropped", "_is_probing", "_is_watched", "_late",
-        "_network", "_sent", "_source", "_stalled", "_target", "_troubles", "is_open", "lane", "receiver",
-        "waiting_bytes",
+        "_arrived", "_back", "_cut", "_early", "_handled_bytes", "_is_dropped", "_is_probing", "_is_watched", "_late",
+        "_network", "_sent", "_stalled", "_there", "_troubles", "is_open", "lane", "receiver", "waiting_bytes",
     )  # fmt: skip
 
-    def __init__(self, network: Network, lane: Lane, receiver: Process) -> None:
+    def __init__(self, lane: Lane, receiver: Process, there: Channel, back: Channel) -> None:
         self.lane = lane
         self.receiver = receiver
         self.is_open = True
         self.waiting_bytes = 0
-        self._network = network
-        self._source = lane.process.index
-        self._target = receiver.index
+        self._network = network = receiver.network
+        self._there = there
+        self._back = back
         self._sent = 0
         self._arrived = 0
         """Segments before this one have arrived in order."""
@@ -486,7 +443,7 @@ class Connection:
         self._is_dropped = False
         self._is_watched = False
         self._troubles = 0
-        network.register(self, self._source, self._target)
+        network.opened_on(there.path)[self] = None
 
     # The sender's end
 
@@ -500,23 +457,19 @@ class Connection:
     def reset(self) -> None:
         """Break the connection in the network: a random suffix is lost, and the sender is notified."""
         self._lose_tail()
-        network = self._network
-        network.loop.after(network.delay_ns(self._target, self._source), self._on_reset)
+        self._back.carry(self._on_reset)
 
-    def abandon(self) -> None:
-        """The sender's process closed the connection or died. Its kernel still delivers a random prefix."""
+    def abandon(self, *, with_machine: bool = False) -> None:
+        """The sender closed the connection or died. A random prefix of the segments in flight may still arrive.
+
+        Args:
+            with_machine: its kernel has dropped the connection too, and doesn't retransmit.
+        """
         self._lose_tail()
-        self._end()
-
-    def lose(self) -> None:
-        """The sender's kernel drops the connection. A random prefix of the segments in flight may still arrive."""
-        self._lose_tail()
-        self._stalled.clear()
-        self._end()
-
-    def _end(self) -> None:
+        if with_machine:
+            self._stalled.clear()
         self.is_open = False
-        self._network.unregister(self, self._source, self._target)
+        self._network.opened_on(self._there.path).pop(self, None)
 
     def _lose_tail(self) -> None:
         if self._cut is None:
@@ -524,16 +477,15 @@ class Connection:
 
     def _on_reset(self, _: object) -> None:
         if self.is_open:
-            self.lose()
+            self.abandon(with_machine=True)
             self.lane.process.post(Kind.DISCONNECTED, self.lane.on_lost, self)
 
     def _launch(self, segment: Segment) -> None:
         network = self._network
-        source, target = self._source, self._target
-        if network.is_open(source, target):
-            delay_ns = network.delay_ns(source, target, segment[2])
+        if self._there.is_open:
+            delay_ns = self._there.delay_ns(segment[2])
             network.loop.after(delay_ns, self._arrive, segment)
-            if network.is_path_impaired(source, target):
+            if self._there.impairments:
                 self._late.append(segment)
                 if delay_ns > GIVE_UP_NS[0]:
                     network.loop.after(network.chance.between(*GIVE_UP_NS), self._overdue, segment)
@@ -575,28 +527,24 @@ class Connection:
     def _probe(self, _: object) -> None:
         if not self.is_open:
             return
-        if not self._is_through():
+        if not (self._there.is_open and self._back.is_open):
             self._is_probing = True
             self._watch()
         elif not self.receiver.is_alive:
             self.refuse()
 
-    def _is_through(self) -> bool:
-        network = self._network
-        return network.is_open(self._source, self._target) and network.is_open(self._target, self._source)
-
     def look_again(self) -> None:
         """Resume acknowledgements, probes and retransmissions after a path has healed."""
         network = self._network
-        if self._handled_bytes and network.is_open(self._target, self._source):
+        if self._handled_bytes and self._back.is_open:
             self.waiting_bytes -= self._handled_bytes
             self._handled_bytes = 0
-        if self._is_probing and self._is_through():
+        if self._is_probing and self._there.is_open and self._back.is_open:
             self._is_probing = False
             # The next probe may find that the peer has forgotten the connection.
             wait_ns = network.chance.below(PEER_IDLE_PROBE_SECONDS * S)
             network.loop.after(wait_ns, self._probe)
-        if self._stalled and network.is_open(self._source, self._target):
+        if self._stalled and self._there.is_open:
             network.loop.after(network.chance.between(*RETRANSMIT_NS), self._retransmit)
         self._calm_down()
 
@@ -624,17 +572,15 @@ class Connection:
 
     def refuse(self) -> None:
         """Send a reset from the receiver's machine, which doesn't know this connection."""
-        network = self._network
-        if network.is_open(self._target, self._source):
-            network.loop.after(network.delay_ns(self._target, self._source), self._on_refusal)
+        if self._back.is_open:
+            self._back.carry(self._on_refusal)
 
     def _on_refusal(self, _: object) -> None:
-        if self._network.is_open(self._target, self._source):
+        if self._back.is_open:
             self._on_reset(None)
 
     def _arrive(self, segment: Segment) -> None:
-        network = self._network
-        if not network.is_open(self._source, self._target):
+        if not self._there.is_open:
             self._stall(segment)
             return
         if self._is_dropped or not self.receiver.is_alive:
@@ -662,8 +608,7 @@ class Connection:
         if self._is_dropped:
             return
         self.receiver.program.receive(self.receiver.transport.link(self.lane.process.address), message)
-        network = self._network
-        if network.is_open(self._target, self._source):
+        if self._back.is_open:
             self.waiting_bytes -= len(message)
         elif self.is_open:
             self._handled_bytes += len(message)

@@ -23,6 +23,8 @@ def captured(world: World) -> Iterator[list[str]]:
     bugs: list[str] = []
 
     def take(logger: object, method: str, event: MutableMapping[str, Any]) -> Any:
+        if world.trace.lines is None and not event.get("exc_info"):
+            raise structlog.DropEvent
         who = world.running.machine.name if world.running is not None else "world"
         fields = " ".join(f"{name}={value}" for name, value in event.items() if name not in _IGNORED)
         world.tell(who, f"{method}: {event.get('event')} {fields}".rstrip())

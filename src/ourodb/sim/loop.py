@@ -54,9 +54,10 @@ class Loop:
             action(argument)
         self.now_ns = max(self.now_ns, time_ns)
 
-    def run_while(self, condition: Callable[[], bool], until_ns: int) -> None:
-        """Run events while the condition holds, up to ``until_ns``."""
+    def run_to(self, condition: Callable[[], bool], until_ns: int) -> bool:
+        """Run events until the condition holds, up to ``until_ns``. Return whether it holds."""
         queue = self._queue
-        while queue and queue[0][0] <= until_ns and condition():
+        while queue and queue[0][0] <= until_ns and not condition():
             self.now_ns, _, action, argument = heappop(queue)
             action(argument)
+        return condition()

@@ -33,7 +33,7 @@ from ourodb.ports import Address, Ports
 from ourodb.sim.chance import Chance
 from ourodb.sim.clock import SimClock
 from ourodb.sim.disk import Disk, SimStore
-from ourodb.sim.link import Connection, SimTransport
+from ourodb.sim.link import Connection, Lane, SimTransport
 from ourodb.sim.loop import Loop
 from ourodb.sim.network import Network
 from ourodb.sim.program import Program
@@ -253,12 +253,6 @@ class Machine:
         told = self.disk.lose_unsynced()
         self._happens(Kind.POWER_LOSS, f"loses its power; {told}")
 
-    def wipe(self) -> None:
-        """Replace the disk with an empty one. No process may be running."""
-        assert self.process is None
-        self.disk.wipe()
-        self._happens(Kind.STOP, "gets a new disk")
-
     def change_disk(self, disk: Disk) -> Disk:
         """Swap in another disk and return the old one. The power must be off."""
         assert not self.is_powered
@@ -282,7 +276,7 @@ class Machine:
     def pause(self) -> None:
         """SIGSTOP."""
         assert self.process is not None
-        self.process.pause()
+        self.process.is_paused = True
         self._happens(Kind.PAUSE, "is paused")
 
     def resume(self) -> None:
@@ -320,7 +314,7 @@ class Machine:
         self.clock.jump(by_us)
         self._happens(Kind.CLOCK, f"has its clock set by {by_us / 1e6:+.3f} s")
 
-    def _happens(self, kind: Kind, text: str) -> None:
+    def _happens(self, kind: int, text: str) -> None:
         self.world.trace.note(self.world.loop.now_ns, self.index, kind)
         self.world.tell(self.name, text)
 
@@ -340,13 +334,12 @@ class SimTimer:
     def due(self, _: object) -> None:
         """Queue the callback for the process's next pass."""
         if self.callback is not None:
-            self._process.take(Kind.TIMER, _run_timer, self)
+            self._process.take(Kind.TIMER, SimTimer.run, self)
 
-
-def _run_timer(timer: SimTimer) -> None:
-    callback, timer.callback = timer.callback, None
-    if callback is not None:
-        callback()
+    def run(self) -> None:
+        callback, self.callback = self.callback, None
+        if callback is not None:
+            callback()
 
 
 class Process:
@@ -360,7 +353,6 @@ class Process:
         is_built: ``program`` exists.
         is_alive: it hasn't died.
         is_paused: it runs no passes.
-        is_settling: the program is settling; its output is transmitted right afterwards.
         slowness: multiplies the duration of its passes.
     """
 
@@ -368,12 +360,13 @@ class Process:
         world = machine.world
         self.machine = machine
         self.world = world
+        self.network = world.network
         self.index = machine.index
         self.address = machine.address
         self.number = number
         self.is_alive = True
         self.is_paused = False
-        self.is_settling = False
+        self._is_settling = False
         self.slowness = 1
         self.program: Program
         self.is_built = False
@@ -384,12 +377,15 @@ class Process:
         self._is_in_pass = False
         self._busy_until_ns = world.loop.now_ns
         self._is_armed = False
-        self._steps_left: int | None = None
+        self._is_dying = False
+        """It is dead, or ``die_after`` counts its steps."""
+        self._steps_left = 0
         self._die = machine.kill
         self._incoming: dict[tuple[Address, int], Connection] = {}
         self._clients: dict[Client, None] = {}
         self._unanswered: dict[Client, None] = {}
-        self.transport = SimTransport(world.network, self)
+        self._marked: list[Lane] = []
+        self.transport = SimTransport(self)
         self.store = SimStore(
             machine.disk, self, world.loop, world.trace, self.index, sync_period_ms=machine.sync_period_ms
         )
@@ -438,7 +434,8 @@ class Process:
     def take_messages(self, action: Callable[[bytes], None], messages: list[bytes]) -> None:
         """Like ``take``, for a peer's messages that arrived together. They arm the pass."""
         if self.is_alive:
-            self._inbox += [(Kind.RECEIVE, action, message, message) for message in messages]
+            for message in messages:
+                self._inbox.append((Kind.RECEIVE, action, message, message))
             self._is_armed = True
             self._wake()
 
@@ -455,6 +452,12 @@ class Process:
         if not self._is_armed:
             self._is_armed = True
             self._plan()
+
+    def mark(self, lane: Lane) -> None:
+        """Schedule a flush of the lane at the end of this pass."""
+        self._marked.append(lane)
+        if not self._is_armed and not self._is_settling:
+            self.arm()
 
     def _wake(self) -> None:
         if not self._is_planned and self._loop.now_ns >= self._busy_until_ns:
@@ -474,22 +477,25 @@ class Process:
         self._is_in_pass = True
         self.world.running = self
         inbox, self._inbox = self._inbox, []
-        now_ns = self._loop.now_ns
+        now_ns, machine = self._loop.now_ns, self.machine
         for kind, action, argument, data in inbox:
-            if not self._may_step():
+            if self._is_dying and not self._may_step():
                 return
             self._trace.note(now_ns, self.index, kind, data)
             action(argument)
-            self._show_witness()
+            if machine.witness is not None and self.is_alive:
+                machine.witness.after_step(self.index)
         if self._is_armed or self._unanswered:
             self._is_armed = False
-            if not self._may_step():
+            if self._is_dying and not self._may_step():
                 return
-            self.is_settling = True
+            self._is_settling = True
             self.program.settle()
-            self.is_settling = False
-            self._show_witness()
-        self._send()
+            self._is_settling = False
+            if machine.witness is not None and self.is_alive:
+                machine.witness.after_step(self.index)
+        if self._marked or self._unanswered:
+            self._send()
         if not self.is_alive:
             return
         self.world.running = None
@@ -498,27 +504,22 @@ class Process:
         if self._inbox or self._is_armed or self._unanswered:
             self._plan()
 
-    def _show_witness(self) -> None:
-        if self.is_alive and self.machine.witness is not None:
-            self.machine.witness.after_step(self.index)
-
     def _send(self) -> None:
         """Transmit the output of this pass."""
-        marked, self.transport.marked = self.transport.marked, []
+        marked, self._marked = self._marked, []
         for lane in marked:
-            if self._may_step():
+            if not self._is_dying or self._may_step():
                 lane.flush()
         unanswered, self._unanswered = self._unanswered, {}
         for client in unanswered:
-            if self._may_step():
+            if not self._is_dying or self._may_step():
                 client.flush()
 
     def _may_step(self) -> bool:
-        """Count a step towards ``die_after``, and return whether the process is still alive."""
-        if self.is_alive and self._steps_left is not None:
-            self._steps_left -= 1
-            if self._steps_left < 0:
-                self._die()
+        """Count a step of a dying process, and return whether it is still alive."""
+        self._steps_left -= 1
+        if self.is_alive and self._steps_left < 0:
+            self._die()
         return self.is_alive
 
     def die_after(self, steps: int, *, with_machine: bool = False) -> None:
@@ -527,7 +528,7 @@ class Process:
         Args:
             with_machine: the machine loses power; otherwise the process is killed.
         """
-        self._steps_left = steps
+        self._is_dying, self._steps_left = True, steps
         self._die = self.machine.lose_power if with_machine else self.machine.kill
 
     # Clients and peers
@@ -572,12 +573,8 @@ class Process:
 
     # Life and death
 
-    def pause(self) -> None:
-        self.is_paused = True
-
     def resume(self) -> None:
         self.is_paused = False
-        self._busy_until_ns = max(self._busy_until_ns, self._loop.now_ns)
         if self._inbox or self._is_armed or self._unanswered:
             self._plan()
 
@@ -587,10 +584,11 @@ class Process:
         Args:
             with_machine: the machine died too, so peers and clients aren't notified.
         """
-        self.is_alive = False
+        self.is_alive, self._is_dying = False, True
         self.world.running = None
         self._inbox.clear()
-        self.transport.end(with_machine=with_machine)
+        for lane in self.transport.lanes():
+            lane.close(with_machine=with_machine)
         if not with_machine:
             for connection in self._incoming.values():
                 connection.refuse()

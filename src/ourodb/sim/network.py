@@ -21,7 +21,7 @@ from typing import Any, Final, Protocol
 
 from ourodb.ports import Address
 from ourodb.sim.chance import Chance
-from ourodb.sim.loop import Loop
+from ourodb.sim.loop import Action, Loop
 from ourodb.sim.trace import WORLD, Kind, Trace
 
 CLIENTS: Final = 1_000
@@ -116,6 +116,86 @@ class Connection(Protocol):
     def reset(self) -> None: ...
 
 
+class Channel:
+    """The state of one path. Connections keep those of their two directions.
+
+    Attributes:
+        is_open: it delivers what is sent now.
+        cuts, impairments: those that aren't undone yet.
+        latency: None until it is set or first needed, since a path may be cut before its machines exist.
+        clogged_until_ns: when a limited bandwidth has carried all that was sent so far.
+    """
+
+    __slots__ = ("_network", "clogged_until_ns", "cuts", "impairments", "is_open", "latency", "path")
+
+    def __init__(self, network: Network, path: Path) -> None:
+        self._network = network
+        self.path = path
+        self.is_open = True
+        self.cuts = 0
+        self.impairments: list[Impairment] = []
+        self.latency: Latency | None = None
+        self.clogged_until_ns = 0
+
+    @property
+    def is_good(self) -> bool:
+        """Whether it is open and at most mildly impaired."""
+        return self.is_open and (not self.impairments or all(one.is_mild for one in self.impairments))
+
+    def carry(self, action: Action, argument: Any = None) -> None:
+        """Run ``action(argument)`` when a packet that is sent now reaches the other end, or would if it were open."""
+        self._network.loop.after(self.delay_ns(), action, argument)
+
+    def delay_ns(self, size: int = 0) -> int:
+        """Draw the delay of ``size`` bytes that are sent now."""
+        latency = self.latency or self._network.latency(*self.path)
+        # One draw for both: its lower half is the jitter, its upper half decides a spike.
+        word = self._network.chance.word()
+        delay_ns = latency.base_us * 1000 + ((word & 0xFFFF_FFFF) * (latency.jitter_us * 1000 + 1) >> 32)
+        if latency.spike_one_in and (word >> 32) * latency.spike_one_in < 1 << 32:
+            delay_ns += self._spike_ns(latency)
+        if self.impairments:
+            delay_ns += self._impaired_ns(size)
+        return delay_ns
+
+    def _spike_ns(self, latency: Latency) -> int:
+        chance, spike_us = self._network.chance, latency.spike_us
+        for _ in range(latency.spike_doublings):
+            if chance.below(2):
+                break
+            spike_us *= 2
+        return chance.below(spike_us + 1) * 1000
+
+    def _impaired_ns(self, size: int) -> int:
+        chance = self._network.chance
+        delay_ns = 0
+        for impairment in self.impairments:
+            slowness = impairment.slowness
+            if slowness is not None:
+                delay_ns += slowness.base_us * 1000 + chance.below(slowness.jitter_us * 1000 + 1)
+                if chance.one_in(slowness.spike_one_in):
+                    delay_ns += self._spike_ns(slowness)
+            if impairment.bytes_per_second is not None:
+                delay_ns += self._queueing_ns(size, impairment.bytes_per_second)
+            resend_ns = chance.between(*RESEND_US) * 1000
+            while chance.below(1000) < impairment.lost_permille and delay_ns < CLOGGED_NS_MAX:
+                self._network.impaired += 1
+                delay_ns += resend_ns
+                resend_ns *= 2
+        return delay_ns
+
+    def _queueing_ns(self, size: int, bytes_per_second: int) -> int:
+        """Return the delay of a packet that queues behind the earlier traffic."""
+        now_ns = self._network.loop.now_ns
+        begin_ns = max(now_ns, self.clogged_until_ns)
+        end_ns = begin_ns + (size + PACKET_BYTES) * 1_000_000_000 // bytes_per_second
+        if end_ns - now_ns > CLOGGED_NS_MAX:
+            return CLOGGED_NS_MAX
+        self.clogged_until_ns = end_ns
+        self._network.impaired += int(begin_ns > now_ns)
+        return end_ns - now_ns
+
+
 class Network:
     """All paths of a world.
 
@@ -131,173 +211,124 @@ class Network:
         self.chance = chance
         self.machines: dict[Address, Host] = {}
         self.impaired = 0
+        self._channels: dict[Path, Channel] = {}
+        self._faults = 0
+        """Cuts and impairments of all paths together."""
         self._healed_ns = -1
         """When a path was last healed or mended; -1 if never."""
-        self._latencies: dict[Path, Latency] = {}
-        self._impairments: dict[Path, list[Impairment]] = {}
-        self._clogged_until_ns: dict[Path, int] = {}
-        self._cuts: dict[Path, int] = {}
         self._dark: dict[int, None] = {}
         self._troubled: dict[Connection, None] = {}
         self._connections: dict[Path, dict[Connection, None]] = {}
         """The open connections, by path."""
 
+    def channel(self, source: int, target: int) -> Channel:
+        channel = self._channels.get((source, target))
+        if channel is None:
+            channel = self._channels[source, target] = Channel(self, (source, target))
+            self._judge(channel)
+        return channel
+
     # Latency
 
     def set_latency(self, source: int, target: int, latency: Latency) -> None:
         """Set the latency of one path, in one direction."""
-        self._latencies[source, target] = latency
+        self.channel(source, target).latency = latency
 
     def latency(self, source: int, target: int) -> Latency:
-        if (source, target) not in self._latencies:
-            self.set_latency(source, target, self._usual(source, target))
-        return self._latencies[source, target]
-
-    def delay_ns(self, source: int, target: int, size: int = 0) -> int:
-        """Draw the delay of ``size`` bytes that are sent now."""
-        path = (source, target)
-        latency = self.latency(source, target)
-        # One draw for both: its lower half is the jitter, its upper half decides a spike.
-        word = self.chance.word()
-        delay_ns = latency.base_us * 1000 + ((word & 0xFFFF_FFFF) * (latency.jitter_us * 1000 + 1) >> 32)
-        if latency.spike_one_in and (word >> 32) * latency.spike_one_in < 1 << 32:
-            delay_ns += self._spike_ns(latency)
-        if path in self._impairments:
-            delay_ns += self._impaired_ns(path, size)
-        return delay_ns
-
-    def _spike_ns(self, latency: Latency) -> int:
-        spike_us = latency.spike_us
-        for _ in range(latency.spike_doublings):
-            if self.chance.below(2):
-                break
-            spike_us *= 2
-        return self.chance.below(spike_us + 1) * 1000
+        channel = self.channel(source, target)
+        channel.latency = latency = channel.latency or self._usual(source, target)
+        return latency
 
     def _usual(self, source: int, target: int) -> Latency:
         if source == target:
             return LOOPBACK
-        places = [
-            (machine.data_center, machine.rack)
-            for machine in self.machines.values()
-            if machine.index in (source, target)
-        ]
-        if len(places) < 2:
+        ends = [machine for machine in self.machines.values() if machine.index in (source, target)]
+        if len(ends) < 2:
             return LAN
-        one, other = places
-        if one[0] != other[0]:
+        one, other = ends
+        if one.data_center != other.data_center:
             return WAN
-        return RACK if one == other else LAN
+        return RACK if one.rack == other.rack else LAN
 
     # Impairments
 
     def impair(self, paths: Iterable[Path], impairment: Impairment) -> None:
         """Degrade these paths. Impairments of one path add up."""
         for path in paths:
-            self._impairments.setdefault(path, []).append(impairment)
-            self.trace.note(self.loop.now_ns, WORLD, Kind.IMPAIRED, repr((path, impairment)).encode())
+            self.channel(*path).impairments.append(impairment)
+            self._note(Kind.IMPAIRED, (path, impairment), 1)
 
     def mend(self, paths: Iterable[Path], impairment: Impairment) -> None:
         """Undo one ``impair``. Connections then retransmit their delayed segments."""
         for path in paths:
-            left = self._impairments[path]
-            left.remove(impairment)
-            self._healed_ns = self.loop.now_ns
-            if not left:
-                del self._impairments[path]
-                self._clogged_until_ns.pop(path, None)
-                for connection in list(self._connections.get(path, ())):
+            channel = self._channels[path]
+            channel.impairments.remove(impairment)
+            if not channel.impairments:
+                channel.clogged_until_ns = 0
+                for connection in list(self._connections.get(path, {})):
                     connection.on_mended()
-            self.trace.note(self.loop.now_ns, WORLD, Kind.MENDED, repr((path, impairment)).encode())
-
-    def is_good(self, source: int, target: int) -> bool:
-        """Whether a path is open and at most mildly impaired."""
-        return self.is_open(source, target) and all(
-            impairment.is_mild for impairment in self._impairments.get((source, target), ())
-        )
+            self._note(Kind.MENDED, (path, impairment), -1)
 
     @property
     def is_impaired(self) -> bool:
-        return bool(self._impairments)
+        return any(channel.impairments for channel in self._channels.values())
 
-    def is_path_impaired(self, source: int, target: int) -> bool:
-        return (source, target) in self._impairments
-
-    def _impaired_ns(self, path: Path, size: int) -> int:
-        chance = self.chance
-        delay_ns = 0
-        for impairment in self._impairments[path]:
-            slowness = impairment.slowness
-            if slowness is not None:
-                delay_ns += slowness.base_us * 1000 + chance.below(slowness.jitter_us * 1000 + 1)
-                if chance.one_in(slowness.spike_one_in):
-                    delay_ns += self._spike_ns(slowness)
-            if impairment.bytes_per_second is not None:
-                delay_ns += self._queueing_ns(path, size, impairment.bytes_per_second)
-            resend_ns = chance.between(*RESEND_US) * 1000
-            while chance.below(1000) < impairment.lost_permille and delay_ns < CLOGGED_NS_MAX:
-                self.impaired += 1
-                delay_ns += resend_ns
-                resend_ns *= 2
-        return delay_ns
-
-    def _queueing_ns(self, path: Path, size: int, bytes_per_second: int) -> int:
-        """Return the delay of a packet that queues behind the earlier traffic on this path."""
-        now_ns = self.loop.now_ns
-        begin_ns = max(now_ns, self._clogged_until_ns.get(path, 0))
-        end_ns = begin_ns + (size + PACKET_BYTES) * 1_000_000_000 // bytes_per_second
-        if end_ns - now_ns > CLOGGED_NS_MAX:
-            return CLOGGED_NS_MAX
-        self._clogged_until_ns[path] = end_ns
-        self.impaired += begin_ns > now_ns
-        return end_ns - now_ns
+    def _note(self, kind: int, what: object, more_faults: int) -> None:
+        self._faults += more_faults
+        if more_faults < 0:
+            self._healed_ns = self.loop.now_ns
+        self.trace.note(self.loop.now_ns, WORLD, kind, repr(what).encode())
 
     # Cuts
 
     def is_open(self, source: int, target: int) -> bool:
-        """Whether the path delivers what is sent now."""
-        return (source, target) not in self._cuts and source not in self._dark and target not in self._dark
+        return self.channel(source, target).is_open
+
+    def are_in_touch(self, one: int, other: int) -> bool:
+        """Whether the paths between two places are good in both directions."""
+        return self.channel(one, other).is_good and self.channel(other, one).is_good
 
     def cut(self, paths: Iterable[Path]) -> None:
         """Drop everything that is sent on these paths."""
         for path in paths:
-            self._cuts[path] = self._cuts.get(path, 0) + 1
+            self._judge(self.channel(*path), 1)
             self._tell_cut(*path)
-            self.trace.note(self.loop.now_ns, WORLD, Kind.CUT, repr(path).encode())
+            self._note(Kind.CUT, path, 1)
 
     def heal(self, paths: Iterable[Path]) -> None:
         """Undo one ``cut`` of the same paths."""
         for path in paths:
-            left = self._cuts.pop(path) - 1
-            self._healed_ns = self.loop.now_ns
-            if left:
-                self._cuts[path] = left
-            self.trace.note(self.loop.now_ns, WORLD, Kind.HEALED, repr(path).encode())
+            self._judge(self._channels[path], -1)
+            self._note(Kind.HEALED, path, -1)
         self._look_at_troubled()
+
+    def _judge(self, channel: Channel, more_cuts: int = 0) -> None:
+        channel.cuts += more_cuts
+        assert channel.cuts >= 0
+        channel.is_open = not channel.cuts and self._dark.keys().isdisjoint(channel.path)
 
     def was_broken(self, within_ns: int) -> bool:
         """Whether any path is cut or impaired, or was within this time. Power losses don't count."""
-        is_healed_lately = self._healed_ns >= 0 and self.loop.now_ns - self._healed_ns < within_ns
-        return bool(self._cuts) or self.is_impaired or is_healed_lately
+        return self._faults > 0 or (self._healed_ns >= 0 and self.loop.now_ns - self._healed_ns < within_ns)
 
     def power(self, place: int, *, on: bool) -> None:
         """Record that a machine has gained or lost power."""
         if on:
             self._dark.pop(place, None)
-            self._look_at_troubled()
         else:
             self._dark[place] = None
+        for channel in self._channels.values():
+            self._judge(channel)
+        if on:
+            self._look_at_troubled()
+        else:
             for source, target in list(self._connections):
                 if place in (source, target):
                     self._tell_cut(source, target)
 
-    def register(self, connection: Connection, source: int, target: int) -> None:
-        """Track a newly opened connection."""
-        self._connections.setdefault((source, target), {})[connection] = None
-
-    def unregister(self, connection: Connection, source: int, target: int) -> None:
-        """Stop tracking a closed connection."""
-        self._connections[source, target].pop(connection, None)
+    def opened_on(self, path: Path) -> dict[Connection, None]:
+        """Return the open connections of a path; each adds and removes itself."""
+        return self._connections.setdefault(path, {})
 
     def connections(self) -> list[Connection]:
         """Return the open connections."""
@@ -305,7 +336,7 @@ class Network:
 
     def _tell_cut(self, source: int, target: int) -> None:
         for path in ((source, target), (target, source)):
-            for connection in list(self._connections.get(path, ())):
+            for connection in list(self._connections.get(path, {})):
                 connection.on_cut()
 
     def trouble(self, connection: Connection) -> None:

@@ -30,8 +30,7 @@ from ourodb.schema.tombstone_gc import comparable_s
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.convergence import check_convergence
 from ourodb.sim.clock import EPOCH_US
-from ourodb.sim.drift import drifts
-from ourodb.sim.equal import unequal_copies
+from ourodb.sim.equal import drifts, unequal_copies
 from ourodb.sim.invariants import Invariants
 from ourodb.sim.machine import Machine
 from ourodb.sim.program import Program

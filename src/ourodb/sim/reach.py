@@ -17,9 +17,9 @@ The availability checker then leaves out the operations close to a disturbance. 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import combinations
+from itertools import combinations, product
 from typing import Final
 
 from ourodb.sim.history import Operation
@@ -52,10 +52,7 @@ def core_of(machines: Sequence[Machine], network: Network, missing_max: int) -> 
     sound = [machine.index for machine in machines if is_sound(machine)]
     for missing in range(len(machines) - len(sound), missing_max + 1):
         for core in combinations(sound, len(machines) - missing):
-            if all(
-                network.is_good(one, other) and network.is_good(other, one)
-                for one, other in combinations(core, 2)
-            ):
+            if all(network.are_in_touch(one, other) for one, other in combinations(core, 2)):
                 return core
     return ()
 
@@ -106,10 +103,6 @@ class Reach:
         self._states = [State()]
         """The initial state, then the state after each change."""
 
-    def watch(self) -> None:
-        """Start tracking the core."""
-        self._look(None)
-
     def on_complete(
         self, operation: Operation, place: int, coordinator: Machine | None, *, needs_all: bool = False
     ) -> None:
@@ -131,20 +124,15 @@ class Reach:
         first, last = bisect_right(self.changes_ns, from_ns), bisect_right(self.changes_ns, until_ns)
         return all(index in state.core for state in self._states[first : last + 1])
 
-    def _look(self, _: object) -> None:
+    def watch(self, _: object = None) -> None:
+        """Compute the core, now and every ``LOOK_NS`` from now on."""
         world = self._world
         machines = self._machines()
         core = core_of(machines, world.network, self._missing_max - world.missed)
         is_whole = len(core) == len(machines) and not world.missed
-        state = State(core, is_whole, tuple(self._severed(core)))
+        paths = product(world.client_places(), core)
+        state = State(core, is_whole, tuple(path for path in paths if not world.network.are_in_touch(*path)))
         if state != self._states[-1]:
             self._states.append(state)
             self.changes_ns.append(world.loop.now_ns)
-        world.loop.after(LOOK_NS, self._look)
-
-    def _severed(self, core: tuple[int, ...]) -> Iterator[Path]:
-        network = self._world.network
-        for place in self._world.client_places():
-            for index in core:
-                if not (network.is_good(place, index) and network.is_good(index, place)):
-                    yield place, index
+        world.loop.after(LOOK_NS, self.watch)

@@ -24,7 +24,7 @@ from ourodb import limits
 from ourodb.cql.wire.codes import Consistency
 from ourodb.schema.model import EVENTUAL
 from ourodb.sim.chance import Chance
-from ourodb.sim.checkers.availability import success_share, undisturbed
+from ourodb.sim.checkers.availability import undisturbed
 from ourodb.sim.checkers.linearizability import TooTangled
 from ourodb.sim.checkers.monotonic import STALE_NS_MAX
 from ourodb.sim.client import CqlClient, SharedClient
@@ -331,8 +331,8 @@ def run(plan: Plan, build: Build, inspect: Inspect | None = None) -> Verdict:
         [*nemesis.disturbances_ns, *(at for reach in stage.reaches for at in reach.changes_ns)]
     )
     expected = [operation for reach in stage.reaches for operation in reach.expected]
-    verdict.calm = success_share(expected, changes_ns, GRACE_NS, FLIGHT_NS)
     hopeful = list(undisturbed(expected, changes_ns, GRACE_NS, FLIGHT_NS))
+    verdict.calm = sum(operation.outcome is Outcome.DONE for operation in hopeful), len(hopeful)
     verdict.problems += _too_poor(verdict, history, hopeful, nemesis.disturbances_ns)
     for operation in history:
         # The hash also covers the clients' results.

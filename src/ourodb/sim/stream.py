@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from ourodb.cql.wire.connection import ServerConnection
 from ourodb.sim.machine import Machine, Process
-from ourodb.sim.network import Network
+from ourodb.sim.network import Channel, Network
 from ourodb.sim.tasks import S
 from ourodb.sim.trace import Kind
 
@@ -47,6 +47,8 @@ class ClientEnd:
         self._network = network
         self._place = place
         self._machine = machine
+        self._there = network.channel(place, machine.index)
+        self._back = network.channel(machine.index, place)
         self._on_open = on_open
         self._on_bytes = on_bytes
         self._on_lost = on_lost
@@ -71,20 +73,18 @@ class ClientEnd:
     # On the way
 
     def _up(self, action: Callable[[Any], None], argument: Any) -> None:
-        network = self._network
-        time_ns = network.loop.now_ns + network.delay_ns(self._place, self._machine.index)
-        self._last_up_ns = max(time_ns, self._last_up_ns)
-        network.loop.at(self._last_up_ns, action, argument)
+        loop = self._network.loop
+        self._last_up_ns = max(loop.now_ns + self._there.delay_ns(), self._last_up_ns)
+        loop.at(self._last_up_ns, action, argument)
 
     def down(self, action: Callable[[Any], None], argument: Any) -> None:
         """Run the action at the client after the path's latency, in order."""
-        network = self._network
-        time_ns = network.loop.now_ns + network.delay_ns(self._machine.index, self._place)
-        self._last_down_ns = max(time_ns, self._last_down_ns)
-        network.loop.at(self._last_down_ns, action, argument)
+        loop = self._network.loop
+        self._last_down_ns = max(loop.now_ns + self._back.delay_ns(), self._last_down_ns)
+        loop.at(self._last_down_ns, action, argument)
 
-    def _passes(self, source: int, target: int) -> bool:
-        if not self._is_doomed and not self._network.is_open(source, target):
+    def _passes(self, channel: Channel) -> bool:
+        if not channel.is_open:
             self.doom()
         return not self._is_doomed
 
@@ -97,7 +97,7 @@ class ClientEnd:
     # At the node's machine
 
     def _knock(self, _: object) -> None:
-        if not self._passes(self._place, self._machine.index):
+        if not self._passes(self._there):
             return
         process = self._machine.process
         if process is None:
@@ -107,7 +107,7 @@ class ClientEnd:
             process.post(Kind.OPENED, self._server.open, None, self._place.to_bytes(4, "big"))
 
     def _arrive(self, data: bytes) -> None:
-        if self._server is not None and self._passes(self._place, self._machine.index):
+        if self._server is not None and self._passes(self._there):
             self._server.process.take(Kind.REQUESTED, self._server.receive, data, data)
 
     def _hang_up(self, _: object) -> None:
@@ -118,19 +118,19 @@ class ClientEnd:
 
     def opened(self, _: object) -> None:
         """Handle the node's acceptance of the stream."""
-        if not self._is_over and self._passes(self._machine.index, self._place):
+        if not self._is_over and self._passes(self._back):
             self.is_open = True
             self._on_open()
 
     def answered(self, data: bytes) -> None:
         """Handle bytes from the node."""
-        if not self._is_over and self._passes(self._machine.index, self._place):
+        if not self._is_over and self._passes(self._back):
             self._network.trace.note(self._network.loop.now_ns, self._place, Kind.ANSWERED, data)
             self._on_bytes(data)
 
     def hung_up(self, _: object) -> None:
         """Handle a stream that the node closed, or whose process ended."""
-        if self._passes(self._machine.index, self._place):
+        if self._passes(self._back):
             self._lose(None)
 
     def _lose(self, _: object) -> None:

@@ -15,28 +15,26 @@ import multiprocessing
 import os
 import secrets
 import signal
+import sys
+import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import count
+from datetime import timedelta
+from itertools import chain, count
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
-
-from rich.console import Console
-from rich.progress import (
-    BarColumn,
-    MofNCompleteColumn,
-    Progress,
-    TextColumn,
-    TimeElapsedColumn,
-    TimeRemainingColumn,
-)
+from typing import Final
 
 from ourodb.sim.run import QUORUM, Plan, Verdict
 
 FRESH_SEED_MAX = 10**12
 """Upper bound of fresh seeds: large enough to avoid repeats, short enough to type."""
+
+PROGRESS_SECONDS: Final = 30
+"""Between two lines of progress in a file or a pipe."""
 
 Judge = Callable[[Plan], Verdict]
 """Runs a plan."""
@@ -107,11 +105,9 @@ def seeds_of(text: str) -> Iterable[int]:
     first, dots, last = text.partition("..")
     if not first.isdigit() or not (last or "0").isdigit():
         raise ValueError(f"'{text}' is no range of seeds: 1000..2000, 1000.. or 7")
-    if not dots:
-        return range(int(first), int(first) + 1)
-    if not last:
+    if dots and not last:
         return count(int(first))
-    seeds = range(int(first), int(last) + 1)
+    seeds = range(int(first), int(last or first) + 1)
     if not seeds:
         raise ValueError(f"there are no seeds in {text}")
     return seeds
@@ -155,10 +151,7 @@ def sweep(
                     break
         except KeyboardInterrupt:
             swept.is_interrupted = True
-        pending = [plan.seed for plan in crew.under_way]
-    if not pending and (swept.failures or swept.is_interrupted):
-        pending = [plan.seed for plan in [next(left, None)] if plan is not None]
-    swept.pending_seed = pending[0] if pending else None
+    swept.pending_seed = next((plan.seed for plan in chain(crew.under_way.values(), left)), None)
     return swept
 
 
@@ -170,7 +163,7 @@ class Workers:
         self._number = number
         self._context = multiprocessing.get_context("fork")
         self._processes: dict[Connection, BaseProcess] = {}
-        self._plans: dict[Connection, Plan] = {}
+        self.under_way: dict[Connection, Plan] = {}
         """The plan of each busy worker, in the order in which they were handed out."""
 
     def __enter__(self) -> Workers:
@@ -187,30 +180,24 @@ class Workers:
     @property
     def idle(self) -> bool:
         """Whether a worker is idle."""
-        return len(self._plans) < len(self._processes)
-
-    @property
-    def under_way(self) -> list[Plan]:
-        return list(self._plans.values())
+        return len(self.under_way) < len(self._processes)
 
     def hand_out(self, plan: Plan) -> None:
         """Send a plan to an idle worker."""
-        connection = next(one for one in self._processes if one not in self._plans)
-        self._plans[connection] = plan
+        connection = next(one for one in self._processes if one not in self.under_way)
+        self.under_way[connection] = plan
         connection.send(plan)
 
     def collect(self) -> list[Verdict]:
         """Wait for at least one verdict."""
         verdicts = []
-        for ready in wait(list(self._plans)):
+        for ready in wait(list(self.under_way)):
             assert isinstance(ready, Connection)
             try:
-                verdict = ready.recv()
+                verdicts.append(ready.recv())
             except (EOFError, ConnectionResetError):
-                verdict = self._on_death(ready)
-            else:
-                del self._plans[ready]
-            verdicts.append(verdict)
+                verdicts.append(self._on_death(ready))
+            del self.under_way[ready]
         return verdicts
 
     def _start_one(self) -> None:
@@ -221,7 +208,7 @@ class Workers:
         self._processes[ours] = process
 
     def _on_death(self, connection: Connection) -> Verdict:
-        plan, process = self._plans.pop(connection), self._processes.pop(connection)
+        plan, process = self.under_way[connection], self._processes.pop(connection)
         process.join()
         connection.close()
         self._start_one()
@@ -231,54 +218,43 @@ class Workers:
 def _work(connection: Connection, judge: Judge) -> None:
     """Run a worker's main loop."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    while True:
-        try:
+    with suppress(EOFError, BrokenPipeError):
+        while True:
             plan = connection.recv()
-        except EOFError:
-            return
-        try:
-            verdict = judge(plan)
-        except Exception:
-            verdict = Verdict(plan, problems=[f"the simulator raised:\n{traceback.format_exc()}"])
-        try:
+            try:
+                verdict = judge(plan)
+            except Exception:
+                verdict = Verdict(plan, problems=[f"the simulator raised:\n{traceback.format_exc()}"])
             connection.send(verdict)
-        except BrokenPipeError:
-            return
 
 
-class Bar:
-    """A progress bar over many runs. It appears with the first verdict, and only on a terminal."""
+class Progress:
+    """Says on standard error how far the runs are: in one changing line on a terminal, else in a line now and then."""
 
-    def __init__(self, title: str, total: int | None, console: Console) -> None:
+    def __init__(self, title: str, total: int | None) -> None:
         """``total`` is the number of runs, or None if unknown."""
-        self._progress = Progress(
-            TextColumn("{task.description}"),
-            BarColumn(20),
-            MofNCompleteColumn(),
-            TextColumn("{task.fields[figures]}"),
-            TimeElapsedColumn(),
-            TimeRemainingColumn(),
-            console=console,
-            disable=not console.is_terminal,
-        )
-        self._task = self._progress.add_task(title, total=total, figures="")
-        self._operations = self._faults = 0
-
-    def __enter__(self) -> Bar:
-        # Not started yet: it has a thread, and workers are to be forked from a process that has none.
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self._progress.stop()
+        self._title = title
+        self._total = total
+        self._swept = Swept()
+        self._began_s = self._told_s = time.monotonic()
 
     def on_verdict(self, verdict: Verdict) -> None:
         """Count one run."""
-        self._progress.start()
-        self._operations += sum(verdict.operations.values())
-        self._faults += sum(verdict.struck.values())
-        figures = f"{self._operations:,} ops, {self._faults:,} faults"
-        self._progress.update(self._task, advance=1, figures=figures)
+        swept, now_s = self._swept, time.monotonic()
+        swept.add(verdict)
+        spent_s = now_s - self._began_s
+        runs, times = f"{swept.runs}", f"in {timedelta(seconds=round(spent_s))}"
+        if self._total is not None:
+            runs += f" of {self._total}"
+            times += f", {timedelta(seconds=round(spent_s * (self._total / swept.runs - 1)))} to go"
+        line = f"{self._title}: {runs} {times}; {len(swept.failures)} failed, {swept.operations.total():,} operations"
+        if sys.stderr.isatty():
+            self.tell(line)
+        elif now_s - self._told_s >= PROGRESS_SECONDS:
+            self._told_s = now_s
+            self.tell(f"{line}\n")
 
-    def tell(self, line: str) -> None:
-        """Print a line above the bar."""
-        self._progress.console.print(line, markup=False, soft_wrap=True)
+    def tell(self, text: str = "") -> None:
+        """Write on standard error, in place of a terminal's line of progress. Without a text, only erase that."""
+        sys.stderr.write(("\r\x1b[K" if sys.stderr.isatty() else "") + text)
+        sys.stderr.flush()

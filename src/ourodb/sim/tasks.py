@@ -96,17 +96,12 @@ def sleep(loop: Loop, duration_ns: int) -> Promise[None]:
 
 def gather(promises: Sequence[Promise[T]]) -> Promise[list[T]]:
     """Return a promise of all the values, in the order of ``promises``."""
-    together: Promise[list[T]] = Promise()
-    left = len(promises)
+    return Task(_gathering(promises))
 
-    def one_more(_: T) -> None:
-        nonlocal left
-        left -= 1
-        if not left:
-            together.keep([promise.value for promise in promises])
 
-    if not promises:
-        together.keep([])
+def _gathering(promises: Sequence[Promise[T]]) -> Script[list[T]]:
+    values: list[T] = []
     for promise in promises:
-        promise.then(one_more)
-    return together
+        value = yield promise
+        values.append(value)
+    return values

@@ -9,45 +9,44 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections import deque
-from enum import IntEnum
 from typing import Final
 
 SIM_STORY_LINES_MAX: Final = 100_000
 WORLD: Final = -1
 """The machine index of events that belong to no machine."""
 
-_pack_event = struct.Struct("<QiBI").pack
+_pack_event: Final = struct.Struct("<QiBI").pack
 """Packs time, machine, kind, and the length of the data that follows."""
 
 
-class Kind(IntEnum):
-    """The kind of an event."""
+class Kind:
+    """The kinds of events. Plain numbers: the members of an enum take longer to look up."""
 
-    START = 1
-    STOP = 2
-    KILL = 3
-    POWER_LOSS = 4
-    PAUSE = 5
-    RESUME = 6
-    SOON = 7
-    TIMER = 8
-    RECEIVE = 9
-    CONNECTED = 10
-    DISCONNECTED = 11
-    APPLY = 13
-    SYNCED = 14
-    FETCHED = 15
-    OPENED = 16
-    REQUESTED = 17
-    ANSWERED = 18
-    CLOSED = 19
-    CLOCK = 20
-    CUT = 21
-    HEALED = 22
-    OPERATION = 23
-    CALLED = 24
-    IMPAIRED = 25
-    MENDED = 26
+    START: Final = 1
+    STOP: Final = 2
+    KILL: Final = 3
+    POWER_LOSS: Final = 4
+    PAUSE: Final = 5
+    RESUME: Final = 6
+    SOON: Final = 7
+    TIMER: Final = 8
+    RECEIVE: Final = 9
+    CONNECTED: Final = 10
+    DISCONNECTED: Final = 11
+    APPLY: Final = 13
+    SYNCED: Final = 14
+    FETCHED: Final = 15
+    OPENED: Final = 16
+    REQUESTED: Final = 17
+    ANSWERED: Final = 18
+    CLOSED: Final = 19
+    CLOCK: Final = 20
+    CUT: Final = 21
+    HEALED: Final = 22
+    OPERATION: Final = 23
+    CALLED: Final = 24
+    IMPAIRED: Final = 25
+    MENDED: Final = 26
 
 
 class Trace:

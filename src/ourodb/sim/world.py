@@ -90,8 +90,7 @@ class World(Site):
 
     def run_until(self, condition: Callable[[], bool], seconds_max: float) -> bool:
         """Run until the condition holds or time is up, and return whether it holds."""
-        self.loop.run_while(lambda: not condition(), self.loop.now_ns + round(seconds_max * S))
-        return condition()
+        return self.loop.run_to(condition, self.loop.now_ns + round(seconds_max * S))
 
     def spawn(self, script: Script[T]) -> Task[T]:
         """Start a script."""

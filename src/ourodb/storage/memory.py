@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from weakref import WeakSet
+from weakref import ref
 
 from ourodb.errors import OuroError
 from ourodb.ports import Later, Store, Write, get_each
@@ -15,7 +15,7 @@ class _Family:
     """One ordered map: a dict beside a sorted list of its keys.
 
     Attributes:
-        scans: the open scans, which copy their remainder before the map changes; None before the first.
+        scans: the open scans, which copy their remainder before the map changes.
     """
 
     __slots__ = ("keys", "scans", "values")
@@ -23,13 +23,13 @@ class _Family:
     def __init__(self) -> None:
         self.keys: list[bytes] = []
         self.values: dict[bytes, bytes] = {}
-        self.scans: WeakSet[_Scan] | None = None
+        self.scans: set[ref[_Scan]] = set()
 
     def before_change(self) -> None:
-        if self.scans:
-            for scan in list(self.scans):
+        while self.scans:
+            scan = self.scans.pop()()
+            if scan is not None:
                 scan.take_rest()
-            self.scans.clear()
 
 
 class _Scan(Iterator[tuple[bytes, bytes]]):
@@ -43,9 +43,7 @@ class _Scan(Iterator[tuple[bytes, bytes]]):
         self._family = family
         self._positions = iter(positions)
         self._rest: Iterator[tuple[bytes, bytes]] | None = None
-        if family.scans is None:
-            family.scans = WeakSet()
-        family.scans.add(self)
+        family.scans.add(ref(self, family.scans.discard))
 
     def __next__(self) -> tuple[bytes, bytes]:
         if self._rest is not None:
@@ -82,29 +80,44 @@ def overlaid(
 
 
 class _Frozen:
-    """Implements ``ports.FrozenStore``: the live store, overlaid with the old values of keys changed since."""
+    """Implements ``ports.FrozenStore``: the live store, overlaid with the old values of keys changed since.
 
-    __slots__ = ("__weakref__", "_before", "_store")
+    A node may keep a thousand snapshots. So a write saves its old value only in the newest, and the others look there.
+
+    Attributes:
+        before: the old values, by family and key, of what changed until the next snapshot was taken.
+        later: that snapshot.
+    """
+
+    __slots__ = ("__weakref__", "_store", "before", "later")
 
     def __init__(self, store: MemoryStore) -> None:
         self._store = store
-        self._before: defaultdict[int, dict[bytes, bytes | None]] = defaultdict(dict)
-
-    def note(self, family: int, key: bytes, value: bytes | None) -> None:
-        """Save a key's value before it changes."""
-        self._before[family].setdefault(key, value)
+        self.before: dict[tuple[int, bytes], bytes | None] = {}
+        self.later: _Frozen | None = None
 
     def get(self, family: int, key: bytes) -> bytes | None:
-        before = self._before[family]
-        return before[key] if key in before else self._store.value(family, key)
+        for before in self._changes():
+            if (family, key) in before:
+                return before[family, key]
+        return self._store.value(family, key)
 
     def scan(
         self, family: int, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         present = MemoryStore.scan(self._store, family, start, end, reverse=reverse)
-        before = self._before[family]
-        changed = sorted((key for key in before if start <= key < end), reverse=reverse)
-        return overlaid(present, [(key, before[key]) for key in changed], reverse=reverse)
+        changed: dict[bytes, bytes | None] = {}
+        for before in self._changes():
+            for (its_family, key), value in before.items():
+                if its_family == family and start <= key < end:
+                    changed.setdefault(key, value)
+        return overlaid(present, sorted(changed.items(), reverse=reverse), reverse=reverse)
+
+    def _changes(self) -> Iterator[dict[tuple[int, bytes], bytes | None]]:
+        frozen: _Frozen | None = self
+        while frozen is not None:
+            yield frozen.before
+            frozen = frozen.later
 
 
 class GatheredBatch:
@@ -128,8 +141,8 @@ class MemoryStore:
 
     def __init__(self) -> None:
         self._families: defaultdict[int, _Family] = defaultdict(_Family)
-        self._frozen: WeakSet[_Frozen] | None = None
-        """The snapshots that need the old values of changing keys; None before the first."""
+        self._newest: Callable[[], _Frozen | None] = lambda: None
+        """A weak reference to the newest snapshot, which the older ones keep alive."""
 
     def get(self, family: int, key: bytes) -> bytes | None | Later:
         return self._families[family].values.get(key)
@@ -153,23 +166,20 @@ class MemoryStore:
         return self._families[family].values.get(key)
 
     def frozen(self) -> _Frozen:
-        frozen = _Frozen(self)
-        if self._frozen is None:
-            self._frozen = WeakSet()
-        self._frozen.add(frozen)
+        frozen, older = _Frozen(self), self._newest()
+        if older is not None:
+            older.later = frozen
+        self._newest = ref(frozen)
         return frozen
 
-    def _before_change(self, family: int, keys: Iterable[bytes]) -> None:
-        for frozen in self._frozen or ():
-            for key in keys:
-                frozen.note(family, key, self.value(family, key))
-
     def apply(self, writes: Iterable[Write]) -> None:
+        frozen = self._newest()
         for family, key, value in writes:
             chosen = self._families[family]
-            chosen.before_change()
-            if self._frozen:
-                self._before_change(family, (key,))
+            if chosen.scans:
+                chosen.before_change()
+            if frozen is not None:
+                frozen.before.setdefault((family, key), chosen.values.get(key))
             if value is None:
                 if chosen.values.pop(key, None) is not None:
                     del chosen.keys[bisect_left(chosen.keys, key)]
@@ -186,9 +196,11 @@ class MemoryStore:
         chosen.before_change()
         low = bisect_left(chosen.keys, start)
         high = bisect_left(chosen.keys, end)
-        self._before_change(family, chosen.keys[low:high])
+        frozen = self._newest()
         for key in chosen.keys[low:high]:
-            del chosen.values[key]
+            value = chosen.values.pop(key)
+            if frozen is not None:
+                frozen.before.setdefault((family, key), value)
         del chosen.keys[low:high]
 
     def make_room(self, family: int, start: bytes, end: bytes) -> None:

@@ -124,7 +124,7 @@ class RaftWatch:
             InvariantBroken: an invariant is violated.
         """
         consensus = self._consensus
-        raft, view = consensus._raft, consensus.view
+        raft, view = consensus._driver.raft, consensus.view
         if (
             view is self._view
             and raft is self._raft
@@ -299,8 +299,9 @@ class RaftWatch:
 
 
 def _state(raft: Raft) -> tuple[object, ...]:
+    """Return what tells whether a step has changed the machine. The end of its log stands for the whole."""
     log = raft._log
-    return raft.term, raft._vote, raft.commit, raft.role, log.last_index, log.last_term
+    return raft.term, raft._vote, raft.commit, raft.role, log._entries[-1] if log._entries else log.snapshot
 
 
 def differences(view: ClusterView, expected: ClusterView) -> list[str]:

@@ -66,8 +66,9 @@ def placement_problems(ring: Ring, replication: Replication) -> list[str]:
     problems = _bounds_problems(placement)
     zones = _zones(ring, replication)
     zone_of = {member.id: number for number, (members, _, _) in enumerate(zones) for member in members}
-    for index, (token, owner) in enumerate(zip(ring.tokens, ring.owners, strict=True)):
-        nodes = placement.sets[index].nodes
+    # Many ranges have the same nodes; the last one speaks for all.
+    ranges = zip(ring.tokens, ring.owners, placement.sets[: len(ring.tokens)], strict=True)
+    for (owner, nodes), token in {(owner, held.nodes): token for token, owner, held in ranges}.items():
         where = f"the range that ends at token {token} ({replication.strategy} {dict(replication.options)})"
         if owner in zone_of and nodes[:1] != (owner,):
             problems.append(f"{where} isn't first with its owner, node {owner}: {nodes}")

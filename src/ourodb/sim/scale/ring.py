@@ -142,8 +142,7 @@ class GossipRing:
 
     def run_until(self, holds: Callable[[], bool], rounds_max: int) -> bool:
         """Run until the condition holds, checking after each event. Return whether it holds."""
-        self.loop.run_while(lambda: not holds(), self.loop.now_ns + rounds_max * ROUND_NS)
-        return holds()
+        return self.loop.run_to(holds, self.loop.now_ns + rounds_max * ROUND_NS)
 
     # Knowledge
 

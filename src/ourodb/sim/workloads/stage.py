@@ -225,8 +225,7 @@ def set_up_tables(stage: Stage, tables: Sequence[str]) -> Script[None]:
     keyspace = f"CREATE KEYSPACE IF NOT EXISTS {KEYSPACE} WITH replication = {{{replication}}}"
     if stage.consistency != EVENTUAL:
         keyspace += f" AND consistency = '{stage.consistency}'"
-    statements = [keyspace, *tables]
-    for statement in statements:
+    for statement in (keyspace, *tables):
         yield from insist(stage, statement, (), is_prepared=False)
 
 
@@ -290,24 +289,14 @@ def read_all(
     Raises:
         NeverDone: it kept failing, although the cluster is healthy.
     """
-    client = stage.client(number)
     rows: list[list[bytes | None]] = []
-    paging_state: bytes | None = None
-    failures = 0
+    options: dict[str, Any] = {"consistency": consistency, "page_size": page_size}
     while True:
-        reply = yield client.execute(
-            statement, consistency=consistency, page_size=page_size, paging_state=paging_state
-        )
-        if reply.error is not None:
-            failures += 1
-            if failures > TRIES_MAX:
-                raise NeverDone(f"{statement}: {reply.error_name}: {reply.error}")
-            yield stage.sleep(0.5)
-            continue
+        reply = yield from insist(stage, statement, (), number=number, **options)
         rows += reply.rows
-        paging_state = reply.paging_state
-        if paging_state is None:
+        if reply.paging_state is None:
             return reply.columns, rows
+        options["paging_state"] = reply.paging_state
 
 
 class NeverDone(OuroError):
