@@ -11,13 +11,14 @@ import signal
 import subprocess
 import sys
 from itertools import count, islice
+from types import SimpleNamespace
 
 import pytest
 from tests.sim.toy import WORKLOADS, Bugs, build_toy
 
 from ourodb.sim.profiles import drawn
 from ourodb.sim.run import Plan, Verdict, run
-from ourodb.sim.sweep import FRESH_SEED_MAX, fresh_seeds, seeds_of, sweep
+from ourodb.sim.sweep import FRESH_SEED_MAX, PROGRESS_SECONDS, Progress, fresh_seeds, seeds_of, sweep
 
 pytestmark = pytest.mark.slow
 
@@ -142,3 +143,21 @@ def test_ctrl_c_ends_a_sweep_in_order_and_says_where_to_go_on() -> None:
     assert lines[-1].startswith("verdict: VIOLATION runs=")
     with pytest.raises(ProcessLookupError):
         os.killpg(process.pid, 0)
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_a_sweep_says_how_far_it_is(
+    is_terminal: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    seconds = count(step=PROGRESS_SECONDS // 2)
+    monkeypatch.setattr("ourodb.sim.sweep.time", SimpleNamespace(monotonic=lambda: next(seconds)))
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    progress = Progress("seeds", 10)
+    for seed in range(3):
+        progress.on_verdict(fails_at(1)(Plan(seed)))
+    progress.tell()
+    told, second = capsys.readouterr().err, "seeds: 2 of 10 in 0:00:30, 0:02:00 to go; 1 failed, 0 operations"
+    if is_terminal:
+        assert told.split("\r\x1b[K")[::2] == ["", second, ""]
+    else:
+        assert told == f"{second}\n"

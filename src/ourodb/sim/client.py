@@ -249,14 +249,14 @@ class CqlClient:
         known, agreed = _epoch(wire.machine, 0), self._agreed_epoch()
         answer = yield from self._run(wire, statement, parameters, timeout_ns, is_prepared)
         # An unacknowledged write may be on the coordinator alone.
-        least = known if isinstance(answer, (RequestError, NoAnswer)) else max(known, agreed)
+        least = known if isinstance(answer, RequestError | NoAnswer) else max(known, agreed)
         epochs = least, _epoch(wire.machine, ANY_EPOCH)
-        if isinstance(answer, (NoAnswer, NotSent)) and self.wire is not None:
+        if isinstance(answer, NoAnswer | NotSent) and self.wire is not None:
             self._avoid(self.wire.machine)
             self.close()
         # Other threads may have run statements meanwhile.
         self.coordinator, self.consistency = wire.machine, parameters.consistency
-        if isinstance(answer, (RequestError, NoAnswer, NotSent)):
+        if isinstance(answer, RequestError | NoAnswer | NotSent):
             return Reply(answer, epochs=epochs)
         if isinstance(answer, Rows):
             metadata = answer.metadata
