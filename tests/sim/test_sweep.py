@@ -150,7 +150,8 @@ def test_a_sweep_says_how_far_it_is(
     is_terminal: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     seconds = count(step=PROGRESS_SECONDS // 2)
-    monkeypatch.setattr("ourodb.sim.sweep.time", SimpleNamespace(monotonic=lambda: next(seconds)))
+    clock = SimpleNamespace(monotonic_ns=lambda: next(seconds) * 10**9)
+    monkeypatch.setattr("ourodb.sim.sweep.SystemClock", lambda: clock)
     monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
     progress = Progress("seeds", 10)
     for seed in range(3):

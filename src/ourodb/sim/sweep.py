@@ -16,7 +16,6 @@ import os
 import secrets
 import signal
 import sys
-import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -28,7 +27,9 @@ from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from typing import Final
 
+from ourodb.net.loop import SystemClock
 from ourodb.sim.run import QUORUM, Plan, Verdict
+from ourodb.sim.tasks import S
 
 FRESH_SEED_MAX = 10**12
 """Upper bound of fresh seeds: large enough to avoid repeats, short enough to type."""
@@ -236,11 +237,12 @@ class Progress:
         self._title = title
         self._total = total
         self._swept = Swept()
-        self._began_s = self._told_s = time.monotonic()
+        self._clock = SystemClock()
+        self._began_s = self._told_s = self._clock.monotonic_ns() / S
 
     def on_verdict(self, verdict: Verdict) -> None:
         """Count one run."""
-        swept, now_s = self._swept, time.monotonic()
+        swept, now_s = self._swept, self._clock.monotonic_ns() / S
         swept.add(verdict)
         spent_s = now_s - self._began_s
         runs, times = f"{swept.runs}", f"in {timedelta(seconds=round(spent_s))}"
