@@ -1,4 +1,4 @@
-/* What the modules in C share: big-endian numbers at any alignment.
+/* What the modules in C share: big-endian numbers at any alignment, and imports.
  *
  * Each of these modules has a twin in Python of the same name, which documents it and is its oracle in the tests.
  */
@@ -34,3 +34,11 @@ static inline uint8_t *put_bytes(uint8_t *at, const uint8_t *from, Py_ssize_t si
 }
 
 static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
+
+/* A name of a module in Python; NULL with an exception, also if there was one before. */
+static inline PyObject *imported(const char *module_name, const char *name) {
+    PyObject *module = PyErr_Occurred() ? NULL : PyImport_ImportModule(module_name);
+    PyObject *found = module ? PyObject_GetAttrString(module, name) : NULL;
+    Py_XDECREF(module);
+    return found;
+}

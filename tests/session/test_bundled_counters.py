@@ -139,6 +139,21 @@ def test_those_from_a_wrong_one_on_take_the_ordinary_way(bundled: Bundled) -> No
     assert totals(ring) == [1, 1, 1]
 
 
+def test_deleted_partitions_and_rows_stay_in_the_bundle(bundled: Bundled) -> None:
+    ring = new_ring(1)
+    pipeline, add = Pipeline(ring), "UPDATE ks.w SET n = n + 1 WHERE k = ? AND c = 0"
+    keys = [(0,), (1,), (2,), (3,)] * 2
+    pipeline.run(add, keys)
+    for deleted in ("k = 0", "k = 1 AND c < 5", "k = 2 AND c = 0"):
+        ring.done(0, f"DELETE FROM ks.w WHERE {deleted}")
+    ring.run_for(0.01)
+    streams = pipeline.start(add, keys)
+    assert pipeline.results(streams) == [None] * 8
+    assert bundled.of(pipeline, streams) == [8] * 8
+    counts = [as_int(ring.done(0, f"SELECT n FROM ks.w WHERE k = {key}").cell("n")) for key in range(4)]
+    assert counts == [2, 2, 2, 4]
+
+
 def test_none_is_added_again_when_replicas_are_silent_or_refuse(bundled: Bundled) -> None:
     ring = new_ring()
     pipeline = Pipeline(ring)

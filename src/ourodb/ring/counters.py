@@ -27,7 +27,6 @@ import structlog
 
 from ourodb import limits
 from ourodb.cql.plan.modification import CounterDelta
-from ourodb.cql.plan.recipes import IncrementRecipe
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     UNDONE,
@@ -51,7 +50,7 @@ from ourodb.replication.messages import (
 )
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.replica.replica import Handler, Replica
-from ourodb.replication.replica.writes import OnWritten, as_request_error, attempt
+from ourodb.replication.replica.writes import OnWritten, as_request_error, attempt, log_if_bug
 from ourodb.replication.routes import Route
 from ourodb.ring.shards import Shards
 from ourodb.ring.write import Together, WriteContext, WriteOperation
@@ -174,7 +173,7 @@ class Counters:
 
     def add_together(
         self,
-        recipe: IncrementRecipe,
+        signs: tuple[int, ...],
         amounts: list[Mutation],
         route: Route,
         level: int,
@@ -190,9 +189,10 @@ class Counters:
         try:
             unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
             self._context.peers.check_room()
-        except RequestError:
+            written = self._shards.add_each(signs, amounts, now_s)
+        except Exception as error:
+            log_if_bug(error)
             return 0
-        written = self._shards.add_each(recipe, amounts, now_s)
         if written:
             added = done if route.alone else partial(self._replicate, written, route, level, done)
             self._context.writes.when_synced(added, unknown)

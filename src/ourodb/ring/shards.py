@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from ourodb import limits
 from ourodb.cql.plan.modification import CounterDelta
-from ourodb.cql.plan.recipes import IncrementRecipe
-from ourodb.ports import Clock, Later
-from ourodb.replication.replica.writes import log_if_bug
+from ourodb.ports import Clock
 from ourodb.schema.model import Column, Table
-from ourodb.storage.apply import apply_over
 from ourodb.storage.counter import increment
 from ourodb.storage.families import DATA
+from ourodb.storage.increments import add_amounts
 from ourodb.storage.keys import TableKeys
 from ourodb.storage.mutation import Mutation, MutationBuilder
 from ourodb.storage.row import Wait
@@ -55,33 +54,37 @@ class Shards:
         wait = self._rows.apply_many(mutations, now_s)
         return mutations if wait is None else wait
 
-    def add_each(self, recipe: IncrementRecipe, amounts: list[Mutation], now_s: int) -> list[Mutation]:
-        """Carry out the increments that a recipe has bound, each by itself, up to the first that is wrong or rare.
+    def add_each(self, signs: tuple[int, ...], amounts: list[Mutation], now_s: int) -> list[Mutation]:
+        """Carry out the increments that an ``IncrementRecipe`` has bound, up to the first that is wrong or has to wait.
 
         Returns:
-            The mutation written for each of those. The others have had no effect.
+            Those mutations, now with the new shards in place of the amounts. The others have had no effect.
+        Raises:
+            OuroError: none has had an effect.
         """
-        written: list[Mutation] = []
-        wall_us = self._clock.wall_us()
-        try:
-            rows = self._rows.known(amounts[0].incarnation)
-            deleted = rows.maybe_deleted([one.position for one in amounts])
-            for one in amounts[: deleted[0]] if deleted else amounts:
-                self._rows.check_open_at(one.incarnation, one.position)
-                suffix, record = one.writes[0]
-                key = rows.use.incarnation + one.position + suffix
-                stored = rows.store.get(DATA, key)
-                if isinstance(stored, Later):
-                    break
-                added = recipe.added(record, stored, self._node, self._incarnation, wall_us)
-                if added is None:
-                    break
-                apply_over(rows.store, rows.use, one.position, suffix, key, stored, added)
-                written.append(Mutation(one.incarnation, one.position, [(suffix, added)], now_s))
-        except Exception as error:
-            # Those before have to be answered.
-            log_if_bug(error)
-        return written
+        self._rows.check_open(amounts)
+        rows = self._rows.known(amounts[0].incarnation)
+        keys = [rows.use.incarnation + one.position + one.writes[0][0] for one in amounts]
+        shadowed: dict[int, int] = {}
+        for at in rows.maybe_deleted([one.position for one in amounts]):
+            deleted = rows.deleted_above(amounts[at].position, amounts[at].writes[0][0][1:], now_s)
+            if isinstance(deleted, Wait):
+                del keys[at:]
+                break
+            shadowed[at] = deleted
+        found = rows.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
+        records = [one.writes[0][1] for one in amounts]
+        added, merged = add_amounts(
+            keys, found, records, shadowed, signs, self._node, self._incarnation, self._clock.wall_us()
+        )
+        if merged:
+            # A table of counters has no indexes, and nothing that is added will ever be due for the purge.
+            rows.store.apply([(DATA, key, record) for key, record in merged.items()])
+        for at, record in enumerate(added):
+            one = amounts[at]
+            one.writes[0] = one.writes[0][0], record
+            rows.use.note_written(one)
+        return amounts[: len(added)]
 
     @staticmethod
     def added(

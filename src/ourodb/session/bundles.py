@@ -5,6 +5,9 @@ is divided by replicas. All that doesn't depend on the values then happens once 
 rights, the route, one message to each replica, one operation that counts the replies. Unprepared statements of one
 shape count as one statement (``session.shapes``), and so do batches for one table.
 
+Two kinds of writes read first, and form bundles only on the ring: increments of counters, if this node is a replica
+(``ring.counters``), and statements with conditions, if it is the only one (``coordinator.cas_round``).
+
 A bundle has no meaning of its own. Whatever is wrong or rare, it *declines*: the request then takes the ordinary way
 through the processor, as if it had arrived alone. Only a write that may have taken place is never declined.
 """
@@ -24,7 +27,6 @@ from ourodb.coordinator.signposts import Signposts
 from ourodb.cql.plan.modification import ModificationPlan
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.recipe import Recipe, bind, bind_batch
-from ourodb.cql.plan.recipes import IncrementRecipe
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
@@ -268,7 +270,7 @@ class Bundles:
                 if not isinstance(plan, ModificationPlan):
                     left += self._read(part, plan, route)
                 elif plan.increments is not None:
-                    self._count(part, plan.increments, route)
+                    self._count(part, plan.increments.signs, route)
                 elif plan.condition_recipe is not None:
                     self._decide(part, plan, route)
                 else:
@@ -371,12 +373,12 @@ class Bundles:
             if bundle.has_come():
                 bundle.fail(as_request_error(error))
 
-    def _count(self, bundle: Bundle, recipe: IncrementRecipe, route: Route) -> None:
+    def _count(self, bundle: Bundle, signs: tuple[int, ...], route: Route) -> None:
         """Start increments. One that was added is never declined or sent again: it would count twice."""
         count = 0
         if self._coordinator.peers.has_release_3:
             done = partial(self._written, bundle)
-            count = self._counters.add_together(recipe, bundle.items, route, bundle.level, bundle.now_s, done)
+            count = self._counters.add_together(signs, bundle.items, route, bundle.level, bundle.now_s, done)
         bundle.keep(count)
 
     def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:

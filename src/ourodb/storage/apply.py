@@ -98,6 +98,14 @@ class TableUse:
         self.is_marked = False
         self.indexed.clear()
 
+    def note_written(self, mutation: Mutation) -> None:
+        """Tell repair, the purge and the large writes in progress that a mutation is in the store."""
+        self.is_written = True
+        if self.watched is not None and self.watched == mutation.position:
+            self.watched = None
+        if self.gathered:
+            self.touch(mutation.position, [suffix for suffix, _ in mutation.writes])
+
     def touch(self, position: bytes, suffixes: Iterable[bytes]) -> None:
         """Report changed keys of a partition to the large writes in progress."""
         for touched in self.gathered.get(position, ()):
@@ -347,11 +355,7 @@ class Merged:
     def applied(self, changes: Iterable[tuple[TableUse, Mutation]]) -> None:
         """Update the tables' state once the batch of these mutations is in the store."""
         for use, mutation in changes:
-            use.is_written = True
-            if use.watched is not None and use.watched == mutation.position:
-                use.watched = None
-            if use.gathered:
-                use.touch(mutation.position, [suffix for suffix, _ in mutation.writes])
+            use.note_written(mutation)
         for use in self._first_headers:
             use.has_headers = use.is_marked = True
         for index_entry, use in self._entries.items():

@@ -30,7 +30,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.errors import StoreError
-from ourodb.storage.counter import SHARD_BYTES, merge_shards
+from ourodb.storage.counter import merge_shards
 
 ROW_FORMAT: Final = 1
 ELEMENT_FORMAT: Final = 2
@@ -88,7 +88,6 @@ _META_BYTES: Final = 21
 _MARKED_ROW: Final = bytes((ROW_FORMAT, MARKER))
 _LIVE: Final = bytes((LIVE,))
 _NO_TTL: Final = _TTL.pack(0, 0)
-_ONE_SHARD: Final = _LENGTH.pack(SHARD_BYTES)
 _NONE = b"\xff\xff\xff\xff"
 
 
@@ -291,18 +290,6 @@ def is_of_counters(record: bytes) -> bool:
     return all(record[kinds + _META_BYTES * at] == COUNTER for at in range(count))
 
 
-def shards_in(record: bytes) -> dict[int, bytes]:
-    """Return the values of a row of counters (``is_of_counters``) by column id."""
-    count = record[18] << 8 | record[19]
-    end: int = 20 + (2 + _META_BYTES) * count
-    shards: dict[int, bytes] = {}
-    for at in range(20, 20 + 2 * count, 2):
-        start = end + 4
-        end = start + _LENGTH.unpack_from(record, end)[0]
-        shards[record[at] << 8 | record[at + 1]] = record[start:end]
-    return shards
-
-
 def counted_row(stored: bytes, incoming: bytes) -> bytes | None:
     """Merge fast two rows that are the same one counter; return None if they aren't.
 
@@ -415,11 +402,6 @@ class UniformShape:
             values: ``[i32 length][bytes]`` of each column, ascending by column id; none of them null.
         """
         return b"%b%b%b%b" % (self.head, _TIMESTAMPS.pack(timestamp, timestamp), self.ids, values)
-
-    def counters_record(self, timestamp: int, shards: list[bytes]) -> bytes:
-        """The row, which isn't UNIFORM, in which each column is a counter of one shard."""
-        metas = _META.pack(COUNTER, timestamp, 0, 0) * len(shards)
-        return _ONE_SHARD.join([_HEAD.pack(ROW_FORMAT, 0, timestamp, timestamp) + self.ids + metas, *shards])
 
 
 def encode_element(cell: Cell, raw_path: bytes | None = None) -> bytes:

@@ -542,15 +542,9 @@ class TableRows:
         self, position: bytes, clustering_key: bytes | None, now_s: int
     ) -> dict[int, bytes] | Wait:
         """The shards of a row's (None: the static row's) live counters by column id, for ``counter.increment``."""
-        partition = LivePartition(self.keys, position)
-        shadowed = NEVER
-        if self.use.has_headers:
-            wait = self._read_header(partition, now_s)
-            if wait is not None:
-                return wait
-            shadowed = partition.deleted
-            if clustering_key is not None:
-                shadowed = self._shadowed(partition, clustering_key)
+        shadowed = self.deleted_above(position, clustering_key, now_s)
+        if isinstance(shadowed, Wait):
+            return shadowed
         if clustering_key is None:
             key = self._incarnation + position + HEADER_BYTE
         else:
@@ -562,6 +556,14 @@ class TableRows:
             return Wait(key)
         row = decode_header(record).static if clustering_key is None else decode_row(record)
         return live_shards(row, shadowed)
+
+    def deleted_above(self, position: bytes, clustering_key: bytes | None, now_s: int) -> int | Wait:
+        """Timestamp of the newest deletion of a row's (None: the static row's) partition, or of a range with it."""
+        partition = LivePartition(self.keys, position)
+        wait = self._read_header(partition, now_s) if self.use.has_headers else None
+        if wait is not None:
+            return wait
+        return partition.deleted if clustering_key is None else self._shadowed(partition, clustering_key)
 
     def _shadowed(self, partition: LivePartition, clustering_key: bytes) -> int:
         """Timestamp of the newest deletion above a row."""

@@ -715,13 +715,6 @@ static PyObject *bind_batch(PyObject *module, PyObject *arguments) {
 
 /* --- The module --- */
 
-static PyObject *imported(const char *module_name, const char *name) {
-    PyObject *module = PyErr_Occurred() ? NULL : PyImport_ImportModule(module_name);
-    PyObject *found = module ? PyObject_GetAttrString(module, name) : NULL;
-    Py_XDECREF(module);
-    return found;
-}
-
 static Py_ssize_t limit(const char *name) {
     PyObject *found = imported("ourodb.limits", name);
     Py_ssize_t number = found ? PyLong_AsSsize_t(found) : -1;

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ourodb import limits
 from ourodb.cql.analysis.bound import BoundTerm, Constant, Marker
 from ourodb.cql.analysis.modifications import Modification, ModificationKind
-from ourodb.cql.analysis.operations import LONG_MIN
 from ourodb.cql.plan.recipe import DELETE, INSERT, READ, UPDATE, Recipe
 from ourodb.schema.model import ColumnKind
-from ourodb.storage.counter import increment
 from ourodb.storage.keys import TableKeys, composite_position, single_position
-from ourodb.storage.record import UniformShape, greatest_timestamp, is_of_counters, is_plain, shards_in
 from ourodb.storage.resolve import may_have_elements
 
 if TYPE_CHECKING:
@@ -27,36 +23,16 @@ class IncrementRecipe:
     """An UPDATE that adds to counters of one row.
 
     Attributes:
-        recipe: makes a mutation whose cells hold the amounts. It is never stored: ``added`` reads its record.
+        recipe: makes a mutation whose cells hold the amounts, for ``storage.increments``. It is never stored.
+        signs: of the amounts, in the order of the cells.
     """
 
-    __slots__ = ("_amounts", "_shape", "_signs", "recipe")
+    __slots__ = ("recipe", "signs")
 
     def __init__(self, recipe: Recipe, modification: Modification) -> None:
         self.recipe = recipe
-        self._signs = sorted([(each.column.id, each.sign) for each in modification.operations])
-        self._shape = UniformShape([column_id for column_id, _ in self._signs])
-        self._amounts = struct.Struct(">" + "4xq" * len(self._signs))
-
-    def added(
-        self, record: bytes, stored: bytes | None, node: bytes, incarnation: int, wall_us: int
-    ) -> bytes | None:
-        """Return the row of a node's shards with the amounts added, as ``counter.increment`` makes them.
-
-        Returns None if an amount is null, unset, empty or can't be negated, or if the stored row has a tombstone.
-        """
-        offset = self._shape.values_offset
-        if not is_plain(record) or len(record) != offset + self._amounts.size:
-            return None
-        amounts = self._amounts.unpack_from(record, offset)
-        if LONG_MIN in amounts or not (stored is None or is_of_counters(stored)):
-            return None
-        known, timestamp = {} if stored is None else shards_in(stored), greatest_timestamp(record)
-        shards = [
-            increment(known.get(column_id), node, incarnation, max(wall_us, timestamp), sign * amounts[at])
-            for at, (column_id, sign) in enumerate(self._signs)
-        ]
-        return self._shape.counters_record(timestamp, shards)
+        by_column = sorted([(each.column.id, each.sign) for each in modification.operations])
+        self.signs = tuple([sign for _, sign in by_column])
 
 
 def recipe_of_read(
