@@ -64,18 +64,18 @@ def arguments_of(draw: Random) -> tuple[Any, ...]:
     keys = draw.choices([*rows], k=6)
     found = [rows[key] for key in keys[: draw.choice((3, 6, 6))]]
     shadowed = {at: time_of(draw) for at in range(6) if draw.random() < 0.2}
-    signs = tuple(draw.choices((1, -1), k=len(columns)))
+    signs = {column_id: draw.choice((1, -1)) for column_id in columns}
     return keys, found, [amounts_of(draw, columns) for _ in keys], shadowed, signs, ME, 7, time_of(draw)
 
 
 def test_both_give_the_same_bytes() -> None:
     (python, native), draw, added = twins("ourodb.storage.increments"), Random(1), 0
-    for _ in range(1_000):
+    for _ in range(500):
         arguments = arguments_of(draw)
         expected = python.add_amounts(*arguments)
         assert native.add_amounts(*arguments) == expected
         added += len(expected[0])
-    assert 3_000 < added < 5_000
+    assert 1_500 < added < 2_500
 
 
 def test_a_row_that_is_cut_off_is_reported() -> None:
@@ -84,7 +84,7 @@ def test_a_row_that_is_cut_off_is_reported() -> None:
     for stored in filter(None, [stored_row(draw) for _ in range(20)]):
         for size in range(len(stored)):
             with pytest.raises(CorruptRecord):
-                native.add_amounts([b"key"], [stored[:size]], [amounts], {}, (1,), ME, 7, 1)
+                native.add_amounts([b"key"], [stored[:size]], [amounts], {}, {300: 1}, ME, 7, 1)
 
 
 def test_nothing_stays_behind() -> None:

@@ -26,7 +26,7 @@ import msgspec
 import structlog
 
 from ourodb import limits
-from ourodb.cql.plan.modification import CounterDelta
+from ourodb.cql.plan.modification import CounterDelta, ModificationPlan
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     UNDONE,
@@ -173,7 +173,7 @@ class Counters:
 
     def add_together(
         self,
-        signs: tuple[int, ...],
+        plan: ModificationPlan,
         amounts: list[Mutation],
         route: Route,
         level: int,
@@ -189,7 +189,7 @@ class Counters:
         try:
             unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
             self._context.peers.check_room()
-            written = self._shards.add_each(signs, amounts, now_s)
+            written = self._shards.add_each(plan, amounts, now_s)
         except Exception as error:
             log_if_bug(error)
             return 0

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from ourodb import limits
-from ourodb.cql.plan.modification import CounterDelta
+from ourodb.cql.plan.modification import CounterDelta, ModificationPlan
 from ourodb.ports import Clock
 from ourodb.schema.model import Column, Table
 from ourodb.storage.counter import increment
@@ -54,8 +54,8 @@ class Shards:
         wait = self._rows.apply_many(mutations, now_s)
         return mutations if wait is None else wait
 
-    def add_each(self, signs: tuple[int, ...], amounts: list[Mutation], now_s: int) -> list[Mutation]:
-        """Carry out the increments that an ``IncrementRecipe`` has bound, up to the first that is wrong or has to wait.
+    def add_each(self, plan: ModificationPlan, amounts: list[Mutation], now_s: int) -> list[Mutation]:
+        """Carry out the increments that ``plan.increments`` has bound, up to the first that is wrong or has to wait.
 
         Returns:
             Those mutations, now with the new shards in place of the amounts. The others have had no effect.
@@ -74,6 +74,7 @@ class Shards:
             shadowed[at] = deleted
         found = rows.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
         records = [one.writes[0][1] for one in amounts]
+        signs = {each.column.id: each.sign for each in plan.modification.operations}
         added, merged = add_amounts(
             keys, found, records, shadowed, signs, self._node, self._incarnation, self._clock.wall_us()
         )

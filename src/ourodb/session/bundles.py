@@ -270,7 +270,7 @@ class Bundles:
                 if not isinstance(plan, ModificationPlan):
                     left += self._read(part, plan, route)
                 elif plan.increments is not None:
-                    self._count(part, plan.increments.signs, route)
+                    self._count(part, plan, route)
                 elif plan.condition_recipe is not None:
                     self._decide(part, plan, route)
                 else:
@@ -289,7 +289,7 @@ class Bundles:
             return None
         self._prepared.touch(id)
         if isinstance(plan, ModificationPlan) and plan.increments is not None:
-            return plan.increments.recipe
+            return plan.increments
         if isinstance(plan, ModificationPlan) and plan.condition_recipe is not None:
             return (
                 plan.condition_recipe if self._coordinator.routes(plan.table.keyspace).may_be_alone else None
@@ -373,12 +373,12 @@ class Bundles:
             if bundle.has_come():
                 bundle.fail(as_request_error(error))
 
-    def _count(self, bundle: Bundle, signs: tuple[int, ...], route: Route) -> None:
+    def _count(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:
         """Start increments. One that was added is never declined or sent again: it would count twice."""
         count = 0
         if self._coordinator.peers.has_release_3:
             done = partial(self._written, bundle)
-            count = self._counters.add_together(signs, bundle.items, route, bundle.level, bundle.now_s, done)
+            count = self._counters.add_together(plan, bundle.items, route, bundle.level, bundle.now_s, done)
         bundle.keep(count)
 
     def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:

@@ -127,29 +127,18 @@ class TableUse:
         indexed[index_entry] = None
 
 
-def apply_over(
-    store: Store,
-    use: TableUse,
-    position: bytes,
-    suffix: bytes,
-    key: bytes,
-    stored: bytes | None,
-    record: bytes,
-) -> None:
-    """Apply one row record that has neither TTL nor tombstones. The caller has just read what is under the key."""
+def apply_over(store: Store, use: TableUse, mutation: Mutation, key: bytes, stored: bytes | None) -> None:
+    """Apply a mutation of one row without TTL or tombstones. The caller has just read what is under its key."""
+    suffix, record = mutation.writes[0]
     if stored is not None:
         record = merge(stored, record)
         if record is stored:
             return
-    use.is_written = True
-    if use.watched is not None and use.watched == position:
-        use.watched = None
-    if use.gathered:
-        use.touch(position, (suffix,))
+    use.note_written(mutation)
     if use.indexes is None:
         store.apply(((DATA, key, record),))
     else:
-        store.apply(((DATA, key, record), *use.indexes.changes(position, suffix, stored, record)))
+        store.apply(((DATA, key, record), *use.indexes.changes(mutation.position, suffix, stored, record)))
 
 
 def apply_all(

@@ -30,6 +30,13 @@ static int64_t later(int64_t left, int64_t right) { return left > right ? left :
 static int64_t clock_of(const uint8_t *shard) { return signed_at(shard + OWNER_BYTES); }
 static Py_ssize_t length_at(const uint8_t *at) { return (Py_ssize_t)later((int32_t)get32(at), 0); }
 
+/* Looks a number up in a dict of numbers. The caller looks for an exception. */
+static int64_t number_at(PyObject *numbers, Py_ssize_t at, int64_t if_missing) {
+    PyObject *key = PyLong_FromSsize_t(at), *number = key ? PyDict_GetItemWithError(numbers, key) : NULL;
+    Py_XDECREF(key);
+    return number ? PyLong_AsLongLong(number) : if_missing;
+}
+
 /* Whether a record is a plain row with a valid amount for each sign. */
 static int has_amounts(const Adding *adding, PyObject *amounts) {
     const uint8_t *record = bytes_of(amounts);
@@ -114,10 +121,12 @@ static PyObject *add_one(
     bytes_of(added)[1] = 0;
     for (Py_ssize_t i = 0; i < count; i++) {
         int64_t clock = later(adding->wall_us, timestamp);
-        long sign = PyLong_AsLong(PyTuple_GET_ITEM(adding->signs, i));
-        if (sign == -1 && PyErr_Occurred()) goto failed;
+        uint16_t column_id = get16(ids + 2 * i);
+        int64_t sign = number_at(adding->signs, column_id, 0);
+        if (!sign && !PyErr_Occurred()) PyErr_SetString(PyExc_KeyError, "an amount has no sign");
+        if (PyErr_Occurred()) goto failed;
         uint64_t sum = (uint64_t)sign * get64(record + times_at + i * (4 + AMOUNT_BYTES) + 4);
-        const uint8_t *shard = live_shard(&cells, get16(ids + 2 * i), adding->owner);
+        const uint8_t *shard = live_shard(&cells, column_id, adding->owner);
         if (shard) {
             if (clock_of(shard) == INT64_MAX) {
                 PyErr_SetString(PyExc_OverflowError, "a shard's clock can't grow");
@@ -146,14 +155,6 @@ failed:
     return NULL;
 }
 
-/* NEVER if the row at this index has no deletion above it. The caller looks for an exception. */
-static int64_t shadowed_at(PyObject *shadowed, Py_ssize_t at) {
-    PyObject *index = PyDict_GET_SIZE(shadowed) ? PyLong_FromSsize_t(at) : NULL;
-    PyObject *timestamp = index ? PyDict_GetItemWithError(shadowed, index) : NULL;
-    Py_XDECREF(index);
-    return timestamp ? PyLong_AsLongLong(timestamp) : NEVER;
-}
-
 static PyObject *add_amounts(PyObject *module, PyObject *arguments) {
     PyObject *keys, *found, *amounts, *shadowed, *node;
     PyTypeObject *list = &PyList_Type;
@@ -162,10 +163,10 @@ static PyObject *add_amounts(PyObject *module, PyObject *arguments) {
     long long wall_us;
     if (!PyArg_ParseTuple(
             arguments, "O!O!O!O!O!SIL", list, &keys, list, &found, list, &amounts, &PyDict_Type, &shadowed,
-            &PyTuple_Type, &adding.signs, &node, &incarnation, &wall_us
+            &PyDict_Type, &adding.signs, &node, &incarnation, &wall_us
         ))
         return NULL;
-    adding.count = PyTuple_GET_SIZE(adding.signs);
+    adding.count = PyDict_GET_SIZE(adding.signs);
     adding.wall_us = wall_us;
     if (PyBytes_GET_SIZE(node) != NODE_BYTES || !adding.count)
         return PyErr_Format(PyExc_ValueError, "see add_amounts in increments.py");
@@ -177,7 +178,7 @@ static PyObject *add_amounts(PyObject *module, PyObject *arguments) {
         PyObject *key = PyList_GET_ITEM(keys, i), *record = PyList_GET_ITEM(amounts, i), *merged = NULL;
         PyObject *stored = PyDict_GetItemWithError(all_merged, key);
         if (!stored) stored = PyList_GET_ITEM(found, i);
-        int64_t deleted = PyErr_Occurred() ? NEVER : shadowed_at(shadowed, i);
+        int64_t deleted = PyErr_Occurred() ? NEVER : number_at(shadowed, i, NEVER);
         if (PyErr_Occurred() || (stored != Py_None && !PyBytes_Check(stored))) break;
         if (!PyBytes_Check(record) || !has_amounts(&adding, record)) break;
         PyObject *added = add_one(&adding, record, stored, deleted, &merged);

@@ -21,7 +21,7 @@ def add_amounts(
     found: list[bytes | None | Later],
     amounts: list[bytes],
     shadowed: dict[int, int],
-    signs: tuple[int, ...],
+    signs: dict[int, int],
     node: bytes,
     incarnation: int,
     wall_us: int,
@@ -33,7 +33,7 @@ def add_amounts(
         found: what the store has under the first keys. A key may come several times.
         amounts: for each key a row record whose cells hold the amounts.
         shadowed: by index, the timestamp of the deletion above a row that has one.
-        signs: 1 or -1 for each cell, in the order of the column ids.
+        signs: 1 or -1 for each cell, by column id.
     Returns:
         For each increment the row of the new shards, for the other replicas; and the rows to store, by key.
     """
@@ -46,11 +46,11 @@ def add_amounts(
             break
         known = {} if stored is None else live_shards(decode_row(stored), shadowed.get(at, NEVER))
         row = Row()
-        for sign, (column_id, (value, timestamp, _, _)) in zip(signs, cells.items(), strict=True):
-            amount = int.from_bytes(value, "big", signed=True)
+        for column_id, (value, timestamp, _, _) in cells.items():
+            amount, clock = int.from_bytes(value, "big", signed=True), max(wall_us, timestamp)
             if len(value) != _AMOUNT_BYTES or amount == _WITHOUT_NEGATION:
                 return added, merged
-            shard = increment(known.get(column_id), node, incarnation, max(wall_us, timestamp), sign * amount)
+            shard = increment(known.get(column_id), node, incarnation, clock, signs[column_id] * amount)
             row.cells[column_id] = (timestamp, COUNTER, 0, shard, 0)
         added.append(encode_row(row))
         merged[key] = added[-1] if stored is None else merge(stored, added[-1])

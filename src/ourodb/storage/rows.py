@@ -459,7 +459,7 @@ class TableRows:
                 stored = self.store.get(DATA, key)
                 if isinstance(stored, Later):
                     return Wait(key)
-                apply_over(self.store, self.use, mutation.position, suffix, key, stored, record)
+                apply_over(self.store, self.use, mutation, key, stored)
                 return None
         return apply_all(self.store, ((self.use, mutation),), now_s)
 

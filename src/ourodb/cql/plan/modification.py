@@ -22,7 +22,7 @@ from ourodb.cql.analysis.operations import CellIds, UpdateParameters
 from ourodb.cql.analysis.restrictions.keys import check_key_length, check_partition_key, checked
 from ourodb.cql.plan.indexed_values import check_indexed_values
 from ourodb.cql.plan.options import ExecuteOptions
-from ourodb.cql.plan.recipes import IncrementRecipe, recipe_of_condition, recipe_of_write
+from ourodb.cql.plan.recipes import recipe_of_condition, recipe_of_write
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UnsetType, Value
@@ -169,7 +169,7 @@ class ModificationPlan:
         recipe: of a plain row, or None.
         recipe_if_applied: of the row that it writes if its conditions hold, or None.
         condition_recipe: finds the partition of a statement with conditions, or None.
-        increments: the recipe of an update of one row's counters, or None.
+        increments: the recipe of an update of one row's counters, or None. Its mutations are never stored.
         source: the text, and the keyspace for names that have none, of which a leader makes the same plan. In a batch
             that is one text, only the first statement has it, and stands for all.
         tally: counts its executions; set by the code that runs it for clients.
@@ -219,7 +219,7 @@ class ModificationPlan:
             None if self.called else recipe_of_condition(modification, keys, len(self.variables))
         )
         counts = self.table.is_counter and modification.kind is ModificationKind.UPDATE and not has_leaders
-        self.increments = IncrementRecipe(recipe, modification) if counts and recipe is not None else None
+        self.increments = recipe if counts else None
 
     @property
     def is_conditional(self) -> bool:

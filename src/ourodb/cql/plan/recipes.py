@@ -19,22 +19,6 @@ if TYPE_CHECKING:
 _KINDS = {ModificationKind.INSERT: INSERT, ModificationKind.UPDATE: UPDATE, ModificationKind.DELETE: DELETE}
 
 
-class IncrementRecipe:
-    """An UPDATE that adds to counters of one row.
-
-    Attributes:
-        recipe: makes a mutation whose cells hold the amounts, for ``storage.increments``. It is never stored.
-        signs: of the amounts, in the order of the cells.
-    """
-
-    __slots__ = ("recipe", "signs")
-
-    def __init__(self, recipe: Recipe, modification: Modification) -> None:
-        self.recipe = recipe
-        by_column = sorted([(each.column.id, each.sign) for each in modification.operations])
-        self.signs = tuple([sign for _, sign in by_column])
-
-
 def recipe_of_read(
     keys: TableKeys, markers: int, partition: Sequence[BoundTerm], clustering: Sequence[BoundTerm]
 ) -> Recipe | None:
