@@ -172,13 +172,7 @@ class Counters:
             self._add(_Addition(key[0], partition, level, timestamp), routes[key], together)
 
     def add_together(
-        self,
-        plan: ModificationPlan,
-        amounts: list[Mutation],
-        route: Route,
-        level: int,
-        now_s: int,
-        done: OnWritten,
+        self, plan: ModificationPlan, amounts: list[Mutation], route: Route, level: int, done: OnWritten
     ) -> int:
         """Lead the increments of a bundle, up to the first that is wrong or rare. Returns how many those are.
 
@@ -189,7 +183,7 @@ class Counters:
         try:
             unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
             self._context.peers.check_room()
-            written = self._shards.add_each(plan, amounts, now_s)
+            written = self._shards.add_each(plan, amounts)
         except Exception as error:
             log_if_bug(error)
             return 0

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 
 from ourodb import limits
 from ourodb.cql.plan.modification import CounterDelta, ModificationPlan
-from ourodb.ports import Clock
+from ourodb.ports import MICROS, Clock
 from ourodb.schema.model import Column, Table
 from ourodb.storage.counter import increment
 from ourodb.storage.families import DATA
@@ -54,7 +54,7 @@ class Shards:
         wait = self._rows.apply_many(mutations, now_s)
         return mutations if wait is None else wait
 
-    def add_each(self, plan: ModificationPlan, amounts: list[Mutation], now_s: int) -> list[Mutation]:
+    def add_each(self, plan: ModificationPlan, amounts: list[Mutation]) -> list[Mutation]:
         """Carry out the increments that ``plan.increments`` has bound, up to the first that is wrong or has to wait.
 
         Returns:
@@ -63,27 +63,24 @@ class Shards:
             OuroError: none has had an effect.
         """
         self._rows.check_open(amounts)
-        rows = self._rows.known(amounts[0].incarnation)
+        rows, now_us = self._rows.known(amounts[0].incarnation), self._clock.wall_us()
         keys = [rows.use.incarnation + one.position + one.writes[0][0] for one in amounts]
-        shadowed: dict[int, int] = {}
+        above: dict[int, int] = {}
         for at in rows.maybe_deleted([one.position for one in amounts]):
-            deleted = rows.deleted_above(amounts[at].position, amounts[at].writes[0][0][1:], now_s)
+            deleted = rows.deleted_above(amounts[at].position, amounts[at].writes[0][0][1:], now_us // MICROS)
             if isinstance(deleted, Wait):
                 del keys[at:]
                 break
-            shadowed[at] = deleted
+            above[at] = deleted
         found = rows.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
         records = [one.writes[0][1] for one in amounts]
         signs = {each.column.id: each.sign for each in plan.modification.operations}
-        added, merged = add_amounts(
-            keys, found, records, shadowed, signs, self._node, self._incarnation, self._clock.wall_us()
-        )
+        added, merged = add_amounts(keys, found, records, above, signs, self._node, self._incarnation, now_us)
         if merged:
             # A table of counters has no indexes, and nothing that is added will ever be due for the purge.
             rows.store.apply([(DATA, key, record) for key, record in merged.items()])
-        for at, record in enumerate(added):
-            one = amounts[at]
-            one.writes[0] = one.writes[0][0], record
+        for at, one in enumerate(amounts[: len(added)]):
+            one.writes[0] = one.writes[0][0], added[at]
             rows.use.note_written(one)
         return amounts[: len(added)]
 

@@ -378,7 +378,7 @@ class Bundles:
         count = 0
         if self._coordinator.peers.has_release_3:
             done = partial(self._written, bundle)
-            count = self._counters.add_together(plan, bundle.items, route, bundle.level, bundle.now_s, done)
+            count = self._counters.add_together(plan, bundle.items, route, bundle.level, done)
         bundle.keep(count)
 
     def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:

@@ -6,13 +6,14 @@ row has the node's shards already, the one in C changes them in a copy of its by
 
 from __future__ import annotations
 
+import struct
+
 from ourodb.ports import Later
 from ourodb.storage.counter import increment
 from ourodb.storage.merge import merge
-from ourodb.storage.record import COUNTER, NEVER, Row, decode_row, encode_row, is_plain, uniform_cells
+from ourodb.storage.record import NEVER, UniformShape, decode_row, greatest_timestamp, is_plain
 from ourodb.storage.resolve import live_shards
 
-_AMOUNT_BYTES = 8
 _WITHOUT_NEGATION = -(1 << 63)
 
 
@@ -31,27 +32,28 @@ def add_amounts(
 
     Args:
         found: what the store has under the first keys. A key may come several times.
-        amounts: for each key a row record whose cells hold the amounts.
+        amounts: for each key a row record whose cells hold the amounts, of eight bytes or none.
         shadowed: by index, the timestamp of the deletion above a row that has one.
         signs: 1 or -1 for each cell, by column id.
     Returns:
         For each increment the row of the new shards, for the other replicas; and the rows to store, by key.
     """
+    column_ids = sorted(signs)
+    shape = UniformShape(column_ids)
+    layout = struct.Struct(f">{shape.values_offset}x" + "4xq" * len(signs))
     added: list[bytes] = []
     merged: dict[bytes, bytes] = {}
-    for at, (key, stored, record) in enumerate(zip(keys, found, amounts, strict=False)):
-        stored = merged.get(key, stored)
-        cells = uniform_cells(record) if is_plain(record) else {}
-        if isinstance(stored, Later) or len(cells) != len(signs):
+    for at, key in enumerate(keys[: len(found)]):
+        stored, record = merged.get(key, found[at]), amounts[at]
+        numbers = layout.unpack(record) if is_plain(record) and len(record) == layout.size else None
+        if isinstance(stored, Later) or numbers is None or _WITHOUT_NEGATION in numbers:
             break
         known = {} if stored is None else live_shards(decode_row(stored), shadowed.get(at, NEVER))
-        row = Row()
-        for column_id, (value, timestamp, _, _) in cells.items():
-            amount, clock = int.from_bytes(value, "big", signed=True), max(wall_us, timestamp)
-            if len(value) != _AMOUNT_BYTES or amount == _WITHOUT_NEGATION:
-                return added, merged
-            shard = increment(known.get(column_id), node, incarnation, clock, signs[column_id] * amount)
-            row.cells[column_id] = (timestamp, COUNTER, 0, shard, 0)
-        added.append(encode_row(row))
+        timestamp = greatest_timestamp(record)
+        shards = [
+            increment(known.get(each), node, incarnation, max(wall_us, timestamp), signs[each] * numbers[nth])
+            for nth, each in enumerate(column_ids)
+        ]
+        added.append(shape.counters_record(timestamp, shards))
         merged[key] = added[-1] if stored is None else merge(stored, added[-1])
     return added, merged

@@ -30,7 +30,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.errors import StoreError
-from ourodb.storage.counter import merge_shards
+from ourodb.storage.counter import SHARD_BYTES, merge_shards
 
 ROW_FORMAT: Final = 1
 ELEMENT_FORMAT: Final = 2
@@ -88,6 +88,7 @@ _META_BYTES: Final = 21
 _MARKED_ROW: Final = bytes((ROW_FORMAT, MARKER))
 _LIVE: Final = bytes((LIVE,))
 _NO_TTL: Final = _TTL.pack(0, 0)
+_ONE_SHARD: Final = _LENGTH.pack(SHARD_BYTES)
 _NONE = b"\xff\xff\xff\xff"
 
 
@@ -402,6 +403,11 @@ class UniformShape:
             values: ``[i32 length][bytes]`` of each column, ascending by column id; none of them null.
         """
         return b"%b%b%b%b" % (self.head, _TIMESTAMPS.pack(timestamp, timestamp), self.ids, values)
+
+    def counters_record(self, timestamp: int, shards: list[bytes]) -> bytes:
+        """The row, which isn't UNIFORM, in which each column is a counter of one shard."""
+        metas = _META.pack(COUNTER, timestamp, 0, 0) * len(shards)
+        return _ONE_SHARD.join([_HEAD.pack(ROW_FORMAT, 0, timestamp, timestamp) + self.ids + metas, *shards])
 
 
 def encode_element(cell: Cell, raw_path: bytes | None = None) -> bytes:
