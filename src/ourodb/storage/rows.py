@@ -557,8 +557,7 @@ class TableRows:
     def deleted_above(self, position: bytes, clustering_key: bytes | None, now_s: int) -> int | Wait:
         """Timestamp of the newest deletion of a row's (None: the static row's) partition, or of a range with it."""
         partition = LivePartition(self.keys, position)
-        wait = self._read_header(partition, now_s) if self.use.has_headers else None
-        if wait is not None:
+        if (wait := self._read_header(partition, now_s)) is not None:
             return wait
         return partition.deleted if clustering_key is None else self._shadowed(partition, clustering_key)
 
