@@ -245,7 +245,8 @@ def test_the_engine_in_the_midst_of_a_write(
     until(lambda: store.check_disk(1 << 40, 1 << 40) or store.read_only is None)
     store.apply([(DATA, b"one more", b"")])
     sync(store)
-    # As a crash would leave it.
+    # As a crash would leave it. A compaction would delete files under the copy.
+    until(lambda: not any(store.compactions()))
     shutil.copytree(store.path, tmp_path / "copy")
     store.close()
     # The engine keeps the folder until nothing refers to it: here the frames of the errors that were raised.
