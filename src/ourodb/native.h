@@ -12,6 +12,14 @@ static inline uint16_t get16(const uint8_t *at) { return (uint16_t)(at[0] << 8 |
 static inline uint32_t get32(const uint8_t *at) { return (uint32_t)get16(at) << 16 | get16(at + 2); }
 static inline uint64_t get64(const uint8_t *at) { return (uint64_t)get32(at) << 32 | get32(at + 4); }
 
+/* Whether it is a tuple of a key and a record. If not, an exception is set. */
+static inline int is_pair(PyObject *pair) {
+    int is_right = PyTuple_Check(pair) && PyTuple_GET_SIZE(pair) == 2 && PyBytes_Check(PyTuple_GET_ITEM(pair, 0)) &&
+                   PyBytes_Check(PyTuple_GET_ITEM(pair, 1));
+    if (!is_right) PyErr_SetString(PyExc_TypeError, "a pair is a tuple of two bytes");
+    return is_right;
+}
+
 /* Each of these returns the address after what it has written. */
 
 static inline uint8_t *put16(uint8_t *at, uint16_t value) {

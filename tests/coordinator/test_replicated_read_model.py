@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.coordinator.test_read_model import TABLE, Data, Query, data, queries
-from tests.cql.plan.selecting import int_bytes, ints, options, read_of, schema_of, split_row
+from tests.cql.plan.selecting import int_bytes, ints, options, read_of, rows_of_page, schema_of
 from tests.harness.read_path import Net
 
 from ourodb import limits
@@ -132,7 +132,7 @@ class Replicated:
         state = None
         while True:
             read = self._page(plan, page_size, state)
-            rows = [split_row(row) for row in read.rows]
+            rows = rows_of_page(read, plan)
             assert not page_size or len(rows) <= page_size
             found += rows
             state = read.paging_state

@@ -9,7 +9,13 @@ from random import Random
 
 import pytest
 from tests.coordinator.test_replicated_read_model import small_chunks
-from tests.cql.plan.random_rows import random_columns, random_partition, random_table, random_writes
+from tests.cql.plan.random_rows import (
+    random_columns,
+    random_filter,
+    random_partition,
+    random_table,
+    random_writes,
+)
 from tests.cql.plan.selecting import NOW_S, Bench, int_bytes, options, read_of
 from tests.harness.read_path import Net
 from tests.storage.chunks import read_range
@@ -46,7 +52,7 @@ def pages(
                 paused()
         except ReadFailure as failure:
             return [*found, str(failure)]
-        found.append((read.rows, read.paging_state, read.warnings, pauses))
+        found.append((b"".join(read.rows), read.count, read.paging_state, read.warnings, pauses))
         if (state := read.paging_state) is None:
             return found
 
@@ -55,7 +61,7 @@ def random_select(draw: Random, table: Table, partitions: list[list[bytes]]) -> 
     columns = random_columns(draw, table)
     aggregates = ["count(*)", "sum(u)", f"count({columns[0]}), avg(w), count(*), max({columns[-1]}), sum(u)"]
     selection = draw.choice(aggregates) if draw.random() < 0.25 else ", ".join(columns)
-    text, values = f"SELECT {selection} FROM t", []
+    relations, values, order = [], [], ""
     if draw.random() < 0.6:
         relations = [f"{column.name} = ?" for column in table.partition_key]
         values = [*draw.choice(partitions)]
@@ -63,10 +69,14 @@ def random_select(draw: Random, table: Table, partitions: list[list[bytes]]) -> 
         if is_several:
             relations[0] = "p0 IN (?, ?)"
             values.insert(0, draw.choice(partitions)[0])
-        text += f" WHERE {' AND '.join(relations)}"
         if table.clustering and not is_several:
-            text += f" ORDER BY c0 {draw.choice(['ASC', 'DESC'])}"
-    return text + draw.choice(["", "", " LIMIT 4", " LIMIT 13"]), values
+            order = f" ORDER BY c0 {draw.choice(['ASC', 'DESC'])}"
+    if draw.random() < 0.5:
+        tested, bound = random_filter(draw, [*table.regulars, *table.clustering[1:]])
+        relations, values = relations + tested, values + bound
+    where = f" WHERE {' AND '.join(relations)}" if relations else ""
+    limit = draw.choice(["", "", " LIMIT 4", " LIMIT 13"])
+    return f"SELECT {selection} FROM t{where}{order}{limit} ALLOW FILTERING", values
 
 
 @pytest.mark.slow
@@ -102,7 +112,7 @@ def test_the_pages_are_those_of_resolved_rows(is_replicated: bool, monkeypatch: 
             with small_chunks(draw):
                 found = [pages(plan, values, size, choose, net.deliver_all) for plan in (copying, resolving)]
             assert found[0] == found[1], (seed, text)
-            assert copying.copier or copying.copier_of_aggregates
+            assert copying.copier_with(copying.bind(values, options()).tests)
 
 
 def test_a_page_reads_only_its_rows_wherever_it_begins() -> None:

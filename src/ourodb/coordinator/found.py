@@ -177,7 +177,7 @@ class FoundRows:
 
         If too many of the named rows are gone or fail the filter, ask the replicas for more.
         """
-        asked, test, sort = nearest, self._command.test, self._command.sort
+        asked, tests, sort = nearest, self._command.tests, self._command.sort
         assert sort is not None
         while True:
             self._nearest = asked
@@ -191,7 +191,7 @@ class FoundRows:
                 for row in self._reading(names, slices, now_s, False, watch):
                     if isinstance(row, Pause):
                         yield PAUSE
-                    elif (test is None or test(row)) and sort(row) != SORTS_LAST:
+                    elif all(test(row) for test in tests) and sort(row) != SORTS_LAST:
                         found.append(row)
             if len(found) >= nearest.count or named < asked.count:
                 yield from found

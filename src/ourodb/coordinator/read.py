@@ -7,8 +7,8 @@ Pages end between result rows, so with GROUP BY between groups; the next page st
 this one. A full page carries a paging state even if no row follows, as in Cassandra: some programs take a full page as
 the sign to continue, and would start over without a state.
 
-If nothing is left to test, sort or group by, the stream copies plain rows in runs (``storage.runs``): a page takes the
-result rows as they are, and aggregates take their columns, or the subtotals of replicas (``totals``).
+If nothing is left to sort or group by, the stream tests and copies plain rows in runs (``storage.runs``): a page takes
+the result rows as they are, and aggregates take their columns, or the subtotals of replicas (``totals``).
 
 The stream comes from this node's store (``TableRows``) or from the replicas (``ReplicatedRows``), and pauses while it
 waits for a chunk.
@@ -34,6 +34,7 @@ from ourodb.coordinator.paging import OF_ANOTHER_PARTITION, PagingSeal, PagingSt
 from ourodb.coordinator.rows import Awaited, ReplicatedRows
 from ourodb.coordinator.totals import WholeGroup
 from ourodb.coordinator.views import ViewRows
+from ourodb.cql.analysis.restrictions.filters import RowTest
 from ourodb.cql.analysis.selection.selectable import GroupState
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan
@@ -44,7 +45,7 @@ from ourodb.storage.keys import Slice, after_row, next_position
 from ourodb.storage.last import last_positions
 from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.rows import TableRows
-from ourodb.storage.runs import CopiedRows, Copying
+from ourodb.storage.runs import CopiedRows, Copying, rows_in
 from ourodb.storage.tombstones import TooManyTombstones
 
 LOOPBACK: Final = b"\x7f\x00\x00\x01"
@@ -63,7 +64,7 @@ RowSource: TypeAlias = TableRows | ReplicatedRows | FoundRows | ViewRows
 def rows_wanted(command: ReadCommand) -> int:
     """Return how many rows a page will need, if that is known beforehand, plus one to see whether more follow."""
     if (
-        command.test is not None
+        command.tests
         or command.sort is not None
         or command.groups is not None
         or command.one_per_partition
@@ -94,7 +95,8 @@ class Read:
     """Builds one page of a SELECT.
 
     Attributes:
-        rows: the encoded result rows so far; the whole page once ``step`` has returned None.
+        rows: the encoded result rows so far, a run in one item; the whole page once ``step`` has returned None.
+        count: the number of these rows.
         warnings: for the client, once the page is complete.
         paging_state: sealed; set if there may be more pages.
     """
@@ -109,7 +111,6 @@ class Read:
         "_group",
         "_group_of",
         "_in_partition",
-        "_is_plain",
         "_last",
         "_limit_left",
         "_live_rows",
@@ -124,6 +125,7 @@ class Read:
         "_table_rows",
         "_watch",
         "_whole",
+        "count",
         "paging_state",
         "rows",
         "warnings",
@@ -137,14 +139,17 @@ class Read:
         rows: RowSource,
         seal: PagingSeal,
         address: bytes = LOOPBACK,
+        in_runs: bool = True,
     ) -> None:
         """
         Args:
             address: this node's, packed; a failure names it.
+            in_runs: False resolves each row, and makes it an item of ``rows``.
         Raises:
             InvalidRequest: the paging state is of another table or partition.
         """
         self.rows: list[bytes] = []
+        self.count = 0
         self.paging_state: bytes | None = None
         self._plan = plan
         self._command = command
@@ -174,24 +179,19 @@ class Read:
         if command.paging_state is not None:
             state = seal.open(command.paging_state, plan.hash, plan.table_hash)
             self._limit_left = min(self._limit_left, state.remaining)
-        self._is_plain = (
-            command.test is None
-            and command.sort is None
-            and command.per_partition_limit == UNLIMITED
-            and not command.one_per_partition
-        )
         self._copying: Copying | None = None
         self._whole: WholeGroup | None = None
-        if self._is_plain and rows.keys.table is plan.table:
-            copier = plan.copier if command.groups is None else plan.copier_of_aggregates
-            if copier is not None:
-                wanted = min(self._page_left, self._limit_left) if command.groups is None else UNLIMITED
-                self._copying = Copying(copier.copy, wanted)
-                if command.groups is not None:
-                    self._whole = WholeGroup(plan, command.groups)
-                    self._group = self._whole.states
-                    if isinstance(rows, ReplicatedRows):
-                        rows.group = self._whole
+        in_runs = in_runs and found_in is rows and rows.keys.table is plan.table and command.sort is None
+        if in_runs and command.per_partition_limit == UNLIMITED and not command.one_per_partition:
+            copier = plan.copier_with(command.tests)
+            if copier is not None and command.groups is None:
+                self._copying = Copying(copier.run, min(self._page_left, self._limit_left), self._bytes_left)
+            elif copier is not None and command.groups is not None:
+                self._copying = Copying(copier.run, UNLIMITED)
+                self._whole = WholeGroup(plan, command.groups)
+                self._group = self._whole.states
+                if isinstance(rows, ReplicatedRows) and not command.tests:
+                    rows.group = self._whole
         self._stream = self._open(command, state)
 
     @property
@@ -223,10 +223,7 @@ class Read:
         command = self._command
         more: Pause | None = None
         try:
-            if command.groups is not None:
-                more = self._step_groups(command)
-            else:
-                more = self._step_plain(command) if self._is_plain else self._step_rows(command)
+            more = self._step_rows(command) if command.groups is None else self._step_groups(command)
         except TooManyTombstones as error:
             raise tombstone_failure(self._plan.table, error, self._consistency, self._address) from None
         finally:
@@ -343,58 +340,8 @@ class Read:
 
     # Rows
 
-    def _step_plain(self, command: ReadCommand) -> Pause | None:
-        """The fast path for a read that has only limits of rows and bytes to check."""
-        encode = command.encode
-        assert encode is not None
-        append = self.rows.append
-        bytes_left = self._bytes_left
-        left = allowed = min(self._page_left, self._limit_left)
-        copying = self._copying
-        answer: Pause | None = None
-        last: LiveRow | None = self._last
-        is_cut = False
-        for row in self._stream:
-            if isinstance(row, Pause):
-                answer = PAUSE
-                break
-            last = row
-            if isinstance(row, CopiedRows):
-                count = 0
-                for encoded in row.rows:
-                    count += 1
-                    bytes_left -= len(encoded)
-                    if count >= left or bytes_left <= 0:
-                        break
-                is_cut = count < len(row.rows)
-                self.rows.extend(row.rows[:count] if is_cut else row.rows)
-                if is_cut:
-                    last = row.place_of(count - 1)
-                left -= count
-            else:
-                encoded = encode(row)
-                append(encoded)
-                left -= 1
-                bytes_left -= len(encoded)
-            if left <= 0 or bytes_left <= 0:
-                break
-            if copying is not None:
-                copying.wanted = left
-        taken = allowed - left
-        self._last = last
-        self._live_rows += taken
-        self._limit_left -= taken
-        self._page_left -= taken
-        self._bytes_left = bytes_left
-        if answer is None and (left <= 0 or bytes_left <= 0):
-            self._end_page(is_cut)
-        return answer
-
     def _step_rows(self, command: ReadCommand) -> Pause | None:
-        encode = command.encode
-        test = command.test
-        sort = command.sort
-        limited = command.per_partition_limit != UNLIMITED
+        encode, sort, copying = command.encode, command.sort, self._copying
         assert encode is not None
         for row in self._stream:
             if isinstance(row, Pause):
@@ -402,31 +349,35 @@ class Read:
                     self._more_pages()
                     return None
                 return PAUSE
-            self._live_rows += 1
+            self._live_rows += rows_in(row)
             partition = row.partition
             if partition is not self._partition:
                 self._enter(partition)
-            if test is not None and not test(row):
+            count = row.count if isinstance(row, CopiedRows) else int(_passes(row, command.tests))
+            if not count:
                 continue
             if self._page_is_full():
                 self._more_pages()
                 return None
-            if limited and self._in_partition <= 0:
+            if self._in_partition <= 0:
                 partition.done = True
                 continue
-            encoded = encode(row)
+            encoded = row.body if isinstance(row, CopiedRows) else encode(row)
             if sort is not None:
                 self._sorted.append((sort(row), encoded))
             else:
                 self.rows.append(encoded)
-            self._took(row, len(encoded))
+            self._took(row, count, len(encoded))
             if command.one_per_partition or self._in_partition <= 0:
                 partition.done = True
             if self._limit_left <= 0 and sort is None:
                 return None
             if self._page_left <= 0:
-                self._end_page(False)
+                if not self._has_given_last_partition():
+                    self._more_pages()
                 return None
+            if copying is not None:
+                copying.wanted, copying.room = min(self._page_left, self._limit_left), self._bytes_left
         self._sort_out(command.limit)
         return None
 
@@ -440,32 +391,30 @@ class Read:
             if resumed.position == partition.position and self._in_partition != UNLIMITED:
                 self._in_partition = min(self._in_partition, resumed.remaining_in_partition)
 
-    def _took(self, row: LiveRow, size: int) -> None:
-        """Count a result row against the limits; ``row`` is the last row that went into it."""
+    def _took(self, row: LiveRow, count: int, size: int) -> None:
+        """Count result rows against the limits; ``row`` is the last row that went into them."""
         self._last = row
-        self._page_left -= 1
-        self._limit_left -= 1
-        self._in_partition -= 1
+        self.count += count
+        self._page_left -= count
+        self._limit_left -= count
+        self._in_partition -= count
         self._bytes_left -= size
-        if self._bytes_left <= 0 and not self._pages_end():
-            raise self._too_large()
 
     # Groups
 
     def _step_groups(self, command: ReadCommand) -> Pause | None:
-        test = command.test
         prefix = self._plan.checked.group_prefix
         function = command.group_function
         for row in self._stream:
             if isinstance(row, Pause):
                 return PAUSE
+            self._live_rows += rows_in(row)
             if isinstance(row, CopiedRows):
                 assert self._whole is not None
-                self._whole.add_copied(row.rows)
+                self._whole.add_copied(row.body, row.count)
                 continue
-            self._live_rows += 1
             partition = row.partition
-            if test is not None and not test(row):
+            if not _passes(row, command.tests):
                 continue
             if prefix >= 0:
                 of: tuple[object, ...] = _group_of(row, prefix)
@@ -490,16 +439,14 @@ class Read:
                 partition.done = True
         if self._whole is not None:
             self._live_rows += self._whole.rows
-            self.rows.append(encode_row([state.result() for state in self._whole.states]))
-            if len(self.rows[0]) >= self._bytes_left and not self._pages_end():
-                raise self._too_large()
+            self.rows, self.count = [encode_row([state.result() for state in self._whole.states])], 1
         elif self._group is not None:
             self._end_group(command)
             if prefix >= 0 and self._page_left <= 0 < self._limit_left:
                 self._more_pages()
         elif prefix < 0:
             assert command.groups is not None
-            self.rows.append(encode_row([new_state().result() for new_state in command.groups]))
+            self.rows, self.count = [encode_row([new_state().result() for new_state in command.groups])], 1
         self._sort_out(command.limit)
         return None
 
@@ -523,34 +470,12 @@ class Read:
             self._sorted[-1] = (self._sorted[-1][0], encoded)
         else:
             self.rows.append(encoded)
-        self._took(self._last, len(encoded))
+        self._took(self._last, 1, len(encoded))
 
     # The end of a page
 
-    def _pages_end(self) -> bool:
-        """Whether this read may stop early, because the client will ask for the next page."""
-        return self._command.page_size > 0 and self._command.sort is None
-
     def _page_is_full(self) -> bool:
         return self._page_left <= 0 or self._bytes_left <= 0
-
-    def _end_page(self, has_more: bool) -> None:
-        """End a full page, with a paging state if another row may follow.
-
-        Args:
-            has_more: the stream has already given a further row.
-        """
-        if self._limit_left <= 0:
-            return
-        if self._page_left <= 0:
-            if not self._has_given_last_partition():
-                self._more_pages()
-            return
-        if not has_more and next(self._stream, None) is None:
-            return
-        if not self._pages_end():
-            raise self._too_large()
-        self._more_pages()
 
     def _has_given_last_partition(self) -> bool:
         """Whether the statement names its partitions, and the last of them can have no more rows for it."""
@@ -561,6 +486,12 @@ class Read:
         return last.partition.done or last.clustering_key is None or not self._plan.table.clustering
 
     def _more_pages(self) -> None:
+        """End a full page with a paging state. Raises ReadFailure if the client won't ask for a next page."""
+        if not self._command.page_size or self._command.sort is not None:
+            text = (
+                f"the result has more than {limits.RESULT_BYTES_MAX:,} bytes and isn't paged; set a page size"
+            )
+            raise _failure(self._plan.table, READ_SIZE, text, self._consistency, self._address)
         last = self._last
         assert last is not None
         limited = self._command.per_partition_limit != UNLIMITED
@@ -581,11 +512,11 @@ class Read:
         if self._command.sort is not None:
             self._sorted.sort(key=itemgetter(0))
             self.rows += [encoded for _, encoded in self._sorted[:limit]]
-            self._sorted = []
+            self._sorted, self.count = [], len(self.rows)
 
-    def _too_large(self) -> ReadFailure:
-        text = f"the result has more than {limits.RESULT_BYTES_MAX:,} bytes and isn't paged; set a page size"
-        return _failure(self._plan.table, READ_SIZE, text, self._consistency, self._address)
+
+def _passes(row: LiveRow, tests: list[RowTest]) -> bool:
+    return not tests or all(test(row) for test in tests)
 
 
 def _group_of(row: LiveRow, prefix: int) -> tuple[bytes, tuple[bytes, ...]]:

@@ -15,11 +15,11 @@ from ourodb.storage.chunk import Chunk
 
 
 class WholeGroup:
-    """The group of a plan that has a ``copier_of_aggregates``.
+    """The group of a plan that has aggregates and a ``copier``.
 
     Attributes:
         states: one for each selector.
-        rows: how many rows went into them here.
+        rows: how many rows the subtotals stood for.
     """
 
     __slots__ = ("_aggregates", "_asked", "_plan", "rows", "states")
@@ -44,13 +44,12 @@ class WholeGroup:
             return None
         return totals_of(table, self._asked)
 
-    def add_copied(self, rows: list[bytes]) -> None:
+    def add_copied(self, body: bytes, rows: int) -> None:
         """Add rows that the plan's copier has made."""
         copied = self._plan.checked.clause.columns
-        values = split_columns(rows, len(copied))
+        values = split_columns(body, rows, len(copied))
         for state, columns in self._aggregates:
-            state.add_columns([values[copied.index(each)] for each in columns], len(rows))
-        self.rows += len(rows)
+            state.add_columns([values[copied.index(each)] for each in columns], rows)
 
     def take_from(self, chunk: Chunk) -> None:
         """Add the subtotals of a chunk, which is left with its records."""

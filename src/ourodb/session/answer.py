@@ -169,12 +169,14 @@ class Answer:
         if self._waits:
             self._sent()
 
-    def rows(self, metadata: RowsMetadata, rows: Sequence[bytes], paging_state: bytes | None = None) -> None:
-        """Send a page of encoded rows."""
+    def rows(
+        self, metadata: RowsMetadata, rows: Sequence[bytes], paging_state: bytes | None = None, count: int = 0
+    ) -> None:
+        """Send a page of encoded rows; ``count`` is their number if an item may have several."""
         skips, is_new = self.skips_metadata, self.has_new_metadata
         self.result(
             metadata.rows_page(
-                len(rows), rows, skip_metadata=skips, paging_state=paging_state, changed=is_new
+                count or len(rows), rows, skip_metadata=skips, paging_state=paging_state, changed=is_new
             )
         )
 

@@ -559,7 +559,7 @@ class Bundles:
             if at and connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
                 left = bundle.requests[at:]
                 break
-            found: list[bytes] | None = None
+            found: tuple[int, list[bytes]] | None = None
             try:
                 if not plan.slices_to_decline:
                     parameters = decode_execute(connection.version, request[3]).parameters
@@ -575,7 +575,7 @@ class Bundles:
             if found is None:
                 bundle.decline([request])
             else:
-                connection.send_result(request[0], metadata.rows(len(found), found, bundle.skips_metadata))
+                connection.send_result(request[0], metadata.rows(found[0], found[1], bundle.skips_metadata))
                 answered.append(request)
         bundle.count(answered)
         return left

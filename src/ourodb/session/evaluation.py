@@ -489,7 +489,7 @@ class TransactionJob:
             row = source(plan.table).get_row(position, key, options.now_s)
             return (plan.point.encode(row),) if isinstance(row, LiveRow) else ()
         command.page_size, command.paging_state = 0, None
-        read = Select(plan, command, options, source(plan.table), self._evaluator.seal)
+        read = Select(plan, command, options, source(plan.table), self._evaluator.seal, in_runs=False)
         while read.step() is not None:
             pass
         return read.rows

@@ -292,9 +292,9 @@ class Reads:
     def _answer_page(self, plan: SelectPlan, read: Read, options: ExecuteOptions, answer: Answer) -> None:
         check_current((plan,), options, self._coordinator.cluster)
         if answer.trace is not None:
-            answer.trace.note(f"Read {len(read.rows)} rows")
+            answer.trace.note(f"Read {read.count} rows")
         answer.warn(read.warnings)
-        answer.rows(plan.metadata(options.version), read.rows, read.paging_state)
+        answer.rows(plan.metadata(options.version), read.rows, read.paging_state, read.count)
         # The answer has a copy.
         read.rows.clear()
 

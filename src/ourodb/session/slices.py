@@ -15,13 +15,13 @@ from ourodb.cql.wire.requests import QueryParameters
 from ourodb.storage.keys import ALL_ROWS
 from ourodb.storage.row import Pause
 from ourodb.storage.rows import TableRows
-from ourodb.storage.runs import RUN_BYTES_MAX, CopiedRows, Copying
+from ourodb.storage.runs import RUN_BYTES_MAX, CopiedRows, Copying, rows_in
 
 
 def read_slice(
     plan: SelectPlan, rows: TableRows, position: bytes, parameters: QueryParameters, options: ExecuteOptions
-) -> list[bytes] | None:
-    """Return all rows of the result, or None to decline.
+) -> tuple[int, list[bytes]] | None:
+    """Return the number of the result's rows and their bytes, or None to decline.
 
     Raises:
         InvalidRequest: a value is missing or wrong.
@@ -32,10 +32,10 @@ def read_slice(
     limit = bind_limit(checked.limit, parameters.values, options)
     slices = checked.restrictions.slices(parameters.values, options)
     most = min(limit, parameters.page_size) if parameters.page_size > 0 else limit
-    copying = None if copier is None else Copying(copier.copy, most)
+    copying = None if copier is None else Copying(copier.run, most)
     watch = rows.watch()
     found: list[bytes] = []
-    room = RUN_BYTES_MAX
+    count, room = 0, RUN_BYTES_MAX
     for row in rows.read(
         position,
         options.now_s,
@@ -48,14 +48,13 @@ def read_slice(
     ):
         if isinstance(row, Pause):
             return None
-        for encoded in row.rows if isinstance(row, CopiedRows) else [encode(row)]:
-            found.append(encoded)
-            room -= len(encoded)
-        if room < 0 or limit > most <= len(found):
+        found.append(row.body if isinstance(row, CopiedRows) else encode(row))
+        count += rows_in(row)
+        room -= len(found[-1])
+        if room < 0 or limit > most <= count:
             return None
-        if len(found) >= most:
-            del found[most:]
+        if count >= most:
             break
         if copying is not None:
-            copying.wanted = most - len(found)
-    return None if watch.most else found
+            copying.wanted = most - count
+    return None if watch.most else (count, found)

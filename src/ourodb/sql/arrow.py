@@ -22,7 +22,7 @@ from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, Use
 from ourodb.cql.types.civil import DATE_EPOCH
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import InvalidRequest
-from ourodb.sql.cells import STRINGS, WHOLE, Cells, Flags
+from ourodb.sql.cells import STRINGS, WHOLE, Cells, Flags, offsets_of
 from ourodb.sql.kinds import DIGITS_MAX
 
 _FIXED: Final[dict[str, Callable[[], Any]]] = {
@@ -254,7 +254,7 @@ def _bits(flags: Flags) -> bytes:
 
 
 def _offsets(parts: Sequence[Any]) -> bytes:
-    return np.cumsum([0, *map(len, parts)], dtype=np.int32).tobytes()
+    return offsets_of(list(map(len, parts))).tobytes()
 
 
 def _numbers(cells: Cells, kind: str, scale: int, name: str) -> bytes:

@@ -1,7 +1,8 @@
 """Rows of a table by column, and the conditions that the engine applies to them as they arrive.
 
-A node copies a small row into a page for less than it takes to test it. So the engine asks for all rows, and drops
-those that the node would have dropped, before they count against the statement's memory.
+A node tests whole numbers and texts on their stored bytes, but other values one by one, which costs more than sending
+small rows. And a scan that serves several sources can't have the conditions of one. The engine then drops the rows that
+the node would have dropped, before they count against the statement's memory.
 """
 
 from __future__ import annotations

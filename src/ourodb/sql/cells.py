@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ourodb.cql.wire.cells import listed
+from ourodb.errors import InvalidRequest
 
 Flags = NDArray[np.bool_]
 Numbers = NDArray[np.int64]
@@ -28,6 +29,19 @@ STRINGS: Final = ("text", "ascii", "blob")
 """The types whose empty value isn't null in SQL."""
 ORDERED: Final = (*(name for name in WHOLE if name != "counter"), *STRINGS)
 """The types whose values CQL and SQL sort alike, and call equal only where their bytes are."""
+OFFSET_MAX: Final = (1 << 31) - 1
+"""Arrow's offsets have 32 bits."""
+
+
+def offsets_of(sizes: Sequence[int] | NDArray[np.int32]) -> NDArray[np.int32]:
+    """Where each of these starts, and where the last one ends. Raises InvalidRequest if that is too far for Arrow."""
+    found = np.zeros(len(sizes) + 1, np.int64)
+    np.cumsum(sizes, dtype=np.int64, out=found[1:])
+    if found[-1] > OFFSET_MAX:
+        raise InvalidRequest(
+            "A column has 2 GiB or more in one piece, which joins don't take: read fewer rows"
+        )
+    return found.astype(np.int32)
 
 
 class Cells:
@@ -60,10 +74,8 @@ class Cells:
         return self.lengths.nbytes + len(self.data)
 
     def offsets(self) -> NDArray[np.int32]:
-        """Where each cell starts in ``data``, and where the last one ends."""
-        found = np.zeros(len(self) + 1, np.int32)
-        np.cumsum(np.maximum(self.lengths, 0), out=found[1:])
-        return found
+        """``offsets_of`` the cells in ``data``."""
+        return offsets_of(np.maximum(self.lengths, 0))
 
     def listed(self) -> list[bytes | None]:
         """The cells one by one."""

@@ -2,7 +2,7 @@
 
 In order of preference: partitions whose keys the statement names; partitions whose keys appear in tables already read;
 rows that an index finds for values from those tables; a full scan. Each way also applies the statement's conditions:
-at the nodes, or for a scan of small rows here (``batches``). A table may get more rows than it needs. It gets fewer
+at the nodes, or here where that costs less (``batches``). A table may get more rows than it needs. It gets fewer
 only where a part may satisfy LIMIT (``limit``), and the engine fetches more if it didn't.
 
 If the statement names a table again, a scan of all rows takes the columns of all its sources. A scan is kept while
@@ -54,7 +54,7 @@ PAGES_AHEAD: Final = 2
 """Pages per node that may be fetched ahead of their use."""
 SAMPLE_ROWS: Final = 100
 SMALL_ROW_BYTES: Final = 512
-"""If a table's first rows are no larger on average, a node sends its rows for less than it takes to test them."""
+"""If a table's first rows are no larger on average, a node sends them for less than it takes to decode a value."""
 KEY_ROWS: Final = 8
 """A scan of so many rows costs a small part of what the read of one partition does."""
 TRIED_ROWS_MIN: Final = 2_000
@@ -423,7 +423,9 @@ class Fetching:
             for batch in batches_of(whole or pages, asked.source.columns):
                 if kept in self._kept:
                     kept.add(batch)
-                yield self._narrowed(batch, source, () if asked.conditions else query.conditions)
+                yield self._narrowed(
+                    batch, source, [each for each in query.conditions if each not in asked.conditions]
+                )
 
     def _kept_for(self, query: Query, keys: Sequence[Key]) -> Kept | None:
         """Return a scan that has the query's rows: an earlier one, or a new one that costs less than these keys."""
@@ -513,8 +515,9 @@ class Fetching:
                 pages.put(error)
 
         def pages_of(client: NodeClient, text: str, parameters: QueryParameters) -> None:
-            # Totals come only after the last row. This node's silence is no failure; the statement's time limits it.
-            is_patient = query.source.is_totals and client.is_own
+            # Totals and rare rows come only after a long scan. This node's silence is no failure; the statement's time
+            # limits it.
+            is_patient = (query.source.is_totals or bool(query.conditions)) and client.is_own
             for page in client.pages(client.prepare(text), parameters, is_patient=is_patient):
                 room.acquire()
                 if is_over:
@@ -699,11 +702,17 @@ class Fetching:
 def _widened(query: Query, others: Sequence[Query]) -> Query:
     """Return the scan without conditions that the engine tests for less, and with the columns of those it may serve."""
     table = query.source.table
-    # A node skips rows by these columns. For conditions on the rest it would test each row.
+    # A node skips rows by these columns. For conditions on the rest it tests each row.
     skipping = {*table.partition_key, *table.clustering[:1], *table.indexed, *table.analysed}
     if any(each.column in skipping for each in query.conditions):
         # Further columns may be large, and a sample that meets the conditions may cost as much as the scan.
         return query
     wanted = {column for each in (query, *others) for column in each.source.columns}
     columns = [column for column in table.columns if column in wanted]
-    return Query(replace(query.source, columns=columns), query.named, [])
+    cheap = [
+        each
+        for each in query.conditions
+        if each.op != "IN" and table.columns[each.column].cql_name in ORDERED
+    ]
+    shared = [each for each in cheap if all(each in other.conditions for other in others)]
+    return Query(replace(query.source, columns=columns), query.named, shared)

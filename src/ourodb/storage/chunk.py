@@ -47,6 +47,7 @@ from ourodb.storage.keys import (
 )
 from ourodb.storage.merge import merge
 from ourodb.storage.mutation import KeyedRecord, Mutation, decode_mutation, decoding_mutation
+from ourodb.storage.pairs import take
 from ourodb.storage.ranges import Fragment, overlapping
 from ourodb.storage.record import (
     HEADER_FORMAT,
@@ -356,17 +357,9 @@ def _bare_rows(
     """
     prefix = first[0][:size]
     writes: list[KeyedRecord] = []
-    pair: tuple[bytes, bytes] | None = first
-    while pair is not None and pair[0].startswith(prefix):
-        if writes and room.is_used_up:
-            return writes, writes[-1][0][1:] + LAST, pair
-        key, record = pair
-        writes.append((key[size:], record))
-        room.rows -= 1
-        room.keys -= 1
-        room.bytes -= len(key) + len(record)
-        pair = next(pairs, None)
-    return writes, None, pair
+    following = _take_rows(first, pairs, prefix, room, writes)
+    is_cut = following is not None and following[0].startswith(prefix)
+    return writes, writes[-1][0][1:] + LAST if is_cut else None, following
 
 
 def reading_named(
@@ -461,25 +454,16 @@ def _plain_rows(
 def _read_plain_range(rows: TableRows, start: bytes, stop: bytes, room: Room) -> Chunk:
     """As ``reading_range``, where each key is a row and all are wanted."""
     partitions: list[Mutation] = []
-    writes: list[KeyedRecord] = []
-    left = begun_with = min(room.rows, room.keys)
-    bytes_left = room.bytes
-    prefix = stop
-    size = 0
-    for key, record in rows.store.scan(DATA, start, stop):
-        if (left <= 0 or bytes_left <= 0) and writes:
-            last = writes[-1][0][1:]
-            end = partitions[-1].position, last + LAST if key.startswith(prefix) else None
-            return Chunk(partitions, end, begun_with - left)
-        if not key.startswith(prefix):
-            size = rows.keys.position_end(key)
-            prefix = key[:size]
-            writes = []
-            partitions.append(Mutation(rows.table.incarnation, prefix[4:], writes))
-        writes.append((key[size:], record))
-        left -= 1
-        bytes_left -= len(key) + len(record)
-    return Chunk(partitions, None, begun_with - left)
+    pairs = rows.store.scan(DATA, start, stop)
+    first = next(pairs, None)
+    while first is not None:
+        size = rows.keys.position_end(first[0])
+        position = first[0][4:size]
+        writes, bound, first = _bare_rows(first, pairs, size, room)
+        partitions.append(Mutation(rows.table.incarnation, position, writes))
+        if first is not None and room.is_used_up:
+            return Chunk(partitions, (position, bound), room.visited)
+    return Chunk(partitions, None, room.visited)
 
 
 def _reading_partition(
@@ -567,7 +551,7 @@ def _reading_rows(
         known = len(found)
         pairs = rows.pairs_in(base + low, base + high, reverse, room.wanted)
         if not multicell:
-            if _take_rows(pairs, size - 1, room, found):
+            if _take_rows(next(pairs, None), pairs, base[:-1], room, found) is not None:
                 bound = found[-1][0][1:] if reverse else found[-1][0][1:] + LAST
             pairs = iter(())
         for key, record in pairs:
@@ -603,26 +587,19 @@ def _reading_rows(
     return found, bound
 
 
-def _take_rows(pairs: Iterator[tuple[bytes, bytes]], size: int, room: Room, found: list[KeyedRecord]) -> bool:
-    """Take rows without elements while there is room, and at least one; return whether another follows.
-
-    Args:
-        size: of the partition's prefix.
-    """
-    most, bytes_left = min(room.rows, room.keys), room.bytes
-    count = 0
-    has_more = False
-    for key, record in pairs:
-        if count and (count >= most or bytes_left <= 0):
-            has_more = True
-            break
-        found.append((key[size:], record))
-        count += 1
-        bytes_left -= len(key) + len(record)
-    room.rows -= count
-    room.keys -= count
-    room.bytes = bytes_left
-    return has_more
+def _take_rows(
+    first: KeyedRecord | None,
+    pairs: Iterator[KeyedRecord],
+    prefix: bytes,
+    room: Room,
+    found: list[KeyedRecord],
+) -> KeyedRecord | None:
+    """Take a partition's rows without elements while there is room, and at least one; return the next pair."""
+    before = len(found)
+    following, room.bytes = take(first, pairs, prefix, min(room.rows, room.keys), room.bytes, found)
+    room.rows -= len(found) - before
+    room.keys -= len(found) - before
+    return following
 
 
 def _size(records: Iterable[KeyedRecord]) -> int:

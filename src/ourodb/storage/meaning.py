@@ -41,6 +41,7 @@ from ourodb.storage.keys import (
 )
 from ourodb.storage.merge import complex_deletions_of, counted_after, shadow
 from ourodb.storage.mutation import KeyedRecord, Mutation
+from ourodb.storage.pairs import joined_if_plain
 from ourodb.storage.ranges import Fragment, RangeCursor
 from ourodb.storage.record import (
     COMPLEX_DELETION,
@@ -145,21 +146,20 @@ def digesting(
             and not for repair.
     """
     parts: list[bytes] = []
-    lengths, suffix_size, meaning_size = b"", 0, 0
     for partition in partitions:
-        before = len(parts)
-        pairs: Iterable[KeyedRecord] = partition.writes
-        if dropped is not None or not _are_plain_rows(partition.writes):
-            pairs = meanings(partition, now_s, now_s - gc_grace_s, dropped)
-        for suffix, meaning in pairs:
-            if len(suffix) != suffix_size or len(meaning) != meaning_size:
-                suffix_size, meaning_size = len(suffix), len(meaning)
-                lengths = _LENGTHS.pack(suffix_size, meaning_size)
-            parts.append(lengths)
-            parts.append(suffix)
-            parts.append(meaning)
-            if not len(parts) % _PARTS_AT_ONCE:
-                yield limits.SLICE_UNITS_MAX
+        before, writes = len(parts), partition.writes
+        # A plain row is its own meaning in a table without dropped columns.
+        if (
+            dropped is None
+            and len(writes) <= limits.CHUNK_KEYS_PER_PASS
+            and (plain := joined_if_plain(writes))
+        ):
+            parts.append(plain)
+        else:
+            for suffix, meaning in meanings(partition, now_s, now_s - gc_grace_s, dropped):
+                parts += (_LENGTHS.pack(len(suffix), len(meaning)), suffix, meaning)
+                if not len(parts) % _PARTS_AT_ONCE:
+                    yield limits.SLICE_UNITS_MAX
         if len(parts) > before:
             # No suffix is empty, and no position.
             parts[before:before] = (_LENGTHS.pack(0, len(partition.position)), partition.position)
@@ -168,14 +168,6 @@ def digesting(
         parts += (_END.pack(0, len(position), bound is not None), position, bound or b"")
     whole = b"".join(parts)
     return hash_bytes(whole) if is_fast else hashlib.blake2b(whole, digest_size=DIGEST_BYTES).digest()
-
-
-def _are_plain_rows(writes: list[KeyedRecord]) -> bool:
-    """Whether these are a few rows, each of which is its own meaning in a table without dropped columns."""
-    if len(writes) > limits.CHUNK_KEYS_PER_PASS:
-        return False
-    # Only NEVER and its like begin with 0x80.
-    return all(suffix[0] == ROW and is_plain(record) and record[10] != 0x80 for suffix, record in writes)
 
 
 def lacking(

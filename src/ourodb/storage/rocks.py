@@ -50,6 +50,7 @@ from ourodb.storage.families import DATA, METADATA, NAMES, PAST
 from ourodb.storage.frozen import FrozenEngine
 from ourodb.storage.memory import overlaid
 from ourodb.storage.opening import FULL_DISK, open_engine, open_synced, write_synced
+from ourodb.storage.pairs import forward
 from ourodb.storage.readers import Readers
 from ourodb.storage.row_cache import RowCache
 
@@ -327,7 +328,7 @@ class RocksStore:
             # Only an upper bound: the binding's setter of the lower one has set the upper one in some versions.
             options = ReadOptions()
             options.set_iterate_upper_bound(end)
-            stored = self._forward(self._columns[family].iter(options), start, end)
+            stored = forward(self._columns[family].iter(options), start, end, self._check_status)
         return overlaid(stored, waiting, reverse=reverse) if waiting else stored
 
     def scan_slice(
@@ -372,15 +373,6 @@ class RocksStore:
         frozen = FrozenEngine(iterators, waiting, self._told)
         self._frozen.add(frozen)
         return frozen
-
-    def _forward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the pairs of an iterator whose upper bound is ``end``. Past its last pair its key is None."""
-        key_of, value_of, step = iterator.key, iterator.value, iterator.next
-        iterator.seek(start)
-        while (key := key_of()) is not None:
-            yield key, value_of()
-            step()
-        self._check_status(iterator, end)
 
     def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         key_of, value_of, step = iterator.key, iterator.value, iterator.prev

@@ -1,8 +1,8 @@
-"""Reads rows in runs: lists of keys and records, which a copier turns into result rows in one call.
+"""Reads rows in runs: a copier turns a stretch of plainly live rows into one buffer of result rows, in one call.
 
-A stream that is given a ``Copying`` yields one ``CopiedRows`` for each stretch of plainly live rows. Every other row is
-resolved and yielded by itself. The rows come in the same order as without it. A tombstone is counted only when the
-reader reaches its row, and the stream pauses after the same number of keys.
+A stream that is given a ``Copying`` yields one ``CopiedRows`` for each run. Every other row is resolved and yielded by
+itself. The rows come in the same order as without it. A run ends where the reader would stop, so the read meets the
+same tombstones, and the stream pauses after the same number of keys.
 
 ``scan_plain`` is for readers that look at each row, and so may skip the rest of a partition.
 """
@@ -10,7 +10,7 @@ reader reaches its row, and the stream pauses after the same number of keys.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from typing import Final, cast
+from typing import Final
 
 from ourodb import limits
 from ourodb.ports import Store
@@ -23,59 +23,57 @@ from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.scan import SKIP_KEYS_MAX, PartitionScan, ScanView
 
 RUN_BYTES_MAX: Final = 256 * 1024
-"""A run ends with the record that reaches this size."""
+"""The room of a reader that builds no page."""
 
-Copy = Callable[[list[bytes], list[bytes], int, list[tuple[int, int]], int], list[bytes | None]]
-"""``cql.plan.copying.RowCopier.copy``."""
+Pair = tuple[bytes, bytes]
+Run = Callable[
+    [Pair, Iterator[Pair], int, int, tuple[int, int, int], list[tuple[bytes, int]]],
+    tuple[bytes, int, int, bytes, Pair | None],
+]
+"""``cql.plan.copying.RowCopier.run``."""
 
 
 class Copying:
     """What a reader tells its streams so that they copy rows.
 
     Attributes:
-        wanted: how many more rows the reader takes at most; it keeps that up to date.
+        wanted, room: a run ends with the row that reaches so many rows, or bytes; the reader keeps them up to date.
     """
 
-    __slots__ = ("copy", "wanted")
+    __slots__ = ("room", "run", "wanted")
 
-    def __init__(self, copy: Copy, wanted: int) -> None:
-        self.copy = copy
+    def __init__(self, run: Run, wanted: int, room: int = RUN_BYTES_MAX) -> None:
+        self.run = run
         self.wanted = wanted
+        self.room = room
 
 
 class CopiedRows(LiveRow):
     """Several live rows in a stream. As a ``LiveRow`` it is the place of the last one, without cells.
 
     Attributes:
-        rows: as the copier made them.
-        keys: their DATA keys.
+        live: their number.
+        body, count: the result rows of those that passed the copier's tests, and their number.
     """
 
-    __slots__ = ("keys", "rows")
+    __slots__ = ("body", "count", "live")
 
-    def __init__(
-        self, partition: LivePartition, clustering_key: bytes, keys: list[bytes], rows: list[bytes]
-    ) -> None:
-        super().__init__(partition, clustering_key, None, {})
-        self.keys = keys
-        self.rows = rows
-
-    def place_of(self, index: int) -> LiveRow:
-        """Return the place of one of the rows."""
-        key, keys = self.keys[index], self.partition.keys
-        end = keys.position_end(key)
-        return LiveRow(LivePartition(keys, key[4:end]), key[end + 1 :], None, {})
+    def __init__(self, partition: LivePartition, last_key: bytes, live: int, body: bytes, count: int) -> None:
+        super().__init__(partition, last_key[len(partition.position) + 5 :], None, {})
+        self.live = live
+        self.body = body
+        self.count = count
 
 
 def rows_in(row: LiveRow | Pause) -> int:
-    """Return how many rows an item of a stream stands for."""
+    """Return how many live rows an item of a stream stands for."""
     if isinstance(row, CopiedRows):
-        return len(row.rows)
+        return row.live
     return 0 if row is PAUSE else 1
 
 
 def copied_rows(
-    pairs: Iterator[tuple[bytes, bytes]],
+    pairs: Iterator[Pair],
     view: ScanView,
     copying: Copying,
     only: LivePartition | None,
@@ -90,78 +88,41 @@ def copied_rows(
     deleted = NEVER if only is None else only.deleted
     # All keys of a partition that has a header go there.
     headed: PartitionScan | None = None
-    examined = 0
-    is_over = False
-    while not is_over:
-        # Where many rows are dead, the runs grow beyond what the reader wants.
-        most = min(max(copying.wanted, examined // 4, 1), pause_in if pause_every else limits.ROWS_PER_STEP)
-        keys: list[bytes] = []
-        records: list[bytes] = []
-        is_over = _take(pairs, most, keys, records)
-        met: list[tuple[int, int]] = []
-        copied = copying.copy(keys, records, view.now_s, met, deleted)
-        tombstones = dict(met)
-        at = 0
-        while at < len(keys):
-            key, end = keys[at], at + 1
-            row: LiveRow | None = None
-            if headed is not None:
-                if key.startswith(headed.prefix):
-                    row = headed.feed(key, records[at])
-                else:
-                    row, end = headed.finish(), at
-                    headed = None
-            elif copied[at] is not None:
-                if at in tombstones:
-                    (only or _partition_of(view, key)).met(tombstones[at])
-                end = _stretch_end(copied, end, tombstones)
-                last = keys[end - 1]
-                partition = only or _partition_of(view, last)
-                place = last[len(partition.position) + 5 :]
-                row = CopiedRows(partition, place, keys[at:end], cast("list[bytes]", copied[at:end]))
-            else:
+    for pair in pairs:
+        if headed is not None and not pair[0].startswith(headed.prefix):
+            if (row := headed.finish()) is not None:
+                yield row
+            headed = None
+        left: Pair | None = pair
+        if headed is None:
+            met: list[tuple[bytes, int]] = []
+            most = pause_in if pause_every else limits.CHUNK_ROWS_MAX, copying.wanted, copying.room
+            body, count, live, last, left = copying.run(pair, pairs, view.now_s, deleted, most, met)
+            for key, tombstones in met:
+                (only or _partition_of(view, key)).met(tombstones)
+            if live:
+                yield CopiedRows(only or _partition_of(view, last), last, live, body, count)
+            pause_in -= live
+        if left is not None:
+            key, record = left
+            if headed is None:
                 partition = only or _partition_of(view, key)
                 size = len(partition.position) + 4
                 if key[size] == ROW:
-                    row = resolve_record(
-                        partition, key[size + 1 :], records[at], deleted, view.now_s, view.known
-                    )
+                    row = resolve_record(partition, key[size + 1 :], record, deleted, view.now_s, view.known)
                 else:
-                    headed, end = PartitionScan(view, key[:size], None), at
-            at = end
+                    headed = PartitionScan(view, key[:size], None)
+            if headed is not None:
+                row = headed.feed(key, record)
             if row is not None:
                 yield row
-        examined += len(keys)
-        pause_in -= len(keys)
+            pause_in -= 1
         if pause_every and pause_in <= 0:
             pause_in = pause_every
             yield PAUSE
-    static = None if headed is None else headed.finish()
-    if static is not None:
-        yield static
+    if headed is not None and (row := headed.finish()) is not None:
+        yield row
     return pause_in
-
-
-def _take(pairs: Iterator[tuple[bytes, bytes]], most: int, keys: list[bytes], records: list[bytes]) -> bool:
-    """Move a run of pairs to the lists; return whether the pairs have ended."""
-    size = 0
-    for key, record in pairs:
-        keys.append(key)
-        records.append(record)
-        most -= 1
-        size += len(key) + len(record)
-        if most <= 0 or size >= RUN_BYTES_MAX:
-            return False
-    return True
-
-
-def _stretch_end(copied: list[bytes | None], start: int, tombstones: dict[int, int]) -> int:
-    """Return the index of the first row from ``start`` on that wasn't copied, or that has tombstones."""
-    has_tombstones = bool(tombstones)
-    for index in range(start, len(copied)):
-        if copied[index] is None or (has_tombstones and index in tombstones):
-            return index
-    return len(copied)
 
 
 def _partition_of(view: ScanView, key: bytes) -> LivePartition:

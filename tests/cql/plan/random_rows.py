@@ -12,7 +12,7 @@ from tests.storage.tables import table
 
 from ourodb.cql import types
 from ourodb.cql.types.base import CqlType
-from ourodb.schema.model import ColumnKind, DroppedColumn, Table
+from ourodb.schema.model import Column, ColumnKind, DroppedColumn, Table
 from ourodb.storage.keys import TableKeys
 from ourodb.storage.mutation import Mutation, MutationBuilder
 
@@ -112,3 +112,13 @@ def random_writes(draw: Random, keys: TableKeys, partition: list[bytes], rows: i
 def random_columns(draw: Random, of: Table) -> list[str]:
     names = [name for name in of.columns if name != "s"]
     return draw.choice([names, names[-3:], draw.choices(names, k=draw.randrange(1, 6))])
+
+
+def random_filter(draw: Random, columns: list[Column]) -> tuple[list[str], list[bytes]]:
+    """Relations with markers on one or two of these columns, and their values."""
+    relations, values = [], []
+    for column in draw.sample(columns, draw.choice([1, 1, 2])):
+        relation = draw.choice(["< ?", "<= ?", "> ?", ">= ?", "= ?", "IN (?, ?)"])
+        relations.append(f"{column.name} {relation}")
+        values += [random_value(draw, column.type) for _ in range(relation.count("?"))]
+    return relations, values

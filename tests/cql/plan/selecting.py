@@ -121,7 +121,7 @@ class Bench:
         read = read_of(plan, values, options(page_size, state), lambda command: self.rows)
         while read.step() is not None:
             pass
-        return [split_row(row) for row in read.rows], read.paging_state
+        return rows_of_page(read, plan), read.paging_state
 
     def select(self, text: str, values: Sequence[Any] = (), page_size: int = 0) -> list[list[bytes | None]]:
         """All rows, gathered page by page."""
@@ -152,6 +152,12 @@ def split_row(row: bytes) -> list[bytes | None]:
         offset += max(length, 0)
     assert offset == len(row)
     return found
+
+
+def rows_of_page(read: Read, plan: SelectPlan) -> list[list[bytes | None]]:
+    values, width = split_row(b"".join(read.rows)), len(plan.specs)
+    assert len(values) == read.count * width
+    return [values[at : at + width] for at in range(0, len(values), width)]
 
 
 def ints(row: Sequence[bytes | None]) -> tuple[int | None, ...]:

@@ -8,19 +8,26 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from tests.cql.plan.random_rows import random_columns, random_partition, random_table, random_writes
-from tests.cql.plan.selecting import NOW_S, Bench
+from tests.cql.plan.random_rows import (
+    random_columns,
+    random_filter,
+    random_partition,
+    random_table,
+    random_writes,
+)
+from tests.cql.plan.selecting import NOW_S, Bench, options
 from tests.harness.native import twins
 from tests.storage.tables import COUNTERS, PLAIN, WIDE
 
 from ourodb.cql.analysis.row_values import row_value
 from ourodb.cql.plan import row_encoding
+from ourodb.errors import InvalidRequest
 from ourodb.schema.model import ColumnKind, DroppedColumn
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import ROW
 from ourodb.storage.record import NEVER, is_plain
 from ourodb.storage.resolve import known_columns, resolve_record
-from ourodb.storage.row import LivePartition
+from ourodb.storage.row import LivePartition, LiveRow
 
 
 class Case:
@@ -29,26 +36,47 @@ class Case:
     def __init__(self, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
         self.draw = draw = Random(seed)
         self.table = table = random_table(draw)
-        self.rows = rows = Bench(table).rows
+        self.bench = Bench(table)
+        self.rows = rows = self.bench.rows
         for _ in range(4):
             for mutation in random_writes(draw, rows.keys, random_partition(draw, table), 6):
                 assert rows.apply(mutation, NOW_S) is None
         self.keys, self.records = map(list, zip(*rows.store.scan(DATA, b"", b"\xff"), strict=True))
         self.columns = [table.columns[name] for name in random_columns(draw, table)]
-        self.copiers = []
-        for module in twins("ourodb.cql.plan.copying"):
-            monkeypatch.setattr(row_encoding, "RowCopier", module.RowCopier)
-            self.copiers.append(row_encoding.copier_of(self.columns, rows.keys))
+        self._monkeypatch = monkeypatch
+        self.copiers = self.copiers_with([])
 
-    def resolved(self, key: bytes, record: bytes, deleted_us: int) -> tuple[bytes | None, int]:
-        """The result row and its tombstones, without any copier."""
+    def copiers_with(self, tests: list) -> list:
+        found = []
+        for module in twins("ourodb.cql.plan.copying"):
+            self._monkeypatch.setattr(row_encoding, "RowCopier", module.RowCopier)
+            found.append(row_encoding.copier_of(self.columns, self.rows.keys, tests))
+        return found
+
+    def random_tests(self) -> list:
+        """They compare with stored values, too, so that some rows are equal."""
+        columns = [column for column in self.table.columns.values() if column.kind is not ColumnKind.STATIC]
+        relations, values = random_filter(self.draw, columns)
+        row, _ = self.live(*self.draw.choice(list(zip(self.keys, self.records, strict=True))), NEVER)
+        if row is not None:
+            values[0] = row_value(self.table.columns[relations[0].split()[0]])(row) or values[0]
+        try:
+            plan = self.bench.plan(f"SELECT u FROM t WHERE {' AND '.join(relations)} ALLOW FILTERING")
+            return plan.bind(values, options()).tests
+        except InvalidRequest:
+            return []
+
+    def live(self, key: bytes, record: bytes, deleted_us: int) -> tuple[LiveRow | None, int]:
+        """The resolved row and its tombstones, without any copier."""
         end, watch = self.rows.keys.position_end(key), self.rows.watch()
         if key[end] != ROW:
             return None, 0
         partition = LivePartition(self.rows.keys, key[4:end], watch)
         row = resolve_record(partition, key[end + 1 :], record, deleted_us, NOW_S, known_columns(self.table))
-        encode = row_encoding.compile_values([row_value(column) for column in self.columns])
-        return row and encode(row), watch.met
+        return row, watch.met
+
+    def encoded(self, row: LiveRow) -> bytes:
+        return row_encoding.compile_values([row_value(column) for column in self.columns])(row)
 
 
 @pytest.mark.slow
@@ -56,29 +84,59 @@ def test_a_copied_row_is_the_resolved_one(monkeypatch: pytest.MonkeyPatch) -> No
     taken = live = with_tombstones = 0
     for seed in range(150):
         case = Case(seed, monkeypatch)
-        deleted_us = case.draw.choice([NEVER, NEVER, 3])
-        met: list[list[tuple[int, int]]] = [[], []]
+        met: list[list[tuple[bytes, int]]] = [[], []]
         copied, in_c = [
-            copier.copy(case.keys, case.records, NOW_S, noted, deleted_us)
+            copier.copy(case.keys, case.records, NOW_S, noted)
             for copier, noted in zip(case.copiers, met, strict=True)
         ]
         assert (copied, met[0]) == (in_c, met[1]), seed
         tombstones = dict(met[0])
         for at, (key, record) in enumerate(zip(case.keys, case.records, strict=True)):
-            resolved = case.resolved(key, record, deleted_us)
+            row, dead = case.live(key, record, NEVER)
             if copied[at] is not None:
-                assert (copied[at], tombstones.get(at, 0)) == resolved, seed
+                assert (copied[at], tombstones.get(key, 0)) == (case.encoded(row), dead), seed
             elif is_plain(record) and not case.table.dropped:
-                assert resolved[0] is None, seed
+                assert row is None, seed
             taken += copied[at] is not None
-            live += resolved[0] is not None
+            live += row is not None
         with_tombstones += len(tombstones)
-        without = [None if at in tombstones else row for at, row in enumerate(copied)]
+        without = [None if key in tombstones else row for key, row in zip(case.keys, copied, strict=True)]
         for copier in case.copiers:
-            assert copier.copy(case.keys, case.records, NOW_S, None, deleted_us) == without, seed
+            assert copier.copy(case.keys, case.records, NOW_S) == without, seed
             assert copier.copy(case.keys[:1], [None], NOW_S) == [None]
     assert taken > 0.7 * live
     assert with_tombstones > 50
+
+
+@pytest.mark.slow
+def test_a_run_has_the_resolved_rows_that_pass_and_ends_at_its_limits(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    passed = failed = 0
+    for seed in range(150):
+        case = Case(seed, monkeypatch)
+        draw, tests = case.draw, case.random_tests()
+        deleted_us = draw.choice([NEVER, NEVER, 3])
+        most = draw.choice([1, 3, 99]), draw.choice([1, 2, 99]), draw.choice([0, 30, 9_999])
+        pairs = list(zip(case.keys, case.records, strict=True))
+        copiers = case.copiers_with(tests)
+        while pairs:
+            found = []
+            for copier in copiers:
+                met, rest = [], iter(pairs[1:])
+                found.append((copier.run(pairs[0], rest, NOW_S, deleted_us, most, met), met, list(rest)))
+            assert found[0] == found[1], seed
+            (body, count, live, last, left), met, rest = found[0]
+            resolved = {key: case.live(key, record, deleted_us) for key, record in pairs[:live]}
+            rows = [case.encoded(row) for row, _ in resolved.values() if all(test(row) for test in tests)]
+            assert (body, count, last) == (b"".join(rows), len(rows), max(resolved, default=b"")), seed
+            assert met == [(key, dead) for key, (_, dead) in resolved.items() if dead], seed
+            assert pairs[live:] == ([left, *rest] if left else rest), seed
+            is_full = live == most[0] or count == most[1] or (count and len(body) >= most[2])
+            assert (left is None) if is_full else (left or not rest), seed
+            assert count < 2 or len(body) - len(rows[-1]) < most[2], seed
+            passed, failed, pairs = passed + count * bool(tests), failed + live - count, rest
+    assert min(passed, failed) > 200
 
 
 def damaged(draw: Random, whole: bytes) -> bytes:
@@ -104,16 +162,16 @@ def test_of_damaged_bytes_c_takes_only_what_python_makes_the_same_of(monkeypatch
 
 
 def test_which_selections_have_a_copier() -> None:
-    def has_copier(of, selection: str, rest: str = "") -> tuple[bool, bool]:
+    def has_copier(of, selection: str, rest: str = "") -> bool:
         plan = Bench(of).plan(f"SELECT {selection} FROM t {rest}")
-        return plan.copier is not None, plan.copier_of_aggregates is not None
+        return plan.copier is not None
 
-    assert has_copier(PLAIN, "*") == has_copier(PLAIN, "w, c, w AS again") == (True, False)
-    assert has_copier(PLAIN, "count(*)") == has_copier(PLAIN, "sum(v), max(c)") == (False, True)
+    assert has_copier(PLAIN, "*") == has_copier(PLAIN, "w, c, w AS again") is True
+    assert has_copier(PLAIN, "count(*)") == has_copier(PLAIN, "sum(v), max(c)") is True
     for selection in ("v + 1", "JSON v", "writetime(v)", "v, count(*)", "sum(v + 1)"):
-        assert has_copier(PLAIN, selection) == (False, False)
-    assert has_copier(PLAIN, "v", "GROUP BY p") == has_copier(PLAIN, "sum(v)", "GROUP BY p") == (False, False)
-    assert has_copier(WIDE, "v") == has_copier(COUNTERS, "n") == (False, False)
+        assert has_copier(PLAIN, selection) is False
+    assert has_copier(PLAIN, "v", "GROUP BY p") == has_copier(PLAIN, "sum(v)", "GROUP BY p") is False
+    assert has_copier(WIDE, "v") == has_copier(COUNTERS, "n") is False
 
 
 def test_the_past_is_copied_unless_the_table_had_other_columns() -> None:

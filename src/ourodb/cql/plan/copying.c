@@ -27,16 +27,31 @@ typedef struct {
     PyObject *owner; /* the value that a decoder in Python returned */
 } Cell;
 
+typedef struct {
+    int shape, orders; /* orders: bit 0 for less, 1 for equal, 2 for greater, as cql/analysis/restrictions/filters.py has them */
+    PyObject *passes, *value;
+} Test;
+
 /* The cells of a row are those of the partition key, those of `clustering` columns, and one for each of `ids`. */
 typedef struct {
     PyObject_HEAD
     Py_ssize_t columns, partition_columns, ordered, clustering, regular;
-    Py_ssize_t *places; /* the cell of each column of the result */
+    Py_ssize_t shown;   /* how many of the columns are in the result; each of the others has a test */
+    Py_ssize_t *places; /* the cell of each column */
+    Test *tests;
     uint16_t *ids;      /* ascending, each once */
     Form *forms;        /* `ordered` ones, then `clustering` ones */
     int reads_key, has_dropped;
     int64_t dropped_us;
 } Copier;
+
+/* What reading rows needs besides the copier. `room` follows the cells, and takes the decoded values of a key. */
+typedef struct {
+    Cell *cells;
+    Py_ssize_t room_size;
+    int64_t now_s, floor;
+    PyObject *met;
+} Reading;
 
 static int read_record(const Copier *self, PyObject *record, int64_t now_s, int64_t floor, Cell *cells, Py_ssize_t *dead) {
     const uint8_t *at = bytes_of(record), *end = at + PyBytes_GET_SIZE(record);
@@ -65,8 +80,12 @@ static int read_record(const Copier *self, PyObject *record, int64_t now_s, int6
     if (end - at - 2 < each * count) return LEFT;
     const uint8_t *ids = at + 2, *meta = ids + 2 * count;
     at = ids + each * count;
-    *dead = 0;
-    for (Py_ssize_t index = 0, before = -1; index < count; index++) {
+    for (Py_ssize_t index = 1; index < count; index++) {
+        if (get16(ids + 2 * index) <= get16(ids + 2 * index - 2)) return LEFT;
+    }
+    for (Py_ssize_t index = 0; index < count; index++) {
+        /* The further cells aren't wanted, and none is dead. */
+        if (flags & UNIFORM && wanted == self->regular) return TAKEN;
         int is_dead = 0;
         if (!(flags & UNIFORM)) {
             if ((int64_t)get64(meta + 1) <= floor || meta[0] > TOMBSTONE) return LEFT;
@@ -75,8 +94,7 @@ static int read_record(const Copier *self, PyObject *record, int64_t now_s, int6
             meta += META_BYTES;
         }
         Py_ssize_t id = get16(ids + 2 * index);
-        if (id <= before || end - at < 4) return LEFT;
-        before = id;
+        if (end - at < 4) return LEFT;
         Py_ssize_t size = (int32_t)get32(at);
         at += 4;
         if (size < 0 && is_dead) size = 0;
@@ -173,72 +191,187 @@ static int read_key(const Copier *self, PyObject *key, uint8_t *room, Cell *cell
     return TAKEN;
 }
 
-static PyObject *joined(const Copier *self, const Cell *cells) {
-    Py_ssize_t size = 4 * self->columns;
-    for (Py_ssize_t index = 0; index < self->columns; index++) {
+static int begin_reading(const Copier *self, Reading *reading) {
+    Py_ssize_t count = self->partition_columns + self->clustering + self->regular;
+    if (self->has_dropped && self->dropped_us > reading->floor) reading->floor = self->dropped_us;
+    reading->room_size = 64;
+    reading->cells = PyMem_Calloc(1, (size_t)count * sizeof(Cell) + (size_t)reading->room_size);
+    return reading->cells ? 1 : (PyErr_NoMemory(), 0);
+}
+
+static void end_reading(const Copier *self, Reading *reading) {
+    for (Py_ssize_t index = 0; index < self->partition_columns + self->clustering; index++) Py_XDECREF(reading->cells[index].owner);
+    PyMem_Free(reading->cells);
+}
+
+/* Points the cells at the row's values. They last as long as the key and the record, and until the next row is read. */
+static int read_row(const Copier *self, Reading *reading, PyObject *key, PyObject *record) {
+    Py_ssize_t of_key = self->partition_columns + self->clustering, count = of_key + self->regular, dead = 0;
+    if (PyBytes_GET_SIZE(key) > reading->room_size) {
+        Cell *larger = PyMem_Realloc(reading->cells, (size_t)count * sizeof(Cell) + (size_t)PyBytes_GET_SIZE(key));
+        if (!larger) return PyErr_NoMemory(), FAILED;
+        reading->cells = larger;
+        reading->room_size = PyBytes_GET_SIZE(key);
+    }
+    int found = read_record(self, record, reading->now_s, reading->floor, reading->cells + of_key, &dead);
+    if (dead && reading->met == Py_None) return LEFT;
+    if (found == TAKEN && self->reads_key) found = read_key(self, key, (uint8_t *)(reading->cells + count), reading->cells);
+    if (found == TAKEN && dead) {
+        PyObject *pair = Py_BuildValue("On", key, dead);
+        if (!pair || PyList_Append(reading->met, pair) < 0) found = FAILED;
+        Py_XDECREF(pair);
+    }
+    return found;
+}
+
+/* Returns whether a cell that isn't null passes, or FAILED. An empty number is less than all others. */
+static int passes(const Test *test, const Cell *cell) {
+    const uint8_t *value = bytes_of(test->value);
+    Py_ssize_t size = PyBytes_GET_SIZE(test->value), shorter = Py_MIN(size, cell->size);
+    if (test->orders && (test->shape == BYTES || (test->shape <= UNSIGNED && (size == cell->size || !shorter)))) {
+        int order = memcmp(cell->at, value, (size_t)shorter);
+        if (test->shape == SIGNED && shorter && (cell->at[0] ^ value[0]) & 0x80) order = cell->at[0] & 0x80 ? -1 : 1;
+        if (!order) order = (cell->size > size) - (cell->size < size);
+        return test->orders >> (order < 0 ? 0 : order == 0 ? 1 : 2) & 1;
+    }
+    PyObject *bytes = PyBytes_FromStringAndSize((const char *)cell->at, cell->size);
+    PyObject *answer = bytes ? PyObject_CallOneArg(test->passes, bytes) : NULL;
+    int is_true = answer ? PyObject_IsTrue(answer) : FAILED;
+    Py_XDECREF(bytes);
+    Py_XDECREF(answer);
+    return is_true;
+}
+
+static int passes_all(const Copier *self, const Cell *cells) {
+    int found = 1;
+    for (Py_ssize_t index = self->shown; found == 1 && index < self->columns; index++) {
+        const Cell *cell = &cells[self->places[index]];
+        found = cell->at ? passes(&self->tests[index - self->shown], cell) : 0;
+    }
+    return found;
+}
+
+static Py_ssize_t row_size(const Copier *self, const Cell *cells) {
+    Py_ssize_t size = 4 * self->shown;
+    for (Py_ssize_t index = 0; index < self->shown; index++) {
         if (cells[self->places[index]].at) size += cells[self->places[index]].size;
     }
-    PyObject *row = PyBytes_FromStringAndSize(NULL, size);
-    if (!row) return NULL;
-    uint8_t *to = bytes_of(row);
-    for (Py_ssize_t index = 0; index < self->columns; index++) {
+    return size;
+}
+
+static void put_row(const Copier *self, const Cell *cells, uint8_t *to) {
+    for (Py_ssize_t index = 0; index < self->shown; index++) {
         const Cell *cell = &cells[self->places[index]];
         to = cell->at ? put_bytes(put32(to, (uint32_t)cell->size), cell->at, cell->size) : put32(to, UINT32_MAX);
     }
+}
+
+static PyObject *copy_one(const Copier *self, Reading *reading, PyObject *key, PyObject *record) {
+    if (!PyBytes_Check(key) || (record != Py_None && !PyBytes_Check(record))) {
+        return PyErr_Format(PyExc_TypeError, "keys and records are bytes");
+    }
+    int found = record == Py_None ? LEFT : read_row(self, reading, key, record);
+    if (found != TAKEN) return found == LEFT ? Py_NewRef(Py_None) : NULL;
+    PyObject *row = PyBytes_FromStringAndSize(NULL, row_size(self, reading->cells));
+    if (row) put_row(self, reading->cells, bytes_of(row));
     return row;
 }
 
 /* The keys and records are tuples, so that a decoder in Python can't take them away. */
-static PyObject *copy_all(const Copier *self, PyObject *keys, PyObject *records, int64_t now_s, PyObject *met, int64_t floor) {
-    Py_ssize_t count = PyTuple_GET_SIZE(keys), of_key = self->partition_columns + self->clustering, longest = 0;
-    if (PyTuple_GET_SIZE(records) != count) return PyErr_Format(PyExc_ValueError, "each key needs one record");
-    for (Py_ssize_t index = 0; index < count; index++) {
-        PyObject *key = PyTuple_GET_ITEM(keys, index), *record = PyTuple_GET_ITEM(records, index);
-        if (!PyBytes_Check(key) || (record != Py_None && !PyBytes_Check(record))) {
-            return PyErr_Format(PyExc_TypeError, "keys and records are bytes");
-        }
-        longest = Py_MAX(longest, PyBytes_GET_SIZE(key));
-    }
-    Cell *cells = PyMem_Calloc(1, (size_t)(of_key + self->regular) * sizeof(Cell) + (size_t)longest);
-    if (!cells) return PyErr_NoMemory();
-    uint8_t *room = (uint8_t *)(cells + of_key + self->regular);
+static PyObject *copy_all(const Copier *self, Reading *reading, PyObject *keys, PyObject *records) {
+    if (PyTuple_GET_SIZE(records) != PyTuple_GET_SIZE(keys)) return PyErr_Format(PyExc_ValueError, "each key needs one record");
+    if (!begin_reading(self, reading)) return NULL;
     PyObject *rows = PyList_New(0);
-    for (Py_ssize_t index = 0; rows && index < count; index++) {
-        PyObject *record = PyTuple_GET_ITEM(records, index);
-        Py_ssize_t dead = 0;
-        int found = record == Py_None ? LEFT : read_record(self, record, now_s, floor, cells + of_key, &dead);
-        if (dead && met == Py_None) found = LEFT;
-        if (found == TAKEN && self->reads_key) found = read_key(self, PyTuple_GET_ITEM(keys, index), room, cells);
-        if (found == TAKEN && dead) {
-            PyObject *pair = Py_BuildValue("nn", index, dead);
-            if (!pair || PyList_Append(met, pair) < 0) found = FAILED;
-            Py_XDECREF(pair);
-        }
-        PyObject *row = found == TAKEN ? joined(self, cells) : found == LEFT ? Py_NewRef(Py_None) : NULL;
+    for (Py_ssize_t index = 0; rows && index < PyTuple_GET_SIZE(keys); index++) {
+        PyObject *row = copy_one(self, reading, PyTuple_GET_ITEM(keys, index), PyTuple_GET_ITEM(records, index));
         if (!row || PyList_Append(rows, row) < 0) Py_CLEAR(rows);
         Py_XDECREF(row);
     }
-    for (Py_ssize_t index = 0; index < of_key; index++) Py_XDECREF(cells[index].owner);
-    PyMem_Free(cells);
+    end_reading(self, reading);
     return rows;
 }
 
 static PyObject *copy(PyObject *object, PyObject *const *args, Py_ssize_t count) {
-    const Copier *self = (Copier *)object;
-    PyObject *met = count > 3 ? args[3] : Py_None;
-    if (count < 3 || count > 5 || (met != Py_None && !PyList_Check(met))) {
-        return PyErr_Format(PyExc_TypeError, "copy takes keys, records, now_s, and perhaps a list and deleted_us");
+    Reading reading = {.floor = INT64_MIN, .met = count > 3 ? args[3] : Py_None};
+    if (count < 3 || count > 4 || (reading.met != Py_None && !PyList_Check(reading.met))) {
+        return PyErr_Format(PyExc_TypeError, "copy takes keys, records, now_s, and perhaps a list");
     }
-    int64_t now_s = PyLong_AsLongLong(args[2]);
-    if (now_s == -1 && PyErr_Occurred()) return NULL;
-    int64_t floor = count > 4 ? PyLong_AsLongLong(args[4]) : INT64_MIN;
-    if (floor == -1 && PyErr_Occurred()) return NULL;
-    if (self->has_dropped && self->dropped_us > floor) floor = self->dropped_us;
+    if ((reading.now_s = PyLong_AsLongLong(args[2])) == -1 && PyErr_Occurred()) return NULL;
     PyObject *keys = PySequence_Tuple(args[0]), *records = keys ? PySequence_Tuple(args[1]) : NULL;
-    PyObject *rows = records ? copy_all(self, keys, records, now_s, met, floor) : NULL;
+    PyObject *rows = records ? copy_all((Copier *)object, &reading, keys, records) : NULL;
     Py_XDECREF(keys);
     Py_XDECREF(records);
     return rows;
+}
+
+/* The result rows of a run fill the first `size` bytes of `body`. */
+typedef struct {
+    PyObject *body, *last;
+    Py_ssize_t size, rows, live, live_max, rows_max, bytes_max;
+} Run;
+
+/* Where the body has to grow, it gets room for as many such rows as may follow, and at least doubles. */
+static int add_row(const Copier *self, const Cell *cells, Run *run) {
+    Py_ssize_t size = row_size(self, cells), needed = run->size + size;
+    if (needed > PyBytes_GET_SIZE(run->body)) {
+        Py_ssize_t following = Py_MIN(Py_MIN(run->live_max - run->live, run->rows_max - run->rows - 1), 1 << 10);
+        Py_ssize_t spare = Py_MIN(Py_MAX(size * following, run->size), run->bytes_max - needed);
+        if (_PyBytes_Resize(&run->body, needed + Py_MAX(spare, 0)) < 0) return FAILED;
+    }
+    put_row(self, cells, bytes_of(run->body) + run->size);
+    run->size = needed;
+    run->rows++;
+    return TAKEN;
+}
+
+/* Takes the reference of the first pair. Returns the pair that is left, None, or NULL. */
+static PyObject *fill_run(const Copier *self, Reading *reading, Run *run, PyObject *pair, PyObject *pairs) {
+    for (; pair; pair = PyIter_Next(pairs)) {
+        int found = is_pair(pair) ? read_row(self, reading, PyTuple_GET_ITEM(pair, 0), PyTuple_GET_ITEM(pair, 1)) : FAILED;
+        if (found == LEFT) return pair;
+        if (found == TAKEN) {
+            run->live++;
+            Py_SETREF(run->last, Py_NewRef(PyTuple_GET_ITEM(pair, 0)));
+            if ((found = passes_all(self, reading->cells)) == 1) found = add_row(self, reading->cells, run);
+        }
+        Py_DECREF(pair);
+        if (found == FAILED) return NULL;
+        if (run->live >= run->live_max || (found == TAKEN && (run->rows >= run->rows_max || run->size >= run->bytes_max))) break;
+    }
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
+static PyObject *copy_run(PyObject *object, PyObject *arguments) {
+    const Copier *self = (Copier *)object;
+    PyObject *first, *pairs;
+    long long now_s, deleted_us;
+    Reading reading = {0};
+    Run run = {0};
+    if (!PyArg_ParseTuple(
+            arguments, "OOLL(nnn)O!", &first, &pairs, &now_s, &deleted_us, &run.live_max, &run.rows_max, &run.bytes_max,
+            &PyList_Type, &reading.met)) {
+        return NULL;
+    }
+    if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
+    reading.now_s = now_s;
+    reading.floor = deleted_us;
+    if (!begin_reading(self, &reading)) return NULL;
+    run.body = PyBytes_FromStringAndSize(NULL, 0);
+    run.last = Py_XNewRef(run.body);
+    PyObject *left = run.body ? fill_run(self, &reading, &run, Py_NewRef(first), pairs) : NULL;
+    end_reading(self, &reading);
+    int is_filled = left && _PyBytes_Resize(&run.body, run.size) == 0;
+    PyObject *result = is_filled ? Py_BuildValue("OnnOO", run.body, run.rows, run.live, run.last, left) : NULL;
+    Py_XDECREF(run.body);
+    Py_XDECREF(run.last);
+    Py_XDECREF(left);
+    return result;
+}
+
+static int shape_of(const char *name) {
+    int shape = 0;
+    while (shape < OTHER && strcmp(name, SHAPES[shape])) shape++;
+    return shape;
 }
 
 /* Each of the following `take` functions returns 0 with an exception set if it fails. */
@@ -250,11 +383,28 @@ static int take_forms(Form *forms, PyObject *given, Py_ssize_t count) {
         const char *shape;
         int descending, is_parsed = item && PyArg_ParseTuple(item, "snpO", &shape, &form->width, &descending, &decode);
         if (is_parsed) {
-            while (form->shape < OTHER && strcmp(shape, SHAPES[form->shape])) form->shape++;
+            form->shape = shape_of(shape);
             if (form->shape <= UNSIGNED && form->width < 1) form->shape = OTHER;
             form->flip = descending ? 0xFF : 0;
             form->decode = Py_NewRef(decode);
         }
+        Py_XDECREF(item);
+        if (!is_parsed) return 0;
+    }
+    return 1;
+}
+
+static int take_tests(Copier *self, PyObject *given) {
+    Py_ssize_t count = given ? PySequence_Size(given) : 0;
+    if (count < 0) return 0;
+    if (count > self->columns) return PyErr_Format(PyExc_ValueError, "each test needs a column"), 0;
+    if (!(self->tests = PyMem_Calloc((size_t)count, sizeof(Test)))) return PyErr_NoMemory(), 0;
+    self->shown = self->columns - count;
+    for (Py_ssize_t index = 0; index < count; index++) {
+        PyObject *callable, *value, *item = PySequence_GetItem(given, index);
+        const char *shape;
+        int orders, is_parsed = item && PyArg_ParseTuple(item, "OsiS", &callable, &shape, &orders, &value);
+        if (is_parsed) self->tests[index] = (Test){shape_of(shape), orders, Py_NewRef(callable), Py_NewRef(value)};
         Py_XDECREF(item);
         if (!is_parsed) return 0;
     }
@@ -298,9 +448,9 @@ static int take_columns(Copier *self, PyObject *columns, Py_ssize_t *clustering)
 }
 
 static int take_arguments(Copier *self, PyObject *args) {
-    PyObject *columns, *ordered = NULL, *clustering = NULL, *dropped_us = Py_None;
+    PyObject *columns, *ordered = NULL, *clustering = NULL, *dropped_us = Py_None, *tests = NULL;
     self->partition_columns = 1;
-    if (!PyArg_ParseTuple(args, "O|nOOO", &columns, &self->partition_columns, &ordered, &clustering, &dropped_us)) return 0;
+    if (!PyArg_ParseTuple(args, "O|nOOOO", &columns, &self->partition_columns, &ordered, &clustering, &dropped_us, &tests)) return 0;
     if (self->partition_columns < 1 || self->partition_columns > UINT16_MAX) {
         return PyErr_Format(PyExc_ValueError, "no partition key has so many columns"), 0;
     }
@@ -311,7 +461,7 @@ static int take_arguments(Copier *self, PyObject *args) {
     self->places = PyMem_Calloc((size_t)self->columns, sizeof(Py_ssize_t));
     self->ids = PyMem_Calloc((size_t)self->columns, sizeof(uint16_t));
     if (!self->places || !self->ids) return PyErr_NoMemory(), 0;
-    if (!take_columns(self, columns, &of_clustering)) return 0;
+    if (!take_columns(self, columns, &of_clustering) || !take_tests(self, tests)) return 0;
     if (of_clustering && !clustering) return PyErr_Format(PyExc_ValueError, "clustering columns need their forms"), 0;
     if (!(self->forms = PyMem_Calloc((size_t)(of_position + of_clustering), sizeof(Form)))) return PyErr_NoMemory(), 0;
     self->ordered = of_position;
@@ -329,13 +479,22 @@ static PyObject *copier_new(PyTypeObject *type, PyObject *args, PyObject *keywor
 static void copier_dealloc(PyObject *object) {
     Copier *self = (Copier *)object;
     for (Py_ssize_t index = 0; index < self->ordered + self->clustering; index++) Py_XDECREF(self->forms[index].decode);
+    for (Py_ssize_t index = 0; self->tests && index < self->columns - self->shown; index++) {
+        Py_XDECREF(self->tests[index].passes);
+        Py_XDECREF(self->tests[index].value);
+    }
+    PyMem_Free(self->tests);
     PyMem_Free(self->forms);
     PyMem_Free(self->ids);
     PyMem_Free(self->places);
     Py_TYPE(object)->tp_free(object);
 }
 
-static PyMethodDef copier_methods[] = {{"copy", (PyCFunction)(void (*)(void))copy, METH_FASTCALL}, {NULL}};
+static PyMethodDef copier_methods[] = {
+    {"copy", (PyCFunction)(void (*)(void))copy, METH_FASTCALL},
+    {"run", copy_run, METH_VARARGS},
+    {NULL},
+};
 
 static PyTypeObject CopierType = {
     PyVarObject_HEAD_INIT(NULL, 0)

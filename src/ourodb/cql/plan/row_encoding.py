@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import Final, TypeAlias
 
+from ourodb.cql.analysis.restrictions.filters import CellTest, RowTest
 from ourodb.cql.analysis.row_values import row_value
 from ourodb.cql.plan.copying import RowCopier
 from ourodb.cql.types.fixed import FixedIntegerType
@@ -34,47 +35,53 @@ _pack_int: Final = struct.Struct(">i").pack
 _NO_KEY: Final = (b"",)
 
 
-def copier_of(columns: Sequence[Column], keys: TableKeys) -> RowCopier | None:
-    """Return the copier of these columns, or None if a row's key and record don't tell them."""
+def copier_of(columns: Sequence[Column], keys: TableKeys, tests: Sequence[RowTest] = ()) -> RowCopier | None:
+    """Return the copier of these columns of the rows that pass; None if a row's key and record don't tell them."""
     table = keys.table
+    of_cells = [test for test in tests if isinstance(test, CellTest)]
+    read = [*columns, *[test.column for test in of_cells]]
     if (
         table.view_of
+        or len(of_cells) < len(tests)
         or keys.has_short_rows
         or may_have_elements(table)
         or any(column.type.is_counter for column in table.by_id.values())
-        or any(column.kind is ColumnKind.STATIC for column in columns)
+        or any(column.kind is ColumnKind.STATIC for column in read)
         or len(columns) - len({column.name for column in columns}) > REPEATS_MAX
     ):
         return None
     ordered = [_form(column, column.type.decode_ordered) for column in table.partition_key]
     known = known_columns(table)
     return RowCopier(
-        [(column.kind, column.id or column.position) for column in columns],
+        [(column.kind, column.id or column.position) for column in read],
         keys.partition_columns,
         ordered if table.is_ordered else [],
         [_form(column, keys.clustering_decoders[column.position]) for column in table.clustering],
         None if known is None else known.latest,
+        [(test.passes, _shape(test.column), test.orders, test.value) for test in of_cells],
     )
 
 
 def _form(column: Column, decode: Decoder) -> tuple[str, int, bool, Decoder]:
-    kind, shape = column.type, ""
+    return _shape(column), column.type.fixed_length or 0, column.descending, decode
+
+
+def _shape(column: Column) -> str:
+    kind = column.type
     if isinstance(kind, FixedIntegerType):
-        shape = "signed" if kind.least < 0 else "unsigned"
-    elif isinstance(kind, BytesOrderedType):
-        shape = "bytes"
-    elif isinstance(kind, UuidType):
-        shape = "timeuuid" if isinstance(kind, TimeUuidType) else "uuid"
-    return shape, kind.fixed_length or 0, column.descending, decode
+        return "signed" if kind.least < 0 else "unsigned"
+    if isinstance(kind, UuidType):
+        return "timeuuid" if isinstance(kind, TimeUuidType) else "uuid"
+    return "bytes" if isinstance(kind, BytesOrderedType) else ""
 
 
 REPEATS_MAX: Final = 8
-"""Of columns in a selection that is copied. A run is bounded by its stored bytes, which repeats multiply."""
+"""Of columns in a selection that is copied. A bundle is bounded by its stored bytes, which repeats multiply."""
 
 
-def split_columns(rows: list[bytes], count: int) -> list[list[bytes | None]]:
-    """Return the values of each of the ``count`` columns of result rows."""
-    return [listed(*column) for column in cut(b"".join(rows), len(rows), count)] if count else []
+def split_columns(body: bytes, rows: int, width: int) -> list[list[bytes | None]]:
+    """Return the values of each of the ``width`` columns of result rows."""
+    return [listed(*column) for column in cut(body, rows, width)] if width else []
 
 
 def compile_values(functions: Sequence[Callable[[LiveRow], bytes | None]]) -> EncodeRow:

@@ -103,7 +103,7 @@ class ReadCommand:
         range: positions to scan; None (and no positions): nothing can be found.
         slices: the rows wanted of each partition, in storage order, none empty.
         static_alone: a partition that has only a static row gives one row.
-        test: what a row must pass, or None.
+        tests: what a row must pass.
         encode: a row of the result, where rows aren't grouped.
         groups: for each selector the maker of its states, where rows are grouped.
         group_function: whose value stays the same in a group, beside ``CheckedSelect.group_prefix``; or None.
@@ -127,7 +127,7 @@ class ReadCommand:
     positions: list[bytes] | None
     slices: Sequence[Slice]
     static_alone: bool
-    test: RowTest | None
+    tests: list[RowTest]
     probes: list[Probe]
     one_per_partition: bool
     group_function: RowFunction | None
@@ -246,23 +246,28 @@ class SelectPlan:
 
     @property
     def copier(self) -> RowCopier | None:
-        """What copies stored rows to result rows; None if this selection or table needs them resolved."""
-        return None if self.checked.is_aggregate else self._copier_of(self.checked.clause.plain)
-
-    @property
-    def copier_of_aggregates(self) -> RowCopier | None:
-        """The copier of ``clause.columns``, if the result is one row of built-in aggregates of plain columns."""
-        checked, clause = self.checked, self.checked.clause
-        if checked.group_prefix >= 0 or self.called:
-            return None
-        is_plain = all(each.aggregated is not None for each in clause.selectables)
-        return self._copier_of(clause.columns) if is_plain else None
-
-    def _copier_of(self, columns: list[Column] | None) -> RowCopier | None:
+        """What copies stored rows to result rows, or to the columns of aggregates; None if they must be resolved."""
         if self._is_copier_due:
             self._is_copier_due = False
-            self._copier = None if columns is None else copier_of(columns, self.keys)
+            self._copier = self._new_copier(())
         return self._copier
+
+    def copier_with(self, tests: list[RowTest]) -> RowCopier | None:
+        """Return a ``copier`` of the rows that pass these tests."""
+        return self._new_copier(tests) if tests and self.copier is not None else self.copier
+
+    def _new_copier(self, tests: Sequence[RowTest]) -> RowCopier | None:
+        checked, clause = self.checked, self.checked.clause
+        if not checked.is_aggregate:
+            return None if clause.plain is None else copier_of(clause.plain, self.keys, tests)
+        # The result has to be one row of built-in aggregates of plain columns.
+        if (
+            checked.group_prefix >= 0
+            or self.called
+            or any(each.aggregated is None for each in clause.selectables)
+        ):
+            return None
+        return copier_of(clause.columns, self.keys, tests)
 
     def metadata(self, version: int) -> RowsMetadata:
         """Return the result's metadata for a protocol version."""
@@ -289,7 +294,7 @@ class SelectPlan:
             positions=None if restrictions.is_range else restrictions.positions(values, options),
             slices=_or_all(restrictions.slices(values, options)),
             static_alone=not restrictions.has_clustering and not restrictions.has_regular,
-            test=restrictions.row_test(values, options),
+            tests=restrictions.row_tests(values, options),
             probes=restrictions.probes(values, options),
             one_per_partition=checked.is_distinct,
             group_function=None if function is None else function.bind(values, options),

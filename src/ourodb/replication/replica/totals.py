@@ -58,7 +58,7 @@ def reduced(chunk: Chunk, totals: Totals | None, rows: TableRows, now_s: int) ->
                 records.append(record)
     copied = copier.copy(keys, records, now_s)
     plain = [row for row in copied if row is not None]
-    values = split_columns(plain, len(columns))
+    values = split_columns(b"".join(plain), len(plain), len(columns))
     subtotals = [
         subtotal_of(reduction, column.type, values[columns.index(column)]) for reduction, column in aggregates
     ]

@@ -9,7 +9,7 @@ Source: Apache Cassandra 5, ``RowFilter``.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.like import like_test
@@ -26,6 +26,34 @@ from ourodb.storage.row import LiveElement, LiveRow
 RowTest: TypeAlias = Callable[[LiveRow], bool]
 RowFilter: TypeAlias = Callable[[Sequence[Value], Environment], RowTest]
 """(values, environment) -> the test of one row."""
+
+LESS: Final = 1
+EQUAL: Final = 2
+GREATER: Final = 4
+
+
+class CellTest:
+    """The test of a row by one column's value, which ``cql.plan.copying`` can also apply to the stored bytes.
+
+    Attributes:
+        passes: tests a value.
+        orders: if it only compares values with ``value``: which of LESS, EQUAL and GREATER pass. Else 0.
+    """
+
+    __slots__ = ("_get", "column", "orders", "passes", "value")
+
+    def __init__(
+        self, column: Column, passes: Callable[[bytes], bool], orders: int = 0, value: bytes = b""
+    ) -> None:
+        self._get = row_value(column)
+        self.column = column
+        self.passes = passes
+        self.orders = orders
+        self.value = value
+
+    def __call__(self, row: LiveRow) -> bool:
+        value = self._get(row)
+        return value is not None and self.passes(value)
 
 
 def compile_filter(restriction: Restriction) -> list[RowFilter]:
@@ -67,70 +95,41 @@ def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> Calla
 
 
 def _like(restriction: Restriction) -> RowFilter:
-    get = row_value(restriction.first)
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        is_like = like_test(restriction, values, environment)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and is_like(value)
-
-        return test
-
-    return bind
+    return lambda values, environment: CellTest(
+        restriction.first, like_test(restriction, values, environment)
+    )
 
 
 def _equals(restriction: Restriction, index: int, column: Column) -> RowFilter:
-    get = row_value(column)
-    evaluate = restriction.evaluate
-
     def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        wanted = _checked(evaluate(values, environment)[0][index], column)
+        wanted = _checked(restriction.evaluate(values, environment)[0][index], column)
         equal = _equal_to(column.type, wanted, restriction.index)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and equal(value)
-
-        return test
+        return CellTest(column, equal, EQUAL if restriction.index is None else 0, wanted)
 
     return bind
 
 
 def _is_one_of(restriction: Restriction) -> RowFilter:
     column = restriction.first
-    get = row_value(column)
     canonical = column.type.canonical
-    evaluate = restriction.evaluate
 
     def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        found: list[ValueTuple] = evaluate(values, environment)
+        found: list[ValueTuple] = restriction.evaluate(values, environment)
         wanted = frozenset(canonical(_checked(value, column)) for (value,) in found)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and canonical(value) in wanted
-
-        return test
+        return CellTest(column, lambda value: canonical(value) in wanted)
 
     return bind
 
 
 def _compares(column: Column, bound: Bound) -> RowFilter:
-    get = row_value(column)
     compare = column.type.compare
     sign = -1 if bound.is_upper else 1
     least = 0 if bound.inclusive else 1
+    orders = (LESS if bound.is_upper else GREATER) | (EQUAL if bound.inclusive else 0)
 
     def bind(values: Sequence[Value], environment: Environment) -> RowTest:
         limit = _checked(bound.evaluate(values, environment)[0][0], column)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and compare(value, limit) * sign >= least
-
-        return test
+        return CellTest(column, lambda value: compare(value, limit) * sign >= least, orders, limit)
 
     return bind
 

@@ -286,14 +286,9 @@ class Restrictions:
             return None
         return restriction_keys.slices(self.keys, self.clustering_prefix, values, environment)
 
-    def row_test(self, values: Sequence[Value], environment: Environment) -> RowTest | None:
-        """What a row must pass to be in the result, None when nothing is left to test."""
-        if not self._filters:
-            return None
-        tests = [bind(values, environment) for bind in self._filters]
-        if len(tests) == 1:
-            return tests[0]
-        return lambda row: all(test(row) for test in tests)
+    def row_tests(self, values: Sequence[Value], environment: Environment) -> list[RowTest]:
+        """What a row must pass to be in the result."""
+        return [bind(values, environment) for bind in self._filters]
 
     # Adding
 
