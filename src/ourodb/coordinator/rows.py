@@ -225,6 +225,9 @@ class ReplicatedRows:
         """As ``TableRows.scan``."""
         watch = watch or self.watch()
         if resume_after is not None:
+            if self._rows_max > limits.CHUNK_KEYS_PER_PASS:
+                # The last page was full, so this one is likely to be long, too: small first chunks would be wasted.
+                yield from self._take_place()
             rest = after_row(slices, resume_after)
             if rest:
                 yield from self.read(start, now_s, rest, watch=watch, copying=copying)
