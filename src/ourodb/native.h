@@ -37,7 +37,10 @@ static inline uint8_t *put64(uint8_t *at, uint64_t value) {
 }
 
 static inline uint8_t *put_bytes(uint8_t *at, const uint8_t *from, Py_ssize_t size) {
-    memcpy(at, from, (size_t)size);
+    /* Most cells are numbers, and a constant size needs no call. */
+    if (size == 4) memcpy(at, from, 4);
+    else if (size == 8) memcpy(at, from, 8);
+    else memcpy(at, from, (size_t)size);
     return at + size;
 }
 

@@ -16,6 +16,7 @@ from tests.cql.wire.test_cells import some_rows
 
 from ourodb.cql.types import parse_type
 from ourodb.cql.wire.columns import encode_row
+from ourodb.errors import InvalidRequest
 from ourodb.sql import arrow, batches
 from ourodb.sql.batches import Batch, Condition
 from ourodb.sql.catalog import Table
@@ -48,6 +49,16 @@ def test_cells_are_chosen_and_told_apart_whatever_their_sizes(sizes: tuple[int |
         kept = [chance.random() < 0.6 for _ in cells]
         assert Cells.of(cells).distinct() == set(cells) - {None}
         assert Cells.of(cells).where(np.array(kept, np.bool_)).listed() == list(compress(cells, kept))
+
+
+def test_a_column_is_refused_before_its_offsets_wrap() -> None:
+    """Only the lengths are looked at, so the cells need no bytes."""
+    lengths = np.array([1 << 30, -1, (1 << 30) - 1, 1], np.int32)
+    assert Cells(lengths[:3].tobytes(), b"").offsets().tolist() == [0, 1 << 30, 1 << 30, (1 << 31) - 1]
+    with pytest.raises(InvalidRequest, match="2 GiB"):
+        arrow.column(parse_type("text"), Cells(lengths.tobytes(), b""), "t")
+    with pytest.raises(InvalidRequest, match="2 GiB"):
+        arrow._offsets([range(1 << 30)] * 2)
 
 
 def test_a_row_has_to_meet_all_conditions() -> None:

@@ -46,9 +46,12 @@ def engine(node: NodeProcess) -> Engine:
         client.query("DROP KEYSPACE IF EXISTS scans")
         replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
         client.query(f"CREATE KEYSPACE scans WITH replication = {replication}")
-        client.query("CREATE TABLE scans.t (k int, c int, v int, up int, big text, PRIMARY KEY (k, c))")
+        client.query(
+            "CREATE TABLE scans.t (k int, c int, v int, up int, big text, price decimal, PRIMARY KEY (k, c))"
+        )
         inserts = [
-            f"INSERT INTO scans.t (k, c, v, up, big) VALUES ({n // 3}, {n % 3}, {n}, {n // 30}, '{'x' * 600}');"
+            "INSERT INTO scans.t (k, c, v, up, big, price)"
+            f" VALUES ({n // 3}, {n % 3}, {n}, {n // 30}, '{'x' * 600}', {n});"
             for n in range(ROWS)
         ]
         for start in range(0, ROWS, 30):
@@ -86,7 +89,7 @@ def test_a_scan_that_outgrows_the_spare_memory_is_read_again(
     """The rows that meet the conditions fit, the whole table doesn't."""
     monkeypatch.setattr(watched.engine, "_fetched_max", 7_000)
     assert watched.number(THRICE) == 2 * 49
-    assert sum("WHERE" not in text for text in watched.sent) == 2
+    assert sum("k = ?" not in text for text in watched.sent) == 2
     with pytest.raises(InvalidRequest, match="needs more than"):
         watched.number("SELECT sum(k + c + v + up) FROM t")
 
@@ -94,16 +97,19 @@ def test_a_scan_that_outgrows_the_spare_memory_is_read_again(
 @pytest.mark.parametrize(
     ("text", "right", "is_at_nodes"),
     [
-        ("SELECT count(up) FROM t WHERE v < 7", 7, False),
-        ("SELECT count(big) FROM t WHERE v < 7", 7, True),
-        ("SELECT count(up) FROM t WHERE v < 7 AND c = 1", 2, True),
+        ("SELECT count(up) FROM t WHERE v < 7", 7, True),
+        ("SELECT count(up) FROM t WHERE price < 7", 7, False),
+        ("SELECT count(big) FROM t WHERE price < 7", 7, True),
+        ("SELECT count(up) FROM t WHERE price < 7 AND c = 1", 2, True),
+        ("SELECT count(*) FROM t a JOIN t b ON b.v = a.v + 1 WHERE a.v < 7 AND b.v < 7", 6, True),
+        ("SELECT count(*) FROM t a JOIN t b ON b.v = a.v + 1 WHERE a.v < 7 AND b.v < 9", 7, False),
     ],
 )
 def test_nodes_get_the_conditions_that_save_work(
     watched: Watched, text: str, right: int, is_at_nodes: bool
 ) -> None:
     assert watched.number(text) == right
-    assert ["v < ?" in each for each in watched.sent] == [is_at_nodes]
+    assert ["< ?" in each for each in watched.sent] == [is_at_nodes]
 
 
 @pytest.mark.parametrize(("keys", "requests"), [(90, 0), (20, 20)])
@@ -164,11 +170,11 @@ def test_large_rows_after_small_ones_cost_no_memory(
 ) -> None:
     """The sample misses them, so they all come, but only those that meet the condition are kept."""
     with closing(Client((node.host, node.port), timeout_s=60)) as client:
-        client.query("CREATE TABLE scans.growing (k int, c int, v int, big text, PRIMARY KEY (k, c))")
+        client.query("CREATE TABLE scans.growing (k int, c int, v decimal, big text, PRIMARY KEY (k, c))")
         for n in range(2 * fetching.SAMPLE_ROWS):
             big = "x" * (2_000 if n >= fetching.SAMPLE_ROWS else 1)
             client.query(f"INSERT INTO scans.growing (k, c, v, big) VALUES (0, {n}, {n % 50}, '{big}')")
     monkeypatch.setattr(watched.engine, "_catalog", (-1, {}))
     monkeypatch.setattr(watched.engine, "_fetched_max", 7_000)
-    assert watched.number("SELECT count(big) FROM growing WHERE v = 7") == 4
+    assert watched.number("SELECT count(big) FROM growing WHERE v > 48") == 4
     assert watched.sent == ["SELECT big, v FROM scans.growing"]

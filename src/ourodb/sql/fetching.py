@@ -411,9 +411,10 @@ class Fetching:
         others = [Query(each, (), self._conditions(each, Way(""))) for each in self._unread(source)]
         asked, whole = query if query.limit is not None else _widened(query, others), None
         if asked != query:
-            sample = self._page(asked, SAMPLE_ROWS)
+            untested = asked._replace(conditions=[])
+            sample = self._page(untested, SAMPLE_ROWS)
             if sample.state is None:
-                whole = [sample]
+                asked, whole = untested, [sample]
             elif len(sample.body) > SMALL_ROW_BYTES * sample.rows:
                 asked = query
         kept = Kept(asked)
