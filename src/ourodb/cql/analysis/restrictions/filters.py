@@ -9,21 +9,24 @@ Source: Apache Cassandra 5, ``RowFilter``.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
+from ourodb.cql.analysis.bound import required
 from ourodb.cql.analysis.functions.core import Environment
 from ourodb.cql.analysis.restrictions.like import like_test
-from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Membership, Restriction, ValueTuple
-from ourodb.cql.analysis.row_values import elements_of, row_value
+from ourodb.cql.analysis.restrictions.relations import Bound, Kind, Membership, Restriction
+from ourodb.cql.analysis.row_values import elements_of, entries_of, row_value
 from ourodb.cql.types.base import CqlType
-from ourodb.cql.types.collection import CollectionType, ListType, MapType, SetType
-from ourodb.cql.wire.primitives import UnsetType, Value
+from ourodb.cql.types.collection import CollectionType, MapType, SetType
+from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest
 from ourodb.schema.model import Column, Index
 from ourodb.storage.indexes.entries import terms_of
-from ourodb.storage.row import LiveElement, LiveRow
+from ourodb.storage.row import LiveRow
 
 RowTest: TypeAlias = Callable[[LiveRow], bool]
+ValueTest: TypeAlias = Callable[[bytes], bool]
 RowFilter: TypeAlias = Callable[[Sequence[Value], Environment], RowTest]
 """(values, environment) -> the test of one row."""
 
@@ -42,9 +45,7 @@ class CellTest:
 
     __slots__ = ("_get", "column", "orders", "passes", "value")
 
-    def __init__(
-        self, column: Column, passes: Callable[[bytes], bool], orders: int = 0, value: bytes = b""
-    ) -> None:
+    def __init__(self, column: Column, passes: ValueTest, orders: int = 0, value: bytes = b"") -> None:
         self._get = row_value(column)
         self.column = column
         self.passes = passes
@@ -61,28 +62,24 @@ def compile_filter(restriction: Restriction) -> list[RowFilter]:
     if restriction.kind is Kind.CONTAINS:
         return [_contains(restriction.first, membership) for membership in restriction.memberships]
     if restriction.kind is Kind.LIKE:
-        return [_like(restriction)]
+        return [partial(_is_like, restriction)]
     if restriction.kind is Kind.SLICE:
         if len(restriction.columns) > 1:
             raise InvalidRequest("Multi-column slice restrictions cannot be used for filtering.")
         bounds = (restriction.lower, restriction.upper)
-        return [_compares(restriction.first, bound) for bound in bounds if bound is not None]
+        return [partial(_compares, restriction.first, bound) for bound in bounds if bound is not None]
     if restriction.kind is Kind.EQ:
-        return [_equals(restriction, index, column) for index, column in enumerate(restriction.columns)]
+        return [partial(_equals, restriction, index) for index in range(len(restriction.columns))]
     if len(restriction.columns) > 1:
         raise InvalidRequest("Multicolumn IN filters are not supported")
-    return [_is_one_of(restriction)]
+    return [partial(_is_one_of, restriction)]
 
 
 def _checked(value: Value, column: Column, what: str = "value") -> bytes:
-    if value is None:
-        raise InvalidRequest(f"Unsupported null {what} for column {column.name}")
-    if isinstance(value, UnsetType):
-        raise InvalidRequest(f"Unsupported unset {what} for column {column.name}")
-    return value
+    return required(value, "Unsupported {} {} for column {}", what, column.name)
 
 
-def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> Callable[[bytes], bool]:
+def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> ValueTest:
     """Return a test for equality with ``wanted``; texts are compared by the analyzer of ``index``, if given."""
     if index is not None:
         terms = terms_of(type, index)
@@ -94,44 +91,33 @@ def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> Calla
     return lambda value: compare(value, wanted) == 0
 
 
-def _like(restriction: Restriction) -> RowFilter:
-    return lambda values, environment: CellTest(
-        restriction.first, like_test(restriction, values, environment)
-    )
+def _is_like(restriction: Restriction, values: Sequence[Value], environment: Environment) -> CellTest:
+    return CellTest(restriction.first, like_test(restriction, values, environment))
 
 
-def _equals(restriction: Restriction, index: int, column: Column) -> RowFilter:
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        wanted = _checked(restriction.evaluate(values, environment)[0][index], column)
-        equal = _equal_to(column.type, wanted, restriction.index)
-        return CellTest(column, equal, EQUAL if restriction.index is None else 0, wanted)
+def _equals(
+    restriction: Restriction, index: int, values: Sequence[Value], environment: Environment
+) -> CellTest:
+    column = restriction.columns[index]
+    wanted = _checked(restriction.evaluate(values, environment)[0][index], column)
+    equal = _equal_to(column.type, wanted, restriction.index)
+    return CellTest(column, equal, EQUAL if restriction.index is None else 0, wanted)
 
-    return bind
 
-
-def _is_one_of(restriction: Restriction) -> RowFilter:
+def _is_one_of(restriction: Restriction, values: Sequence[Value], environment: Environment) -> CellTest:
     column = restriction.first
     canonical = column.type.canonical
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        found: list[ValueTuple] = restriction.evaluate(values, environment)
-        wanted = frozenset(canonical(_checked(value, column)) for (value,) in found)
-        return CellTest(column, lambda value: canonical(value) in wanted)
-
-    return bind
+    wanted = {canonical(_checked(value, column)) for (value,) in restriction.evaluate(values, environment)}
+    return CellTest(column, lambda value: canonical(value) in wanted)
 
 
-def _compares(column: Column, bound: Bound) -> RowFilter:
+def _compares(column: Column, bound: Bound, values: Sequence[Value], environment: Environment) -> CellTest:
     compare = column.type.compare
     sign = -1 if bound.is_upper else 1
     least = 0 if bound.inclusive else 1
+    limit = _checked(bound.evaluate(values, environment)[0][0], column)
     orders = (LESS if bound.is_upper else GREATER) | (EQUAL if bound.inclusive else 0)
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        limit = _checked(bound.evaluate(values, environment)[0][0], column)
-        return CellTest(column, lambda value: compare(value, limit) * sign >= least, orders, limit)
-
-    return bind
+    return CellTest(column, lambda value: compare(value, limit) * sign >= least, orders, limit)
 
 
 def _contains(column: Column, membership: Membership) -> RowFilter:
@@ -160,27 +146,10 @@ def _contains(column: Column, membership: Membership) -> RowFilter:
 
 
 def _entries(column: Column, type: CollectionType) -> Callable[[LiveRow], list[tuple[bytes, bytes]]]:
-    """(key, value) of each entry of a map, (b"", element) of each element of a list or set."""
-    if type.is_multicell:
-        found = elements_of(column)
-        is_set = isinstance(type, SetType)
-        is_map = isinstance(type, MapType)
-
-        def of_element(element: LiveElement) -> tuple[bytes, bytes]:
-            if is_map:
-                return element[0], element[1]
-            return b"", element[0] if is_set else element[1]
-
-        return lambda row: [of_element(element) for element in found(row) or ()]
-    get = row_value(column)
-
-    def of_frozen(row: LiveRow) -> list[tuple[bytes, bytes]]:
-        value = get(row)
-        if not value:
-            return []
-        if isinstance(type, MapType):
-            return type.split(value)
-        assert isinstance(type, (ListType, SetType))
-        return [(b"", element) for element in type.split(value)]
-
-    return of_frozen
+    """(key, value) of each entry of a map, likewise of a list or set, whose keys mean nothing."""
+    if not type.is_multicell:
+        get = row_value(column)
+        return lambda row: entries_of(type, get(row))
+    # The elements of a set are the paths of its cells.
+    found, is_set = elements_of(column), isinstance(type, SetType)
+    return lambda row: [(cell[0], cell[0] if is_set else cell[1]) for cell in found(row) or ()]
