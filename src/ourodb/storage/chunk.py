@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice, pairwise
 from operator import attrgetter
 from typing import Final, cast
@@ -27,7 +27,7 @@ from typing import Final, cast
 import msgspec
 
 from ourodb import limits
-from ourodb.ports import Later, Store, get_each
+from ourodb.ports import Later, Pairs, Store, get_each
 from ourodb.storage.apply import TableUse, wait_for
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import (
@@ -348,7 +348,7 @@ def reading_range(
 
 
 def _bare_rows(
-    first: tuple[bytes, bytes], pairs: Iterator[tuple[bytes, bytes]], size: int, room: Room
+    first: tuple[bytes, bytes], pairs: Pairs, size: int, room: Room
 ) -> tuple[list[KeyedRecord], bytes | None, tuple[bytes, bytes] | None]:
     """As ``_reading_partition`` of one that has nothing but rows, from a scan that is at it; also the next pair.
 
@@ -589,7 +589,7 @@ def _reading_rows(
 
 def _take_rows(
     first: KeyedRecord | None,
-    pairs: Iterator[KeyedRecord],
+    pairs: Pairs,
     prefix: bytes,
     room: Room,
     found: list[KeyedRecord],
@@ -740,9 +740,7 @@ class _ChunkStore:
     def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
         return get_each(cast("Store", self), family, keys, bytes_max)
 
-    def scan(
-        self, family: int, start: bytes, end: bytes, *, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
         low = bisect_left(self._keys, start)
         high = bisect_left(self._keys, end) if family == DATA else low
         keys, records = self._keys[low:high], self._records[low:high]

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final
 
+from ourodb.ports import Pairs
 from ourodb.storage.keys import ROW_BYTE
 from ourodb.storage.mutation import KeyedRecord
 from ourodb.storage.record import is_plain
@@ -13,10 +14,8 @@ from ourodb.storage.record import is_plain
 _pack_lengths: Final = struct.Struct(">II").pack
 
 
-def forward(
-    iterator: Any, start: bytes, end: bytes, ended: Callable[[Any, bytes], None], /
-) -> Iterator[KeyedRecord]:
-    """Yield the pairs of the engine's iterator, whose upper bound is ``end``; then pass both to ``ended``."""
+def forward(iterator: Any, start: bytes, end: bytes, ended: Callable[[Any, bytes], None], /) -> Pairs:
+    """Yield the pairs of the engine's iterator from ``start`` on; then pass it and its bound ``end`` to ``ended``."""
     key_of, value_of, step = iterator.key, iterator.value, iterator.next
     iterator.seek(start)
     while (key := key_of()) is not None:
@@ -27,7 +26,7 @@ def forward(
 
 def take(
     pair: KeyedRecord | None,
-    pairs: Iterator[KeyedRecord],
+    pairs: Pairs,
     prefix: bytes,
     most: int,
     room: int,

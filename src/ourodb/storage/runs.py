@@ -9,11 +9,11 @@ same tombstones, and the stream pauses after the same number of keys.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator
 from typing import Final
 
 from ourodb import limits
-from ourodb.ports import Store
+from ourodb.ports import Pairs, Store
 from ourodb.storage.apply import TableUse
 from ourodb.storage.families import DATA
 from ourodb.storage.keys import ROW
@@ -27,7 +27,7 @@ RUN_BYTES_MAX: Final = 256 * 1024
 
 Pair = tuple[bytes, bytes]
 Run = Callable[
-    [Pair, Iterator[Pair], int, int, tuple[int, int, int], list[tuple[bytes, int]]],
+    [Pair, Pairs, int, int, tuple[int, int, int], list[tuple[bytes, int]]],
     tuple[bytes, int, int, bytes, Pair | None],
 ]
 """``cql.plan.copying.RowCopier.run``."""
@@ -73,7 +73,7 @@ def rows_in(row: LiveRow | Pause) -> int:
 
 
 def copied_rows(
-    pairs: Iterator[Pair],
+    pairs: Pairs,
     view: ScanView,
     copying: Copying,
     only: LivePartition | None,
