@@ -291,18 +291,6 @@ def is_of_counters(record: bytes) -> bool:
     return all(record[kinds + _META_BYTES * at] == COUNTER for at in range(count))
 
 
-def shards_in(record: bytes) -> dict[int, bytes]:
-    """Return the values of a row of counters (``is_of_counters``) by column id."""
-    count = record[18] << 8 | record[19]
-    end: int = 20 + (2 + _META_BYTES) * count
-    shards: dict[int, bytes] = {}
-    for at in range(20, 20 + 2 * count, 2):
-        start = end + 4
-        end = start + _LENGTH.unpack_from(record, end)[0]
-        shards[record[at] << 8 | record[at + 1]] = record[start:end]
-    return shards
-
-
 def counted_row(stored: bytes, incoming: bytes) -> bytes | None:
     """Merge fast two rows that are the same one counter; return None if they aren't.
 
