@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from ourodb.cql.analysis.bound import required
 from ourodb.cql.analysis.functions.core import Environment
@@ -30,30 +30,49 @@ ValueTest: TypeAlias = Callable[[bytes], bool]
 RowFilter: TypeAlias = Callable[[Sequence[Value], Environment], RowTest]
 """(values, environment) -> the test of one row."""
 
+LESS: Final = 1
+EQUAL: Final = 2
+GREATER: Final = 4
+
+
+class CellTest:
+    """The test of a row by one column's value, which ``cql.plan.copying`` can also apply to the stored bytes.
+
+    Attributes:
+        passes: tests a value.
+        orders: if it only compares values with ``value``: which of LESS, EQUAL and GREATER pass. Else 0.
+    """
+
+    __slots__ = ("_get", "column", "orders", "passes", "value")
+
+    def __init__(self, column: Column, passes: ValueTest, orders: int = 0, value: bytes = b"") -> None:
+        self._get = row_value(column)
+        self.column = column
+        self.passes = passes
+        self.orders = orders
+        self.value = value
+
+    def __call__(self, row: LiveRow) -> bool:
+        value = self._get(row)
+        return value is not None and self.passes(value)
+
 
 def compile_filter(restriction: Restriction) -> list[RowFilter]:
     """The tests that stand for a restriction, all of which a row must pass."""
     if restriction.kind is Kind.CONTAINS:
         return [_contains(restriction.first, membership) for membership in restriction.memberships]
     if restriction.kind is Kind.LIKE:
-        return [_on_value(restriction.first, partial(like_test, restriction))]
+        return [partial(_is_like, restriction)]
     if restriction.kind is Kind.SLICE:
         if len(restriction.columns) > 1:
             raise InvalidRequest("Multi-column slice restrictions cannot be used for filtering.")
         bounds = (restriction.lower, restriction.upper)
-        return [
-            _on_value(restriction.first, partial(_compares, restriction.first, bound))
-            for bound in bounds
-            if bound is not None
-        ]
+        return [partial(_compares, restriction.first, bound) for bound in bounds if bound is not None]
     if restriction.kind is Kind.EQ:
-        return [
-            _on_value(column, partial(_equals, restriction, index))
-            for index, column in enumerate(restriction.columns)
-        ]
+        return [partial(_equals, restriction, index) for index in range(len(restriction.columns))]
     if len(restriction.columns) > 1:
         raise InvalidRequest("Multicolumn IN filters are not supported")
-    return [_on_value(restriction.first, partial(_is_one_of, restriction))]
+    return [partial(_is_one_of, restriction)]
 
 
 def _checked(value: Value, column: Column, what: str = "value") -> bytes:
@@ -72,43 +91,33 @@ def _equal_to(type: CqlType, wanted: bytes, index: Index | None = None) -> Value
     return lambda value: compare(value, wanted) == 0
 
 
-def _on_value(column: Column, bind_test: Callable[[Sequence[Value], Environment], ValueTest]) -> RowFilter:
-    """The filter that a row passes if the column has a value, and that passes a test."""
-    get = row_value(column)
-
-    def bind(values: Sequence[Value], environment: Environment) -> RowTest:
-        passes = bind_test(values, environment)
-
-        def test(row: LiveRow) -> bool:
-            value = get(row)
-            return value is not None and passes(value)
-
-        return test
-
-    return bind
+def _is_like(restriction: Restriction, values: Sequence[Value], environment: Environment) -> CellTest:
+    return CellTest(restriction.first, like_test(restriction, values, environment))
 
 
 def _equals(
     restriction: Restriction, index: int, values: Sequence[Value], environment: Environment
-) -> ValueTest:
+) -> CellTest:
     column = restriction.columns[index]
     wanted = _checked(restriction.evaluate(values, environment)[0][index], column)
-    return _equal_to(column.type, wanted, restriction.index)
+    equal = _equal_to(column.type, wanted, restriction.index)
+    return CellTest(column, equal, EQUAL if restriction.index is None else 0, wanted)
 
 
-def _is_one_of(restriction: Restriction, values: Sequence[Value], environment: Environment) -> ValueTest:
+def _is_one_of(restriction: Restriction, values: Sequence[Value], environment: Environment) -> CellTest:
     column = restriction.first
     canonical = column.type.canonical
     wanted = {canonical(_checked(value, column)) for (value,) in restriction.evaluate(values, environment)}
-    return lambda value: canonical(value) in wanted
+    return CellTest(column, lambda value: canonical(value) in wanted)
 
 
-def _compares(column: Column, bound: Bound, values: Sequence[Value], environment: Environment) -> ValueTest:
+def _compares(column: Column, bound: Bound, values: Sequence[Value], environment: Environment) -> CellTest:
     compare = column.type.compare
     sign = -1 if bound.is_upper else 1
     least = 0 if bound.inclusive else 1
     limit = _checked(bound.evaluate(values, environment)[0][0], column)
-    return lambda value: compare(value, limit) * sign >= least
+    orders = (LESS if bound.is_upper else GREATER) | (EQUAL if bound.inclusive else 0)
+    return CellTest(column, lambda value: compare(value, limit) * sign >= least, orders, limit)
 
 
 def _contains(column: Column, membership: Membership) -> RowFilter:
