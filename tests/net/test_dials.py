@@ -10,7 +10,8 @@ import asyncio
 import pytest
 from tests.net.ring import Node, run, until
 
-from ourodb.net.peer_links import LaneState, OutgoingProtocol
+from ourodb.net.peer_links import OutgoingProtocol
+from ourodb.peer.links import LaneState
 from ourodb.ports import DATA
 
 pytestmark = pytest.mark.slow
@@ -44,7 +45,7 @@ def test_a_try_that_was_given_up_as_it_succeeded_has_no_say_in_the_next() -> Non
             lane.state, lane.is_wanted, lane._protocol = LaneState.CONNECTING, True, old
             lane._dialling = asyncio.get_running_loop().create_task(asyncio.sleep(60))
             lane._since -= 10
-            lane.connect_anew()
+            lane.restart_call()
             lane.reached(old)
             await until(lambda: node.events)
         finally:

@@ -303,7 +303,7 @@ def test_a_peer_that_calls_is_called_back_at_once(monkeypatch: pytest.MonkeyPatc
         ann = await Node("127.0.0.1").start()
         link = ann.transport.link(bob.address)
         link.send(DATA, b"lost")
-        await until(lambda: link.is_failing)
+        await until(lambda: link.failures > 0)
         returned = await Node("127.0.0.2").start(bob.address[1])
         returned.transport.link(ann.address).send(URGENT, b"I am back")
         await until(lambda: ann.messages == [b"I am back"])
@@ -628,7 +628,7 @@ def test_whoever_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) ->
         ann = await Node("127.0.0.1").start()
         link = ann.transport.link(silent.getsockname())
         assert link.send(DATA, b"lost")
-        await until(lambda: link.is_failing)
+        await until(lambda: link.failures > 0)
         assert ann.events[0] == ("disconnected", link.address, False)
         assert "took too long" in str(link.fault)
         assert ann.queued_bytes(DATA) == 0

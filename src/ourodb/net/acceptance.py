@@ -75,7 +75,7 @@ class Acceptance:
         """Wait until ``watch`` has ended, or no member refuses this node. Clients aren't served before."""
         while not self._is_over:
             links = self._links()
-            all_tried = all(link.is_failing for link in links) or time.monotonic() - self._began_s >= ANSWER_S
+            all_tried = all(link.failures for link in links) or time.monotonic() - self._began_s >= ANSWER_S
             if (self._is_proved or all_tried) and links and self._objection(links)[0] is None:
                 break
             await asyncio.sleep(LOOK_S)

@@ -7,9 +7,7 @@ collect during a loop pass and leave at its end, in one frame per lane.
 kernel hasn't taken; beyond that ``send`` sheds the message and returns False. A single message may be larger if nothing
 else waits.
 
-**An absent peer.** Messages wait while their lane connects, and are dropped if that fails. One lane then retries for
-the whole link, with a backoff of up to ``PEER_BACKOFF_MS_MAX``, and the others follow once it is connected. A peer that
-connects to this node is alive, and is retried at once. Messages queued on a connection are lost with it, since the
+**An absent peer** is retried as ``peer.links`` says. Messages queued on a connection are lost with it, since the
 process that they were meant for may be gone.
 
 **A silently cut link** is detected by the kernel, which resets a connection whose data or idle probes stay
@@ -23,7 +21,6 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable
-from enum import IntEnum
 from typing import Any, Final, cast
 
 import structlog
@@ -31,12 +28,13 @@ import structlog
 from ourodb import limits
 from ourodb.net.certificates import reason_of
 from ourodb.net.keepalive import keep_alive
-from ourodb.net.loop import Passes
+from ourodb.net.loop import LoopScheduler, Passes
 from ourodb.net.tls import HANDSHAKE_SECONDS_MAX, Tls
 from ourodb.peer.connection import PeerConnection, State
 from ourodb.peer.faults import NoTls, PeerFault
 from ourodb.peer.frames import frame_end
 from ourodb.peer.handshake import LANES, NONCE_BYTES, PeerIdentity, Role, encode_introduction
+from ourodb.peer.links import FRESH_S, STEADY_S, BaseLane, LaneState, LinkOwner, RetryingLink
 from ourodb.ports import DATA, Address, Random
 
 log = structlog.get_logger()
@@ -48,10 +46,6 @@ ANY_LANE: Final = LANES[-1]
 
 MESSAGE_BYTES: Final = limits.PEER_QUEUED_MESSAGE_BYTES
 FRAME_BYTES: Final = limits.PEER_FRAME_BYTES
-FRESH_S: Final = 0.1
-"""A connection attempt younger than this isn't restarted when its peer turns out to be alive."""
-STEADY_S: Final = 1.0
-"""A connection that lived longer than this is opened again at once; one that didn't counts as a failure."""
 IP_BIND_ADDRESS_NO_PORT: Final = 24
 """Linux: choose the port when connecting, so that connections to different peers may share it."""
 
@@ -66,14 +60,6 @@ REFUSES_US: Final = (
     "it hangs up on this node's certificate, which has to be valid, and signed by its --tls-ca;"
     " its log says why"
 )
-
-
-class LaneState(IntEnum):
-    """The state of a lane."""
-
-    IDLE = 0
-    CONNECTING = 1
-    READY = 2
 
 
 class OutgoingProtocol(asyncio.Protocol):
@@ -164,12 +150,10 @@ class OutgoingProtocol(asyncio.Protocol):
             self._deadline = None
 
 
-class Lane:
+class Lane(BaseLane):
     """One lane of one link: its queue, and the connection that takes it away.
 
     Attributes:
-        state: see ``LaneState``.
-        is_wanted: something was sent on it, so it is kept connected.
         is_paused: the connection doesn't take more now.
         waiting_bytes: of the queue.
         unsent_bytes: written, but not taken by the kernel, while ``is_paused``; else 0.
@@ -177,14 +161,12 @@ class Lane:
 
     __slots__ = (
         "_dialling", "_is_dirty", "_message_bytes_max", "_protocol", "_queue", "_queue_bytes_max", "_since",
-        "is_paused", "is_wanted", "link", "number", "state", "unsent_bytes", "waiting_bytes",
+        "is_paused", "link", "unsent_bytes", "waiting_bytes",
     )  # fmt: skip
 
     def __init__(self, link: PeerLink, number: int) -> None:
+        super().__init__(number)
         self.link = link
-        self.number = number
-        self.state = LaneState.IDLE
-        self.is_wanted = False
         self.is_paused = False
         self.waiting_bytes = 0
         self.unsent_bytes = 0
@@ -197,8 +179,7 @@ class Lane:
         self._since = 0.0
 
     def send(self, message: bytes) -> bool:
-        """See ``Link.send``."""
-        if self.state is LaneState.IDLE and not self._open():
+        if self.state is LaneState.IDLE and not self.link.open(self):
             return False
         size = len(message)
         before = self.waiting_bytes + self.unsent_bytes
@@ -241,19 +222,13 @@ class Lane:
         self._queue = queue[start:]
 
     def connect(self) -> None:
-        """Try to open the connection now."""
         self.state = LaneState.CONNECTING
-        self.is_wanted = True
         loop = self.link.owner.loop
         self._since = loop.time()
         self._dialling = loop.create_task(self._dial())
 
-    def connect_anew(self) -> None:
-        """Connect at once, since the peer is alive: skip the backoff, and restart an older attempt."""
-        if self.state is LaneState.IDLE:
-            if self.is_wanted:
-                self.connect()
-        elif self._dialling is not None and self.link.owner.loop.time() - self._since > FRESH_S:
+    def restart_call(self) -> None:
+        if self._dialling is not None and self.link.owner.loop.time() - self._since > FRESH_S:
             self._dialling.cancel()
             # The old attempt may just have succeeded; discard it.
             before, self._protocol = self._protocol, None
@@ -271,7 +246,8 @@ class Lane:
         if protocol is self._protocol:
             self.state = LaneState.READY
             self._since = self.link.owner.loop.time()
-            self.link.connected(protocol.connection.peer)
+            self.link.peer, self.link.fault = protocol.connection.peer, None
+            self.link.connected()
             self.flush()
 
     def lost(self, protocol: OutgoingProtocol, fault: PeerFault | None) -> None:
@@ -283,7 +259,7 @@ class Lane:
         if was_steady:
             self.link.lost(self.number)
         else:
-            self.link.failed(self.number, False, fault)
+            self.link.failed_with(self.number, False, fault)
 
     def pause(self) -> None:
         if self._protocol is not None:
@@ -312,15 +288,6 @@ class Lane:
         self._queue = []
         self._dialling = None
         self._protocol = None
-
-    def _open(self) -> bool:
-        """Begin to connect for a message, unless the peer is known to be away."""
-        link = self.link
-        if link.is_failing or link.is_forgotten:
-            self.is_wanted = True
-            return False
-        self.connect()
-        return True
 
     def _shed(self, size: int) -> bool:
         owner = self.link.owner
@@ -359,7 +326,7 @@ class Lane:
             if self._dialling is asyncio.current_task():
                 self._reset()
                 fault = error if isinstance(error, NoTls) else None
-                link.failed(self.number, isinstance(error, ConnectionRefusedError), fault)
+                link.failed_with(self.number, isinstance(error, ConnectionRefusedError), fault)
 
     async def _secure(self, tls: Tls, reached: socket.socket) -> bool:
         """Connect with TLS, and return whether that worked. Raises NoTls if it didn't and TLS is required."""
@@ -391,16 +358,11 @@ class Lane:
         return True
 
 
-class Dialer:
+class Dialer(LinkOwner):
     """The calling half of a node's transport: what all its links share.
 
     Attributes:
         admit: called with each authenticated peer, on both ends.
-        on_connected: called with a peer's address when the first lane of its link is connected.
-        on_disconnected: called with a peer's address when its last lane is lost, and after each failed attempt while
-            none is connected; with ``True`` if the host refused the connection, so that the process is gone.
-        on_lane_lost: called with a peer's address and a lane that was lost, or failed to connect, while others
-            continue: its messages may never arrive.
         on_fault: called with a peer's address and the fault when a handshake with it failed.
         messages_out, bytes_out: sent on established connections.
         messages_shed: not queued because their peer is too slow, or they are too large.
@@ -417,13 +379,10 @@ class Dialer:
         identity: PeerIdentity,
         bind_address: str | None,
     ) -> None:
+        super().__init__(LoopScheduler(loop), random)
         self.loop = loop
-        self.random = random
         self.bind_address = bind_address
         self.admit: AdmitPeer = lambda peer, called: None
-        self.on_connected: Callable[[Address], None] = lambda address: None
-        self.on_disconnected: Callable[[Address, bool], None] = lambda address, refused: None
-        self.on_lane_lost: Callable[[Address, int], None] = lambda address, lane: None
         self.on_fault: Callable[[Address, PeerFault], None] = lambda address, fault: None
         self.messages_out = self.bytes_out = 0
         self.messages_shed = 0
@@ -483,123 +442,42 @@ class Dialer:
         log.warning(event, **fields)
 
 
-class PeerLink:
+class PeerLink(RetryingLink[Lane]):
     """``Link`` on sockets.
 
     Attributes:
-        address, is_connected: see ``Link``.
-        is_failing: the last attempt to connect failed, or a connection didn't last; ``send`` drops.
-        is_forgotten: nothing will be sent any more.
         peer: the node last found at the address; None before the first.
         fault: what went wrong in the last handshake; None if nothing did, or if there was none.
     """
 
-    __slots__ = (
-        "_failures", "_timer", "address", "fault", "is_connected", "is_forgotten", "lanes", "owner", "peer",
-    )  # fmt: skip
+    __slots__ = ("fault", "owner", "peer")
 
     def __init__(self, owner: Dialer, address: Address) -> None:
+        super().__init__(owner, address)
         self.owner = owner
-        self.address = address
-        self.is_connected = False
-        self.is_forgotten = False
         self.peer: PeerIdentity | None = None
         self.fault: PeerFault | None = None
         self.lanes = tuple(Lane(self, number) for number in LANES)
-        self._failures = 0
-        self._timer: asyncio.TimerHandle | None = None
 
-    @property
-    def is_failing(self) -> bool:
-        return self._failures > 0
-
-    def send(self, lane: int, message: bytes) -> bool:
-        """See ``Link.send``; a message above ``PEER_MESSAGE_BYTES_MAX`` is never sent."""
-        return self.lanes[lane].send(message)
-
-    def connected(self, peer: PeerIdentity | None) -> None:
-        """Record that a lane has connected."""
-        self.peer = peer
-        self.fault = None
-        is_first = sum(lane.state is LaneState.READY for lane in self.lanes) == 1
-        self._recover()
-        if is_first:
-            self.owner.on_connected(self.address)
-
-    def lost(self, lane: int) -> None:
-        """A lane's connection ended after it had served for a while."""
-        self._judge()
-        self._tell_lost(lane, False)
-        self._try_again(0)
-
-    def failed(self, lane: int, refused: bool, fault: PeerFault | None) -> None:
-        """A lane couldn't connect, or couldn't stay connected."""
-        self._failures += 1
+    def failed_with(self, lane: int, refused: bool, fault: PeerFault | None) -> None:
+        """As ``failed``, and report what went wrong in the handshake."""
         self.fault = fault
-        self._judge()
+        self.failed(lane, refused)
         if fault is not None:
             self.owner.complain("no connection to peer", fault, peer=f"{self.address[0]}:{self.address[1]}")
             self.owner.on_fault(self.address, fault)
-        self._tell_lost(lane, refused)
-        doublings = min(self._failures - 1, 10)
-        delay_ms = min(limits.PEER_BACKOFF_MS_MIN << doublings, limits.PEER_BACKOFF_MS_MAX)
-        self._try_again(delay_ms - self.owner.random.below(delay_ms // 2))
-
-    def heard(self, peer: PeerIdentity) -> None:
-        """The peer has just connected to this node, so it can be reached."""
-        self.peer = peer
-        self._recover()
 
     def sever(self) -> None:
         """Lose all connections, those that are being made included."""
         for lane in self.lanes:
             if (protocol := lane.close()) is not None:
                 protocol.close(abort=True)
-        self.failed(DATA, False, None)
+        self.failed_with(DATA, False, None)
 
     def forget(self) -> list[OutgoingProtocol]:
         """Send nothing any more; returns the connections, for the caller to close."""
-        self.is_forgotten = True
-        self.is_connected = False
-        if self._timer is not None:
-            self._timer.cancel()
+        self.stop()
         return [protocol for lane in self.lanes if (protocol := lane.close()) is not None]
-
-    def _recover(self) -> None:
-        self._failures = 0
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-        for lane in self.lanes:
-            lane.connect_anew()
-        self._judge()
-
-    def _tell_lost(self, lane: int, refused: bool) -> None:
-        if self._any_ready():
-            self.owner.on_lane_lost(self.address, lane)
-        else:
-            self.owner.on_disconnected(self.address, refused)
-
-    def _try_again(self, delay_ms: int) -> None:
-        if self._timer is None and not self.is_forgotten:
-            self._timer = self.owner.loop.call_later(delay_ms / 1000, self._retry)
-
-    def _retry(self) -> None:
-        """All lanes that are wanted connect when one is connected already, else the first of them tries for all."""
-        self._timer = None
-        states = [lane.state for lane in self.lanes]
-        wanted = [lane for lane in self.lanes if lane.is_wanted and lane.state is LaneState.IDLE]
-        if LaneState.READY not in states:
-            wanted = [] if LaneState.CONNECTING in states else wanted[:1]
-        for lane in wanted:
-            lane.connect()
-
-    def _any_ready(self) -> bool:
-        return any(lane.state is LaneState.READY for lane in self.lanes)
-
-    def _judge(self) -> None:
-        data = self.lanes[DATA]
-        self.is_connected = data.state is LaneState.READY or (not self._failures and self._any_ready())
 
 
 def watch(listening_or_own: socket.socket) -> None:

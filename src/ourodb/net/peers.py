@@ -265,7 +265,8 @@ class PeerTransport(Dialer):
             older.close()
         self._incoming[peer.host_id, lane] = incoming
         link = self.link(peer.address)
-        link.heard(peer)
+        link.peer = peer
+        link.recover()
         return link
 
     def part(self, incoming: IncomingProtocol) -> None:

@@ -1,10 +1,8 @@
 """The simulator's ``ports.Transport`` and ``ports.Link``: the links between nodes, as a process sees them.
 
-They behave like ``net.peer_links`` on sockets, with the same limits and backoff. A link is one-way. Each of its lanes
-is a connection that the process opens with the lane's first message. Messages are buffered during a pass and sent at
-its end. They wait in a bounded queue while their lane connects, and are dropped if it can't. Then one lane retries for
-the whole link, with exponential backoff, and the others follow once it is connected. When the peer connects to this
-node, the link retries at once.
+They behave like ``net.peer_links`` on sockets, with the same limits, and connect by the same code (``peer.links``). A
+link is one-way. Each of its lanes is a connection that the process opens with the lane's first message. Messages are
+buffered in a bounded queue during a pass, and sent at its end.
 
 All of this runs in passes of the process, so a paused process notices nothing.
 
@@ -25,8 +23,6 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from ourodb.limits import (
-    PEER_BACKOFF_MS_MAX,
-    PEER_BACKOFF_MS_MIN,
     PEER_CONNECT_MS_MAX,
     PEER_HANDSHAKE_MS_MAX,
     PEER_IDLE_PROBE_SECONDS,
@@ -34,9 +30,9 @@ from ourodb.limits import (
     PEER_QUEUE_BYTES_MAX,
     PEER_UNACKNOWLEDGED_MS_MAX,
 )
-from ourodb.net.peer_links import FRESH_S, STEADY_S, LaneState
 from ourodb.peer.handshake import LANES
-from ourodb.ports import DATA, Address, Scheduler, Timer
+from ourodb.peer.links import FRESH_S, STEADY_S, BaseLane, LaneState, LinkOwner, RetryingLink
+from ourodb.ports import Address, Scheduler
 from ourodb.sim.network import Channel, Host, Network
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import MS, S
@@ -163,27 +159,19 @@ class Call:
             self._lane.failed(refused=refused)
 
 
-class Lane:
+class Lane(BaseLane):
     """One lane of one link.
 
     Attributes:
-        process, link, number: its process, its link, and its number in the link.
-        state: see ``LaneState``.
-        is_wanted: the lane has been used, so it is kept connected.
         connection: carries its messages while it is READY.
     """
 
-    __slots__ = (
-        "_call", "_queue", "_queue_bytes", "_since_ns", "connection", "is_wanted", "link", "number",
-        "process", "state",
-    )  # fmt: skip
+    __slots__ = ("_call", "_queue", "_queue_bytes", "_since_ns", "connection", "link", "process")
 
-    def __init__(self, process: Process, link: SimLink, number: int) -> None:
+    def __init__(self, process: Process, link: RetryingLink[Lane], number: int) -> None:
+        super().__init__(number)
         self.process = process
         self.link = link
-        self.number = number
-        self.state = LaneState.IDLE
-        self.is_wanted = False
         self.connection: Connection | None = None
         self._call: Call | None = None
         self._queue: list[bytes] = []
@@ -191,15 +179,11 @@ class Lane:
         self._since_ns = 0
 
     def send(self, message: bytes) -> bool:
-        """See ``Link.send``."""
         waiting_bytes = self._queue_bytes
         if self.connection is not None:
             waiting_bytes += self.connection.waiting_bytes
-        elif self.state is LaneState.IDLE:
-            self.is_wanted = True
-            if self.link.failures or self.link.is_forgotten:
-                return False
-            self.connect()
+        elif self.state is LaneState.IDLE and not self.link.open(self):
+            return False
         size = len(message)
         number = self.number
         if waiting_bytes and waiting_bytes + size > PEER_QUEUE_BYTES_MAX[number]:
@@ -221,18 +205,12 @@ class Lane:
             self.connection.transmit(queue, size)
 
     def connect(self) -> None:
-        """Try to open the connection now."""
         self.state = LaneState.CONNECTING
-        self.is_wanted = True
         self._since_ns = self.process.network.loop.now_ns
         self._call = Call(self)
 
-    def connect_anew(self) -> None:
-        """Connect without backoff, since the peer is alive. Restart an attempt that may predate its return."""
-        if self.state is LaneState.IDLE:
-            if self.is_wanted:
-                self.connect()
-        elif self.state is LaneState.CONNECTING and self._age_ns() > FRESH_S * S:
+    def restart_call(self) -> None:
+        if self._age_ns() > FRESH_S * S:
             self.connect()
 
     def is_called_by(self, call: Call) -> bool:
@@ -280,119 +258,35 @@ class Lane:
         self._queue_bytes = 0
 
 
-class SimLink:
-    """Implements ``ports.Link``.
-
-    Attributes:
-        address, is_connected: see ``ports.Link``.
-        failures: attempts in a row that failed, or whose connection didn't last; after one, ``send`` drops messages.
-        is_forgotten: the link is closed for good.
-    """
-
-    __slots__ = ("_process", "_timer", "address", "failures", "is_connected", "is_forgotten", "lanes")
-
-    def __init__(self, process: Process, address: Address) -> None:
-        self.address = address
-        self.is_connected = False
-        self.is_forgotten = False
-        self.lanes = tuple(Lane(process, self, number) for number in LANES)
-        self._process = process
-        self.failures = 0
-        self._timer: Timer | None = None
-
-    def send(self, lane: int, message: bytes) -> bool:
-        return self.lanes[lane].send(message)
-
-    def connected(self) -> None:
-        """Handle a lane that has connected."""
-        self.recover()
-        if self._ready_lanes() == 1:
-            self._process.program.peer_connected(self.address)
-
-    def lost(self, lane: int) -> None:
-        """Handle the end of a lane's connection that had lasted a while."""
-        self._tell_lost(lane, False)
-        self._try_again(0)
-
-    def failed(self, lane: int, refused: bool) -> None:
-        """Back off, because a lane couldn't connect or stay connected."""
-        self.failures += 1
-        self._tell_lost(lane, refused)
-        doublings = min(self.failures - 1, 10)
-        delay_ms = min(PEER_BACKOFF_MS_MIN << doublings, PEER_BACKOFF_MS_MAX)
-        self._try_again(delay_ms - self._process.network.chance.below(delay_ms // 2))
-
-    def forget(self) -> None:
-        """Close the link for good."""
-        self.is_forgotten = True
-        self.is_connected = False
-        if self._timer is not None:
-            self._timer.cancel()
-        for lane in self.lanes:
-            lane.close()
-
-    def recover(self) -> None:
-        """End the backoff and connect the wanted lanes: a connection to or from the peer shows that it is reachable."""
-        self.failures = 0
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-        for lane in self.lanes:
-            lane.connect_anew()
-        self._judge()
-
-    def _try_again(self, delay_ms: int) -> None:
-        if self._timer is None and not self.is_forgotten:
-            self._timer = self._process.after(delay_ms, self._retry)
-
-    def _tell_lost(self, lane: int, refused: bool) -> None:
-        self._judge()
-        if self._ready_lanes():
-            self._process.program.peer_lane_lost(self.address, lane)
-        else:
-            self._process.program.peer_disconnected(self.address, refused)
-
-    def _retry(self) -> None:
-        """Connect all wanted lanes if one is connected already; otherwise only the first, as a probe."""
-        self._timer = None
-        states = [lane.state for lane in self.lanes]
-        wanted = [lane for lane in self.lanes if lane.is_wanted and lane.state is LaneState.IDLE]
-        if LaneState.READY not in states:
-            wanted = [] if LaneState.CONNECTING in states else wanted[:1]
-        for lane in wanted:
-            lane.connect()
-
-    def _ready_lanes(self) -> int:
-        return sum(lane.state is LaneState.READY for lane in self.lanes)
-
-    def _judge(self) -> None:
-        is_ready = self.lanes[DATA].state is LaneState.READY
-        self.is_connected = is_ready or (not self.failures and self._ready_lanes() > 0)
-
-
-class SimTransport:
+class SimTransport(LinkOwner):
     """Implements ``ports.Transport`` for one run of a process.
 
     Attributes:
         links: by address.
     """
 
-    __slots__ = ("_process", "links")
-
     def __init__(self, process: Process) -> None:
+        super().__init__(process, process.network.chance)
         self._process = process
-        self.links: dict[Address, SimLink] = {}
+        self.links: dict[Address, RetryingLink[Lane]] = {}
+        # The process builds its program later.
+        self.on_connected = lambda address: process.program.peer_connected(address)
+        self.on_disconnected = lambda address, refused: process.program.peer_disconnected(address, refused)
+        self.on_lane_lost = lambda address, lane: process.program.peer_lane_lost(address, lane)
 
-    def link(self, address: Address) -> SimLink:
+    def link(self, address: Address) -> RetryingLink[Lane]:
         link = self.links.get(address)
         if link is None:
-            link = self.links[address] = SimLink(self._process, address)
+            link = self.links[address] = RetryingLink(self, address)
+            link.lanes = tuple(Lane(self._process, link, number) for number in LANES)
         return link
 
     def forget(self, address: Address) -> None:
         link = self.links.pop(address, None)
         if link is not None:
-            link.forget()
+            link.stop()
+            for lane in link.lanes:
+                lane.close()
             self._process.close_incoming(address)
 
     def lanes(self) -> list[Lane]:
