@@ -22,8 +22,6 @@ from collections.abc import Callable, Iterable
 from typing import cast
 from uuid import UUID
 
-import structlog
-
 from ourodb import limits
 from ourodb.net.clients import bind
 from ourodb.net.loop import Passes
@@ -33,8 +31,6 @@ from ourodb.peer.connection import PeerConnection, State
 from ourodb.peer.faults import PeerFault
 from ourodb.peer.handshake import NONCE_BYTES, PeerIdentity, Role
 from ourodb.ports import Address, Link, Random, Receive
-
-log = structlog.get_logger()
 
 
 class IncomingProtocol(asyncio.Protocol):
