@@ -20,7 +20,7 @@ from ourodb.peer.frames import FrameDecoder, FrameEncoder
 from ourodb.peer.messages import HEADER, Verb
 from ourodb.ports import URGENT, NodeId
 from ourodb.sim.scale import gossip as gossip_figures
-from ourodb.sim.scale import plots, report
+from ourodb.sim.scale import placement, plots, report
 from ourodb.sim.scale.__main__ import main
 from ourodb.sim.scale.figures import (
     BYTES_PER_SECOND_MAX,
@@ -40,6 +40,12 @@ from ourodb.sim.scale.placement import joining, measure_placement, moved, replic
 from ourodb.sim.scale.ring import EPOCH, ROUND_NS, GossipRing
 
 pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def timed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No test looks at the times, and the search for tokens is long."""
+    monkeypatch.setattr(placement, "TIMINGS", 1)
 
 
 def told_nothing(what: str) -> None:

@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 from uuid import UUID
 
-from ourodb.cluster.topology.allocation import choose_tokens
+from ourodb import limits
+from ourodb.cluster.topology.allocation import Allocation, choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, Ring
 from ourodb.cluster.topology.tokens import TOKENS, tokens_between
@@ -63,7 +64,7 @@ def _look(members: Sequence[Member], clock: Clock) -> PlacementFigures:
     after = Ring([*members, newcomer])
     racks = [sum(member.rack == rack for member in members) for rack in sorted({m.rack for m in members})]
     copies = replication(COPIES)
-    choose_seconds, ring_seconds, place_seconds = _computing_seconds(members, copies, clock)
+    choose_seconds, ring_seconds, place_seconds = _computing_seconds(members, newcomer, copies, clock)
     return PlacementFigures(
         nodes=nodes,
         unevenness_primary=unevenness(ring, replication(1)),
@@ -97,13 +98,14 @@ def moved(before: Placement, after: Placement) -> float:
 
 
 def _computing_seconds(
-    members: Sequence[Member], copies: Replication, clock: Clock
+    members: Sequence[Member], newcomer: Member, copies: Replication, clock: Clock
 ) -> tuple[float, float, float]:
     """Time three steps: choosing a new node's tokens, building the ring, and its first placement."""
     times_ns = []
     for _ in range(TIMINGS):
         began_ns = clock.monotonic_ns()
-        joining(members)
+        # Not ``choose_tokens``, which would find them in its cache.
+        Allocation(members, newcomer.rack, newcomer.host, limits.TOKENS_PER_NODE).run()
         chosen_ns = clock.monotonic_ns()
         ring = Ring(members)
         made_ns = clock.monotonic_ns()
