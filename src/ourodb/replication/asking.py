@@ -24,12 +24,20 @@ Heard = bytes | str | Silence
 
 
 def ask(
-    peers: Peers, kind: RequestClass, node: NodeId, verb: int, body: bytes, done: Callable[[Heard], None]
+    peers: Peers,
+    kind: RequestClass,
+    node: NodeId,
+    verb: int,
+    body: bytes,
+    done: Callable[[Heard], None],
+    lane: int | None = None,
 ) -> bool:
     """Send a request. Returns False if the node can't be reached; else ``done`` is called once, later."""
     request = peers.begin(kind, _Request(node, done))
     link = peers.links.get(node)
-    if link is None or not link.send(BULK if kind in ON_BULK else DATA, peers.message(verb, body, request)):
+    if lane is None:
+        lane = BULK if kind in ON_BULK else DATA
+    if link is None or not link.send(lane, peers.message(verb, body, request)):
         peers.end(request)
         return False
     return True

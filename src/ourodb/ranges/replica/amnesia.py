@@ -27,7 +27,7 @@ from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FROM_SNAPSHOT
 from ourodb.cluster.topology.ranges import Range
 from ourodb.ports import NodeId, Scheduler
-from ourodb.ranges.replica.snapshot_source import SnapshotRequest, ask_source, decode_given
+from ourodb.ranges.replica.snapshot_messages import SnapshotRequest, ask_source, decode_given
 from ourodb.replication.peers import Peers
 
 log = structlog.get_logger()

@@ -16,8 +16,9 @@ Source: the deep scrub of Ceph; the consistency checks of CockroachDB and TiKV.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 import structlog
@@ -30,13 +31,14 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
-from ourodb.peer.messages import FAILED, Verb
+from ourodb.peer.messages import Verb
 from ourodb.ports import BULK, MICROS, URGENT, Link, NodeId, Ports
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.ranges.replica.scrub_slices import Place, Slice, cutting, digesting, run
+from ourodb.replication.asking import ask
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers, RequestClass
+from ourodb.replication.peers import TIMEOUTS_MS, Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
 from ourodb.storage.rows import Rows
 
@@ -96,8 +98,6 @@ class Comparison:
     next: Place | None
     tries: int = 0
     differing: frozenset[NodeId] = frozenset()
-    answers: dict[NodeId, bytes | None] = field(default_factory=dict)
-    """The digests, by voter; None: it has none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,27 +271,30 @@ class Scrub:
         last = replica.applied + replica.unapplied
         asked = Compare(number, last, replica.term, comparison.incarnation, comparison.slice, now_s)
         comparison.tries += 1
-        comparison.answers = {}
         self._is_busy = True
-        answers = _Answers(replica.voters, comparison.answers, lambda: self._judge(comparison))
-        request = peers.begin(RequestClass.STREAM, answers)
-        message = peers.message(Verb.SCRUB, encode(asked), request)
-        for node in replica.voters:
-            if node != peers.me:
-                link = peers.links.get(node)
-                if not peers.up.get(node) or link is None or not link.send(URGENT, message):
-                    answers.take(node, None)
+        voters, answers = replica.voters, dict[NodeId, bytes | None]()
 
-        def digested(found: bytes | OuroError) -> None:
-            if answers.take(peers.me, None if isinstance(found, OuroError) else found):
-                peers.end(request)
+        def told(node: NodeId, answer: object = None) -> None:
+            if node in voters and node not in answers:
+                answers[node] = answer if isinstance(answer, bytes) else None
+                if len(answers) == len(voters):
+                    self._judge(comparison, answers)
 
-        self._digest(asked, peers.epoch, digested)
+        kind, body = RequestClass.STREAM, encode(asked)
+        for node in [node for node in voters if node != peers.me]:
+            # By a slower lane the question would come after later entries.
+            if not peers.up.get(node) or not ask(
+                peers, kind, node, Verb.SCRUB, body, partial(told, node), URGENT
+            ):
+                told(node)
+        # Without a majority this replica never applies the entry.
+        self._ports.scheduler.after(TIMEOUTS_MS[kind], partial(told, peers.me))
+        self._digest(asked, peers.epoch, partial(told, peers.me))
 
-    def _judge(self, comparison: Comparison) -> None:
-        """Compare the digests, once every voter has answered or failed."""
+    def _judge(self, comparison: Comparison, answers: Mapping[NodeId, bytes | None]) -> None:
+        """Compare the digests, once every voter has answered or failed (None)."""
         self._is_busy = False
-        known = {node: digest for node, digest in comparison.answers.items() if digest is not None}
+        known = {node: digest for node, digest in answers.items() if digest is not None}
         replica = self._replicas.get(comparison.range)
         most, count = Counter(known.values()).most_common(1)[0] if known else (b"", 0)
         if replica is None:
@@ -307,7 +310,7 @@ class Scrub:
             elif comparison.tries > 2 * limits.SCRUB_TRIES:
                 self._go_on(comparison)
             comparison.differing = differing
-        elif len(known) == len(comparison.answers) or comparison.tries >= limits.SCRUB_TRIES:
+        elif len(known) == len(answers) or comparison.tries >= limits.SCRUB_TRIES:
             self.slices += len(known) > 1
             self._go_on(comparison)
 
@@ -428,40 +431,3 @@ def _covers(range_: Range, part: Slice) -> bool:
     """Whether a range has all of a slice."""
     is_before_end = range_.end is None or (part.end is not None and part.end <= range_.end)
     return range_.start <= part.start and is_before_end
-
-
-class _Answers:
-    """Collects the digests of a range's voters. Implements ``Operation``."""
-
-    __slots__ = ("_answers", "_awaited", "_done", "started_ms")
-
-    def __init__(
-        self, voters: Sequence[NodeId], answers: dict[NodeId, bytes | None], done: Callable[[], None]
-    ) -> None:
-        self.started_ms = 0
-        self._awaited = set(voters)
-        self._answers = answers
-        self._done = done
-
-    def take(self, node: NodeId, digest: bytes | None) -> bool:
-        """Note a node's digest, or that it has none; return whether it was the last one awaited."""
-        if node not in self._awaited:
-            return False
-        self._awaited.remove(node)
-        self._answers[node] = digest
-        if not self._awaited:
-            self._done()
-        return not self._awaited
-
-    def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
-        return self.take(node, None if flags & FAILED else body)
-
-    def on_lost(self, node: NodeId) -> bool:
-        return self.take(node, None)
-
-    def on_expired(self) -> None:
-        for node in sorted(self._awaited):
-            self.take(node, None)
-
-    def on_tick(self, waited_ms: int) -> bool:
-        return True

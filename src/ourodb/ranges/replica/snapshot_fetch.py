@@ -35,7 +35,7 @@ from ourodb.ports import MICROS, Clock, NodeId, Scheduler, Store, value_of
 from ourodb.ranges.replica.amnesia import Memory
 from ourodb.ranges.replica.census import NOT_WHOLE
 from ourodb.ranges.replica.entries import State, changes_of, head_of, still_there
-from ourodb.ranges.replica.snapshot_source import SnapshotChunk, SnapshotRequest, ask_source, decode_given
+from ourodb.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, ask_source, decode_given
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import Writes
