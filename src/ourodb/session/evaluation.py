@@ -29,7 +29,7 @@ from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.plan.transaction import TransactionPlan, values_of
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest, RequestError
-from ourodb.ports import MICROS, Clock, Random
+from ourodb.ports import Clock, Random
 from ourodb.ranges.replica.transaction_records import Place
 from ourodb.ranges.write_messages import Command, Evaluation, Job, Read
 from ourodb.replication.messages import Aborted
@@ -142,7 +142,7 @@ class Evaluator:
             self.clock,
             self._random,
             program.timestamp_us,
-            program.now_s or self.clock.wall_us() // MICROS,
+            program.now_s,
             consistency=command.level,
             keyspace=program.keyspace,
             version=program.version,

@@ -34,7 +34,6 @@ from ourodb.storage.record import (
     encode_header,
     encode_range,
     encode_row,
-    greatest_timestamp,
 )
 from ourodb.storage.times import latest_of
 
@@ -55,14 +54,9 @@ def taking_place(mutation: Mutation, at_us: int) -> Mutation:
     """
     suffix, record = mutation.writes[0]
     if len(mutation.writes) == 1 and record[0] == ROW_FORMAT and record[1] & (UNIFORM | DELETION) == UNIFORM:
-        # The common case: one UNIFORM row.
-        by_us = at_us - greatest_timestamp(record)
-        return Mutation(
-            mutation.incarnation,
-            mutation.position,
-            [(suffix, _shift_uniform(record, by_us))],
-            mutation.stamped_at,
-        )
+        # The common case: one UNIFORM row, whose least and greatest timestamp are the same.
+        record = b"%b%b%b" % (record[:2], _TIMES.pack(at_us, at_us), record[18:])
+        return Mutation(mutation.incarnation, mutation.position, [(suffix, record)], mutation.stamped_at)
     by_us = at_us - latest_of(mutation)
     writes = [(suffix, shift_record(record, by_us)) for suffix, record in mutation.writes]
     if len(writes) > 1 or writes[0][1][0] == ELEMENT_FORMAT:

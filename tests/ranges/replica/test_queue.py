@@ -62,9 +62,8 @@ class StillWorld:
 
 
 class Condition:
-    """A change that is made when its turn comes. Implements ``Making``."""
+    """A change that is made when its turn comes."""
 
-    positions = frozenset([POSITION])
     was_asked = False
 
     def make(self) -> Sequence[Mutation]:
@@ -98,11 +97,15 @@ def test_a_change_that_was_cut_off_the_log_holds_nobody_up() -> None:
     group = new_replica()
     told: dict[str, object] = {}
 
-    def change(name: str, making: Condition | None = None) -> None:
+    def change(name: str, condition: Condition | None = None) -> None:
         def done(error: Exception | None) -> None:
             told[name] = error
 
-        group.lead(Change(() if making else (DELETION,), done, making=making))
+        if condition is None:
+            group.lead(Change((DELETION,), done))
+        else:
+            holder = Holder(b"", Intent.EVALUATE, 0, frozenset([POSITION]))
+            group.lead(Change((), done, holder=holder, make=condition.make))
         group.settle()
 
     def hear(message: Message) -> None:
@@ -140,10 +143,10 @@ def test_a_write_waits_for_the_lock_of_a_partition_that_it_has_not_taken() -> No
     """A gateway of release 2 sends such writes. The other transaction would overwrite one from what it has read."""
     changes = Changes(Locks(Intents(ledger_table("bank", 1)), lambda: 0))
     changes.locks.take(Holder(b"other", Intent.TAKE, 0, frozenset([POSITION])))
-    grant = changes.locks.take(Holder(b"batch", Intent.TAKE, 0, frozenset([b"list"])))
-    write = Change(
-        (DELETION,), lambda error: None, holder=Holder(b"batch", Intent.WRITE, grant, frozenset([b"list"]))
-    )
+    batch = Holder(b"batch", Intent.TAKE, 0, frozenset([b"list"]))
+    changes.locks.take(batch)
+    holder = Holder(b"batch", Intent.WRITE, batch.grant, batch.positions)
+    write = Change((DELETION,), lambda error: None, holder=holder)
     changes.put_back([write])
     assert changes.choose() == []
     changes.locks.drop(b"other")

@@ -74,11 +74,11 @@ def conditions_on_what_was_once_so(patch: pytest.MonkeyPatch) -> None:
     choose = Changes.choose
 
     def at_once(self: Changes) -> object:
-        touched, self._touched = self._touched, {}
+        proposed, self._proposed = self._proposed, {}
         try:
             return choose(self)
         finally:
-            self._touched = touched
+            self._proposed = proposed
 
     patch.setattr(Changes, "choose", at_once)
 

@@ -21,7 +21,7 @@ from ourodb.schema.model import GLOBAL
 
 def locks_that_hold_nobody(patch: pytest.MonkeyPatch) -> None:
     """Two transactions change the same account at the same time."""
-    patch.setattr(Locks, "let", lambda self, positions, transaction: True)
+    patch.setattr(Locks, "first_held", lambda self, positions, transaction: b"")
 
 
 def reads_of_what_is_not_known_yet(patch: pytest.MonkeyPatch) -> None:

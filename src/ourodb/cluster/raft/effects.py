@@ -23,7 +23,7 @@ from ourodb.cluster.raft.messages import Entry, Message, Snapshot
 from ourodb.ports import NodeId
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Persist:
     """Put on disk, all or nothing, and fsync.
 
@@ -41,7 +41,7 @@ class Persist:
     snapshot: Snapshot | None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Send:
     """Send a message, which may get lost."""
 
@@ -49,21 +49,21 @@ class Send:
     message: Message
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Apply:
     """These entries are committed: apply them. Ascending and gapless from one Apply or Restore to the next."""
 
     entries: tuple[Entry, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Restore:
     """Replace the state machine's state with this snapshot."""
 
     snapshot: Snapshot
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Confirmed:
     """The machine was still the leader when it began the rounds up to this number (``Raft.confirm``).
 
@@ -76,7 +76,7 @@ class Confirmed:
 Effect: TypeAlias = Persist | Send | Apply | Restore | Confirmed
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Output:
     """The effects of one event.
 

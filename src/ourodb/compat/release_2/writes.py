@@ -239,7 +239,7 @@ class OlderWrites:
             else:
                 chunks = [self._read(verb, body) for verb, body in step.reads]
                 answer(
-                    StepDone(change.grant, change.at_us, *replica.position, False, change.waited_for, chunks)
+                    StepDone(holder.grant, change.at_us, *replica.position, False, change.waited_for, chunks)
                 )
 
         try:

@@ -13,6 +13,7 @@ replica saves those that it has before it compacts its log, and before another r
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from types import MappingProxyType
 from typing import Final
 from uuid import UUID
@@ -85,7 +86,13 @@ def struck(incarnation: int, position: bytes, transaction: bytes, at_us: int = 1
     Args:
         at_us: if the change keeps its time: not before the row's, since a replica that fetches rows merges both.
     """
-    return Mutation(incarnation, position, [(_suffix(transaction), encode_row(Row(deletion=(at_us, 0))))])
+    return Mutation(incarnation, position, [(_suffix(transaction), _deletion(at_us))])
+
+
+@lru_cache(maxsize=1)
+def _deletion(at_us: int) -> bytes:
+    """All deletions in one entry have the same time."""
+    return encode_row(Row(deletion=(at_us, 0)))
 
 
 def _suffix(transaction: bytes) -> bytes:
@@ -179,11 +186,11 @@ class Intents:
         self.records = {id: each for id, each in self.records.items() if range_.has(each.position)}
         self._saved = {key: row for key, row in self._saved.items() if range_.has(key[0])}
 
-    def others(self, mutations: Sequence[Mutation]) -> list[Mutation]:
+    def others(self, mutations: list[Mutation]) -> list[Mutation]:
         """Return the changes of clients' rows."""
         return [mutation for mutation in mutations if mutation.incarnation != self.incarnation]
 
-    def follow(self, mutations: Sequence[Mutation]) -> bool:
+    def follow(self, mutations: list[Mutation]) -> bool:
         """Take in the changes of the ledger among these; return whether one has ended an intent."""
         is_gone = False
         for mutation in mutations:

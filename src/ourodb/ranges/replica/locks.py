@@ -8,7 +8,7 @@ A lock expires if its transaction doesn't come back, but not while an entry of t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from enum import IntEnum
 from typing import Final
 
@@ -37,16 +37,19 @@ class Intent(IntEnum):
     """Confirm that it has no lock, and no entry in flight."""
     HOLD = 4
     """Report whether it still has the locks."""
+    EVALUATE = 6
+    """Read its partitions and change them, once no transaction holds them."""
 
 
 class Holder:
-    """The transaction behind a change, and what it wants.
+    """The transaction behind a change, and what it wants. The one that takes the locks stands for them in the table.
 
     Attributes:
-        grant: the number of its locks; 0: it needs none.
+        grant: the number of its locks; 0: it has none.
+        until_ms: when they expire.
     """
 
-    __slots__ = ("grant", "intent", "positions", "transaction")
+    __slots__ = ("grant", "intent", "positions", "transaction", "until_ms")
 
     def __init__(
         self, transaction: bytes, intent: Intent, grant: int = 0, positions: frozenset[bytes] = frozenset()
@@ -54,14 +57,6 @@ class Holder:
         self.transaction = transaction
         self.intent = intent
         self.grant = grant
-        self.positions = positions
-
-
-class _Grant:
-    __slots__ = ("number", "positions", "until_ms")
-
-    def __init__(self, number: int, positions: frozenset[bytes]) -> None:
-        self.number = number
         self.positions = positions
         self.until_ms = 0
 
@@ -71,19 +66,17 @@ class Locks:
 
     Attributes:
         freed_ms: when, at the latest, a lock that a request waits for is released; ``ENDLESS``: unknown.
-        held_at: the last partition that another transaction was found to hold.
         on_wait: called with a partition for which a request begins to wait.
     """
 
     def __init__(self, intents: Intents, now_ms: Callable[[], int]) -> None:
         self.freed_ms = ENDLESS
-        self.held_at = b""
         self.on_wait: Callable[[bytes], None] = lambda position: None
         self._intents = intents
         self.now_ms = now_ms
-        self._holders: dict[bytes, bytes] = {}
+        self._holders: dict[bytes, Holder] = {}
         """By position."""
-        self._grants: dict[bytes, _Grant] = {}
+        self._grants: dict[bytes, Holder] = {}
         """By transaction."""
         self._gone: set[bytes] = set()
         self._gone_before: set[bytes] = set()
@@ -96,11 +89,6 @@ class Locks:
     def __bool__(self) -> bool:
         return bool(self._holders or self._intents.promises)
 
-    @property
-    def held(self) -> int:
-        """The number of partitions with a lock or an intent."""
-        return len(self._holders.keys() | self._intents.promises.keys())
-
     def follow(self, term: int) -> None:
         """Drop the locks of other terms, since this node leads in this one."""
         if term != self._term:
@@ -108,21 +96,22 @@ class Locks:
             self._holders.clear()
             self._grants.clear()
 
-    def let(self, positions: Collection[bytes], transaction: bytes) -> bool:
-        """Whether no other transaction holds any of these partitions."""
-        # The order decides which one is reported as held, which must be the same in each run of the simulator.
-        for position in sorted(positions):
-            holder = self._holders.get(position)
-            if holder is not None and holder != transaction:
-                until_ms = self._grants[holder].until_ms
-                if until_ms > self.now_ms():
-                    self.held_at = position
-                    self.freed_ms = min(self.freed_ms, until_ms)
-                    return False
-                self.drop(holder)
-            if self._intents.blocks(position, transaction):
-                self.held_at = position
-                return False
+    def first_held(self, positions: frozenset[bytes], transaction: bytes) -> bytes:
+        """The first of these partitions that another transaction holds; empty: none."""
+        first = b""
+        for position in positions:
+            if self._is_locked(position, transaction) or self._intents.blocks(position, transaction):
+                first = min(first or position, position)
+        return first
+
+    def _is_locked(self, position: bytes, transaction: bytes) -> bool:
+        lock = self._holders.get(position)
+        if lock is None or lock.transaction == transaction:
+            return False
+        if lock.until_ms <= self.now_ms():
+            self.drop(lock.transaction)
+            return False
+        self.freed_ms = min(self.freed_ms, lock.until_ms)
         return True
 
     def await_freed(self, scheduler: Scheduler, look_again: Callable[[], None]) -> None:
@@ -138,24 +127,24 @@ class Locks:
 
         scheduler.after(max(until_ms - self.now_ms(), 1), look)
 
-    def take(self, holder: Holder) -> int:
-        """Lock these partitions for a transaction, and return the number of the grant."""
-        grant = self._grants.get(holder.transaction)
-        if grant is None:
+    def take(self, holder: Holder) -> None:
+        """Lock these partitions for a transaction, and give the holder the number of the grant."""
+        lock = self._grants.setdefault(holder.transaction, holder)
+        if lock is holder:
             self._last += 1
             # The number includes the term, so no other leader accepts it.
-            grant = self._grants[holder.transaction] = _Grant(self._term << 32 | self._last, holder.positions)
+            holder.grant = self._term << 32 | self._last
         else:
-            grant.positions |= holder.positions
-        grant.until_ms = self.now_ms() + HELD_MS
+            holder.grant = lock.grant
+            lock.positions |= holder.positions
+        lock.until_ms = self.now_ms() + HELD_MS
         for position in holder.positions:
-            self._holders[position] = holder.transaction
-        return grant.number
+            self._holders[position] = lock
 
     def has(self, holder: Holder) -> bool:
         """Whether the transaction still has its grant, and the grant covers these partitions."""
-        grant = self._grants.get(holder.transaction)
-        return grant is not None and grant.number == holder.grant and holder.positions <= grant.positions
+        lock = self._grants.get(holder.transaction)
+        return lock is not None and lock.grant == holder.grant and holder.positions <= lock.positions
 
     def has_lost(self, holder: Holder) -> bool:
         """Whether the transaction comes too late for what it wants."""
@@ -165,9 +154,9 @@ class Locks:
 
     def keep(self, transaction: bytes) -> None:
         """Keep a transaction's locks from expiring, since an entry of it is in flight."""
-        grant = self._grants.get(transaction)
-        if grant is not None:
-            grant.until_ms = ENDLESS
+        lock = self._grants.get(transaction)
+        if lock is not None:
+            lock.until_ms = ENDLESS
 
     def give_up(self, transaction: bytes) -> None:
         """Release a transaction's locks, and refuse it from now on."""
@@ -187,8 +176,8 @@ class Locks:
 
     def drop(self, transaction: bytes) -> None:
         """Release a transaction's locks."""
-        grant = self._grants.pop(transaction, None)
-        if grant is not None:
-            for position in grant.positions:
-                if self._holders.get(position) == transaction:
+        lock = self._grants.pop(transaction, None)
+        if lock is not None:
+            for position in lock.positions:
+                if self._holders.get(position) is lock:
                     del self._holders[position]

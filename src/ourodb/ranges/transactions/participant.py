@@ -74,11 +74,7 @@ class Participants:
 
 
 class Participant:
-    """One command in one range. Implements ``Making``.
-
-    Attributes:
-        positions: of its partitions in this range.
-    """
+    """One command in one range."""
 
     def __init__(
         self, shared: Participants, replica: RangeReplica, command: Command, job: Job | None, answer: OnAnswer
@@ -96,7 +92,8 @@ class Participant:
             positions.append(position)
         self._own = partitions[held : held + len(positions)]
         self._later = partitions[held + len(positions) :]
-        self.positions = frozenset(positions)
+        self._holder = Holder(b"", Intent.EVALUATE, 0, frozenset(positions))
+        """It gets the id when it is to lock. Until then it waits even for the intents of this transaction."""
         self._shared = shared
         self._replica = replica
         self._range = range_
@@ -109,8 +106,8 @@ class Participant:
         self._waited_ms = 0
         self._change: Change | None = None
         """What waits in the range's queue, or is in an entry under way."""
-        self._grant = self._term = 0
-        """Of the lock; 0: there is none."""
+        self._term = 0
+        """Of the lock at a leader before the last."""
         self._decision: Outcome | None = None
         self._entry: list[Mutation] = []
         self._has_changes = False
@@ -125,14 +122,15 @@ class Participant:
             self._answer(NotLeading(self._replica.leader if self._own else 0))
         elif self._later:
             self._id = self._id or self._shared.new_id()
-            self._queue(Change((), self._locked, holder=self._holder(Intent.TAKE)))
+            self._holder.transaction, self._holder.intent = self._id, Intent.TAKE
+            self._queue(Change((), self._locked, holder=self._holder))
         elif self._job is None and self._command.program:
             self._shared.compile(self._command, self._compiled)
         else:
             self._queue_to_evaluate(None)
 
-    def make(self) -> Sequence[Mutation] | None:
-        """As of ``Making``: what this range's entry has."""
+    def _make(self) -> Sequence[Mutation] | None:
+        """What this range's entry has."""
         self._check()
         if self._decision is None:
             self._evaluate()
@@ -143,13 +141,10 @@ class Participant:
     def _check(self) -> None:
         """Raises if a split or a change of the schema has come between."""
         range_, view = self._replica.range, self._shared.client.range_store.view
-        if range_ is not self._range and not all(map(range_.has, self.positions)):
+        if range_ is not self._range and not all(map(range_.has, self._holder.positions)):
             raise NotLeading(0)
         if view.epoch != self._command.epoch and self._command.is_redefined(view.schema):
             raise Aborted("the schema has changed")
-
-    def _holder(self, intent: Intent) -> Holder:
-        return Holder(self._id, intent, self._grant, self.positions)
 
     def _queue(self, change: Change) -> None:
         change.until_ms = self._began_ms + limits.CAS_TIMEOUT_MS
@@ -198,7 +193,7 @@ class Participant:
         if isinstance(fetched, Exception):
             self._fail(fetched)
         else:
-            self._queue(Change((), self._written, making=self))
+            self._queue(Change((), self._written, holder=self._holder, make=self._make))
 
     def _evaluate(self) -> None:
         """No other change of these partitions is under way, and the leaders before hold theirs."""
@@ -213,7 +208,7 @@ class Participant:
         if self._id:
             # A second copy of the message would be evaluated on the result of the first.
             locks.retire(self._id)
-        self._has_begun, self._decision, self._behind = True, decision, decision
+        self._has_begun, self._decision, self._behind, self._job = True, decision, decision, None
         if command.wants_decision:
             self._answer(msgspec.structs.replace(decision, is_final=False))
         if not decision.has_changes:
@@ -226,8 +221,8 @@ class Participant:
             self._change.done = self._shared.client.range_store.loads.timed(self._change.done)
         else:
             # Until the intents are applied, only a lock keeps plain writes off their partitions.
-            self._grant = locks.take(self._holder(Intent.TAKE))
-            self._change.holder = self._holder(Intent.WRITE)
+            self._holder.transaction, self._holder.intent = self._id, Intent.WRITE
+            locks.take(self._holder)
             locks.keep(self._id)
 
     def _decide(self) -> Outcome | Wait:
@@ -266,7 +261,7 @@ class Participant:
             return
         assert self._change is not None
         self._note_turn()
-        self._grant, self._term, self._change = self._change.grant, self._replica.term, None
+        self._term, self._change = self._replica.term, None
         if self._command.held:
             self._replica.locks.retire(self._id)
         self._send_on([], None)
@@ -320,7 +315,7 @@ class Participant:
         if decision.has_changes:
             self._entry = self._entry_of(decision)
             self._write(0 if self._command.held else decision.at_us + 1)
-        elif self._replica.locks.has(self._holder(Intent.HOLD)):
+        elif self._replica.locks.has(self._holder):
             self._release()
             self._confirm()
         else:
@@ -328,8 +323,8 @@ class Participant:
 
     def _write(self, least_us: int) -> None:
         """Write the intents, or commit, if the lock has lasted."""
-        holder = self._holder(Intent.WRITE)
-        self._change = Change((), self._written, holder=holder, least_us=least_us, making=self)
+        self._holder.intent = Intent.WRITE
+        self._change = Change((), self._written, holder=self._holder, least_us=least_us, make=self._make)
         self._replica.lead(self._change)
 
     # Each leader
@@ -432,7 +427,7 @@ class Participant:
         self._answer(error)
 
     def _release(self) -> None:
-        if self._grant:
+        if self._holder.grant:
             self._replica.release(self._id)
 
 

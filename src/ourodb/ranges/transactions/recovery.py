@@ -210,53 +210,43 @@ def resolve(recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCo
         return
     if not item.at_us:
         replica.locks.give_up(item.transaction)
-    resolution = _Resolution(recovery, replica, item, done)
-    holder = Holder(item.transaction, Intent.SETTLE, 0, resolution.positions)
+    make, end = partial(_resolution, replica, item, done), partial(_resolved, recovery, replica, item, done)
+    holder = Holder(item.transaction, Intent.SETTLE, 0, frozenset(item.positions))
     # Also where the transaction has only read, the next change must be later than its commit.
-    replica.lead(Change((), resolution.end, True, holder, least_us=item.at_us, making=resolution))
+    replica.lead(Change((), end, True, holder, least_us=item.at_us, make=make))
 
 
-class _Resolution:
-    """The changes in a transaction's intents, and the end of these. Implements ``Making``."""
+def _resolution(replica: RangeReplica, item: Resolve, done: OnCommitted) -> list[Mutation] | None:
+    """The changes in a transaction's intents, and the end of these; as ``Change.make``."""
+    ledger, transaction, at_us = replica.intents, item.transaction, item.at_us
+    made: list[Mutation] = []
+    for position in item.positions:
+        intent = ledger.promises.get(position, {}).get(transaction)
+        if intent is not None:
+            changes = decode_mutations(intent.promise.changes) if at_us else []
+            made += [taking_place(change, at_us) for change in changes]
+            # A record replaces the intent. At a replica that fetches its rows, a deletion would hide both.
+            if not changes or changes[-1].incarnation != ledger.incarnation:
+                made.append(struck(ledger.incarnation, position, transaction, replica.last_us))
+    if not made:
+        # A deposed leader may not have the intents yet, and the record must stay for them.
+        replica.read(partial(_found_none, item, done))
+    return made or None
 
-    __slots__ = ("_done", "_item", "_recovery", "_replica", "positions")
 
-    def __init__(self, recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
-        self.positions = frozenset(item.positions)
-        self._recovery = recovery
-        self._replica = replica
-        self._item = item
-        self._done = done
+def _found_none(item: Resolve, done: OnCommitted, error: Exception | None) -> None:
+    # The intents of a commit may have been removed, if the record had gone with its keyspace.
+    done(Aborted("the intents were resolved before") if error is None and item.at_us else error)
 
-    def make(self) -> Sequence[Mutation] | None:
-        item, ledger = self._item, self._replica.intents
-        made: list[Mutation] = []
-        for position in item.positions:
-            intent = ledger.promises.get(position, {}).get(item.transaction)
-            if intent is not None:
-                changes = decode_mutations(intent.promise.changes) if item.at_us else []
-                made += [taking_place(change, item.at_us) for change in changes]
-                # A record replaces the intent. At a replica that fetches its rows, a deletion would hide both.
-                if not changes or changes[-1].incarnation != ledger.incarnation:
-                    made.append(struck(ledger.incarnation, position, item.transaction, self._replica.last_us))
-        if not made:
-            # A deposed leader may not have the intents yet, and the record must stay for them.
-            self._replica.read(self._found_none)
-        return made or None
 
-    def _found_none(self, error: Exception | None) -> None:
-        if error is None and self._item.at_us:
-            # They may have been removed, if the record had gone with its keyspace.
-            error = Aborted("the intents were resolved before")
-        self._done(error)
-
-    def end(self, error: Exception | None) -> None:
-        """The entry is applied, or never will be. If it has left a record, the intents of that are next."""
-        replica, item = self._replica, self._item
-        found = replica.intents.records.get(item.transaction)
-        if error is None and found is not None and found.position in item.positions:
-            self._recovery.committed(replica, item.transaction, found.position, found.others, item.at_us)
-        self._done(error)
+def _resolved(
+    recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCommitted, error: Exception | None
+) -> None:
+    """The entry is applied, or never will be. If it has left a record, the intents of that are next."""
+    found = replica.intents.records.get(item.transaction)
+    if error is None and found is not None and found.position in item.positions:
+        recovery.committed(replica, item.transaction, found.position, found.others, item.at_us)
+    done(error)
 
 
 def status(replica: RangeReplica, item: Status, answer: Callable[[Outcome | Exception], None]) -> None:
@@ -275,10 +265,7 @@ def status(replica: RangeReplica, item: Status, answer: Callable[[Outcome | Exce
             answer(error)
 
     if all(map(replica.range.has, item.positions)):
-        replica.lead(
-            Change(
-                (), cancelled, holder=Holder(item.transaction, Intent.GIVE_UP, 0, frozenset(item.positions))
-            )
-        )
+        holder = Holder(item.transaction, Intent.GIVE_UP, 0, frozenset(item.positions))
+        replica.lead(Change((), cancelled, holder=holder))
     else:
         answer(NotLeading(0))
