@@ -196,12 +196,12 @@ class RangeStore:
                     self._arm,
                     self._logs,
                     self._snapshot_fetches,
-                    self.quiescence,
+                    self.quiescence.changed,
                     Intents(self._ledgers[each.keyspace]),
                     self._pasts[each.keyspace],
                 )
                 self.replicas[number] = replica
-                replica.locks.on_wait = partial(self._waits, each.keyspace)
+                replica.locks.on_wait = partial(self.contention.note, each.keyspace)
                 replica.on_split = self._split_replicas.look
                 replica.is_awaited = partial(self._split_replicas.awaits, number)
                 replica.has_forgotten = self.memory.is_lost
@@ -236,9 +236,6 @@ class RangeStore:
                 self._pasts[name] = Past(self._ports.store, ledger.incarnation, HISTORY_SECONDS)
             self._pasts[name].keep(view.schema.keyspaces[name].history_seconds)
             self._rows.follow_past(name, self._pasts[name])
-
-    def _waits(self, keyspace: str, position: bytes) -> None:
-        self.contention.note((keyspace, position))
 
     def ledger_of(self, keyspace: str) -> int:
         """The incarnation of a keyspace's ledger."""

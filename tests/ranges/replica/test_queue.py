@@ -25,7 +25,6 @@ from ourodb.ranges.replica.intents import Intents, ledger_table
 from ourodb.ranges.replica.locks import Holder, Intent, Locks
 from ourodb.ranges.replica.log_budget import LogBudget
 from ourodb.ranges.replica.queue import Change, Changes
-from ourodb.ranges.replica.quiescence import Quiescence
 from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.replication.messages import NotLeading
 from ourodb.storage.keys import HEADER_BYTE
@@ -87,7 +86,7 @@ def new_replica() -> RangeReplica:
         lambda group: None,
         LogBudget(),
         nothing,
-        Quiescence({}, nothing, ports),
+        lambda group: None,
         Intents(ledger_table("bank", 1)),
         Past(store, 1, 600),
     )

@@ -13,7 +13,6 @@ from tests.ranges.replica.test_snapshot_fetch import Led
 
 from ourodb.admin.ranges import warnings_of_unequal_copies
 from ourodb.node import Node
-from ourodb.ranges.replica.quiescence import Quiescence
 from ourodb.schema.model import Table
 from ourodb.sim.equal import unequal_copies
 from ourodb.sim.machine import Machine
@@ -139,7 +138,8 @@ def test_ranges_that_rest_are_compared_in_their_sleep(monkeypatch: pytest.Monkey
     assert led.world.run_until(lambda: all(group.rests_at is not None for group in copies), 60)
     positions = [group.position for group in copies]
     woken: list[int] = []
-    monkeypatch.setattr(Quiescence, "changed", lambda self, copy: woken.append(copy.range.id))
+    for group in copies:
+        monkeypatch.setattr(group, "_rest_changed", lambda copy: woken.append(copy.range.id))
     led.go_round()
     assert woken == []
     assert [group.position for group in copies] == positions

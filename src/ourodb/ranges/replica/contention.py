@@ -28,12 +28,12 @@ class Contention:
         self._now: Counter[Place] = Counter()
         self._before: Counter[Place] = Counter()
 
-    def note(self, place: Place) -> None:
+    def note(self, keyspace: str, position: bytes) -> None:
         """Count a request that waits for a partition."""
         self.waits += 1
         self._turn()
-        if place in self._now or len(self._now) < PLACES_MAX:
-            self._now[place] += 1
+        if (keyspace, position) in self._now or len(self._now) < PLACES_MAX:
+            self._now[keyspace, position] += 1
 
     def worst(self) -> list[tuple[Place, int]]:
         """Return the partitions with the most waits in the last minute or two, with their counts."""

@@ -9,7 +9,7 @@ followers find out whether there is a leader, and leaders which followers still 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final, Protocol
+from typing import Final
 
 from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.quiescence_heartbeat import (
@@ -19,9 +19,9 @@ from ourodb.cluster.raft.quiescence_heartbeat import (
     decode_vouching,
     encode_vouching,
 )
-from ourodb.cluster.topology.ranges import Range
 from ourodb.peer.messages import Verb
 from ourodb.ports import URGENT, Link, NodeId, Ports, Timer
+from ourodb.ranges.replica.replica import RangeReplica
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.replica import Handler
 
@@ -29,33 +29,10 @@ WOKEN_AT_ONCE: Final = 32
 """Replicas woken in one loop pass: each leader among them sends a message to every follower."""
 
 
-class RestingReplica(Protocol):
-    """What quiescence needs of a replica.
-
-    Attributes:
-        rests_at: term and last index while it rests; None while it is awake.
-    """
-
-    range: Range
-    rests_at: tuple[int, int] | None
-
-    @property
-    def leader(self) -> NodeId: ...
-
-    @property
-    def followers(self) -> tuple[NodeId, ...]:
-        """The other voters and the learners, if the replica leads."""
-        ...
-
-    def wake(self) -> None:
-        """End the rest."""
-        ...
-
-
 class Quiescence:
     """Tracks the resting replicas of one node, and exchanges the heartbeats for them."""
 
-    def __init__(self, replicas: Mapping[int, RestingReplica], peers: Peers, ports: Ports) -> None:
+    def __init__(self, replicas: Mapping[int, RangeReplica], peers: Peers, ports: Ports) -> None:
         """
         Args:
             replicas: the replicas, by range id.
@@ -95,7 +72,7 @@ class Quiescence:
         if self._timer is not None:
             self._timer.cancel()
 
-    def changed(self, replica: RestingReplica) -> None:
+    def changed(self, replica: RangeReplica) -> None:
         """Note that a replica's ``rests_at`` has changed."""
         if replica.rests_at is None:
             self._at_rest.pop(replica.range.id, None)

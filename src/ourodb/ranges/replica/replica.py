@@ -52,7 +52,6 @@ from ourodb.ranges.replica.locks import Locks
 from ourodb.ranges.replica.log_budget import LogBudget
 from ourodb.ranges.replica.log_retention import LogRetention
 from ourodb.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
-from ourodb.ranges.replica.quiescence import Quiescence
 from ourodb.ranges.replica.read_gate import ReadGate
 from ourodb.ranges.replica.scrub_slices import AtIndex
 from ourodb.ranges.replica.snapshot_fetch import (
@@ -84,7 +83,7 @@ class RangeReplica:
         arm: Callable[[RangeReplica], None],
         logs: LogBudget,
         snapshot_fetches: SnapshotFetches,
-        quiescence: Quiescence,
+        rest_changed: Callable[[RangeReplica], None],
         intents: Intents,
         past: Past,
     ) -> None:
@@ -102,9 +101,10 @@ class RangeReplica:
         self._send = send
         self._arm = arm
         self._snapshot_fetches = snapshot_fetches
-        self._quiescence = quiescence
+        self._rest_changed = rest_changed
         self.at_index = AtIndex()
         self.rests_at: tuple[int, int] | None = None
+        """Term and last index while the range rests; None while it is awake."""
         self.began_ms = 0
         self._task: SnapshotFetch | Amnesia | None = None
         """The work of the state FETCHING or RECOVERING."""
@@ -447,7 +447,7 @@ class RangeReplica:
         rests_at = None if self._raft is None else self._raft.rests_at
         if rests_at != self.rests_at:
             self.rests_at = rests_at
-            self._quiescence.changed(self)
+            self._rest_changed(self)
 
     # Fetching rows
 

@@ -372,8 +372,7 @@ class Participant:
 
     def _written(self, error: Exception | None) -> None:
         if self._change is not None:
-            self._at_us = self._change.at_us
-        self._change = None
+            self._at_us, self._change = self._change.at_us, None
         self._done_here(error)
 
     def _done_here(self, error: Exception | None) -> None:
