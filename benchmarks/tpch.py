@@ -47,8 +47,9 @@ QUERIES: Final = dict(enumerate(_STATEMENTS[len(CREATES) :], 1))
 
 SCANS: Final = {
     "two numbers to the engine": "SELECT max(l_partkey + l_suppkey) FROM lineitem l",
-    "a condition at the engine": "SELECT count(*) FROM lineitem l WHERE l_partkey < 9",
-    "the same at the node": "SELECT count(*) FROM lineitem WHERE l_partkey < 9 ALLOW FILTERING",
+    "a condition at the node": "SELECT count(*) FROM lineitem l WHERE l_partkey < 9",
+    "on decimals, at the engine": "SELECT count(*) FROM lineitem l WHERE l_quantity < 2",
+    "the same at the node": "SELECT count(*) FROM lineitem WHERE l_quantity < 2 ALLOW FILTERING",
     "counted at the node": "SELECT count(*) FROM lineitem l",
     "summed at the node": "SELECT sum(l_partkey), sum(l_extendedprice) FROM lineitem l",
     "the same at the engine": "SELECT sum(l_partkey), sum(l_extendedprice) FROM lineitem l WHERE true",
