@@ -470,9 +470,12 @@ class Process:
             self._is_planned = True
             self._loop.at(max(self._loop.now_ns, self._busy_until_ns), self._pass)
 
+    def _can_run(self) -> bool:
+        return self.is_alive and not self.is_paused
+
     def _pass(self, _: object) -> None:
         self._is_planned = False
-        if self.is_paused or not self.is_alive:
+        if not self._can_run():
             return
         self._is_in_pass = True
         self.world.running = self

@@ -140,7 +140,7 @@ class GatheredBatch:
 
 
 class MemoryStore:
-    """Implements ``ports.Store``; nothing survives the object."""
+    """Implements ``ports.Store``; nothing survives the object. Copy it only while no snapshot or scan of it is open."""
 
     is_held_up = False
 

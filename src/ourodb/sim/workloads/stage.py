@@ -6,7 +6,7 @@ stage decides what that object is: a promise on virtual time, or the value itsel
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, TypeVar
 
@@ -261,24 +261,28 @@ def insist(
     *,
     number: int = 0,
     is_answer: Callable[[Reply], bool] = lambda reply: reply.error is None,
+    attempts: Iterator[int] | None = None,
     **options: Any,
 ) -> Script[Reply]:
     """Retry an idempotent statement until it succeeds, and return its reply.
 
     Args:
         is_answer: decides which replies count as success; it may accept some errors.
+        attempts: one is taken at each failure; the pages of a scan share theirs.
         options: for ``Client.execute``.
 
     Raises:
         NeverDone: every attempt failed, although the cluster is healthy.
     """
     client = stage.client(number)
-    for _ in range(TRIES_MAX):
+    attempts = attempts or iter(range(1, TRIES_MAX))
+    while True:
         reply: Reply = yield client.execute(statement, values, **options)
         if is_answer(reply):
             return reply
+        if next(attempts, None) is None:
+            raise NeverDone(f"{statement}: {reply.error_name}: {reply.error}")
         yield stage.sleep(0.5)
-    raise NeverDone(f"{statement}: {reply.error_name}: {reply.error}")
 
 
 def read_all(
@@ -291,8 +295,9 @@ def read_all(
     """
     rows: list[list[bytes | None]] = []
     options: dict[str, Any] = {"consistency": consistency, "page_size": page_size}
+    attempts = iter(range(TRIES_MAX))
     while True:
-        reply = yield from insist(stage, statement, (), number=number, **options)
+        reply = yield from insist(stage, statement, (), number=number, attempts=attempts, **options)
         rows += reply.rows
         if reply.paging_state is None:
             return reply.columns, rows
