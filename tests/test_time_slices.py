@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 
+import pytest
 from tests.harness.lone_coordinator import Clock, Scheduler
 
 from ourodb import limits
@@ -123,3 +125,21 @@ def test_a_long_list_is_emptied_in_pieces() -> None:
     let_go(objects)
     assert not objects
     assert objects.pieces == 4
+
+
+def test_work_that_is_put_off_goes_on_after_a_callback_has_raised() -> None:
+    due, log = [], []
+    loop = SimpleNamespace(soon=due.append, monotonic_ns=lambda: 0)
+    slicer = Slicer(loop, loop)
+
+    def work(name):
+        log.append(name[0])
+        yield 1
+
+    slicer.put_off(work("a"), log.append)
+    slicer.put_off(work(""), lambda error: {}[0])
+    slicer.put_off(work("c"), log.append)
+    with pytest.raises(KeyError):
+        due.pop()()
+    due.pop()()
+    assert (log, due, len(slicer.not_begun)) == (["a", "c"], [], 0)

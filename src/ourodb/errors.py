@@ -333,7 +333,8 @@ class InvalidRequest(RequestError):
 
 
 class Outdated(RequestError):
-    """The schema has changed since the statement was compiled, so the statement may mean something else now.
+    """The schema has changed since the statement was compiled, so the statement may mean something else now. Or this
+    node has deleted a range while it was reading it.
 
     The session retries the request; clients never see this error.
 

@@ -8,7 +8,8 @@ and gossip in between, however many large requests there are. A slice ends after
 Small work needs no slices: ``finish`` runs the same generator to its end at once. But small scans of cold rows add up,
 so once they have held up a pass (``Store.is_held_up``), the next ones are *put off*, and share slices.
 
-The work itself must check for what can change between two slices, such as the schema or a range's replicas.
+The work itself must check for what can change between two slices, such as the schema or a range's replicas. A read
+checks that its rows weren't deleted as a range meanwhile (``storage.clearing.Cleared``).
 """
 
 from __future__ import annotations
@@ -52,6 +53,11 @@ class Slicer:
         """Return the number of generators that are ready to run."""
         return len(self._waiting)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether so much is put off that further reads should run at once."""
+        return len(self.not_begun) >= limits.PUT_OFF_MAX
+
     def add(self, work: SlicedWork[None], failed: Callable[[Exception], None]) -> None:
         """Schedule the work, starting with the next loop pass.
 
@@ -85,14 +91,22 @@ class Slicer:
         """As ``add``, for small work: as many begin in one slice as fit into it."""
         self.not_begun.append((work, failed))
         if len(self.not_begun) == 1:
-            self.add(self._beginning(), failed)
+            self.add(self._beginning(), self._broken)
 
     def _beginning(self) -> SlicedWork[None]:
         while self.not_begun:
             yield 1
-            # It stays in the queue meanwhile, since it may put off more.
-            self._go_on(*self.not_begun[0])
-            self.not_begun.popleft()
+            try:
+                # It stays in the queue meanwhile, since it may put off more.
+                self._go_on(*self.not_begun[0])
+            finally:
+                self.not_begun.popleft()
+
+    def _broken(self, error: Exception) -> None:
+        """A ``failed`` has raised. That is the loop's to report, and the other work goes on."""
+        if self.not_begun:
+            self.add(self._beginning(), self._broken)
+        raise error
 
     def _go_on(self, work: SlicedWork[None], failed: Callable[[Exception], None]) -> None:
         try:
@@ -102,10 +116,12 @@ class Slicer:
 
     def _run(self) -> None:
         """Run one slice of the next work in the queue."""
-        self._go_on(*self._waiting.popleft())
-        self._is_scheduled = bool(self._waiting)
-        if self._is_scheduled:
-            self._scheduler.soon(self._run)
+        try:
+            self._go_on(*self._waiting.popleft())
+        finally:
+            self._is_scheduled = bool(self._waiting)
+            if self._is_scheduled:
+                self._scheduler.soon(self._run)
 
     def _slice(self, work: SlicedWork[Any]) -> Pause | None:
         """Run the work for one slice; return its ``Pause`` if it has to wait."""

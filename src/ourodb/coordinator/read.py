@@ -38,7 +38,7 @@ from ourodb.cql.analysis.selection.selectable import GroupState
 from ourodb.cql.plan.options import ExecuteOptions
 from ourodb.cql.plan.select import UNLIMITED, ReadCommand, SelectPlan
 from ourodb.cql.wire.columns import encode_row
-from ourodb.errors import InvalidRequest, ReadFailure
+from ourodb.errors import InvalidRequest, Outdated, ReadFailure
 from ourodb.schema.model import Table
 from ourodb.storage.keys import Slice, after_row, next_position
 from ourodb.storage.last import last_positions
@@ -103,6 +103,7 @@ class Read:
         "_address",
         "_at_us",
         "_bytes_left",
+        "_cleared",
         "_command",
         "_consistency",
         "_copying",
@@ -151,6 +152,7 @@ class Read:
         self._table_rows = rows
         found_in = rows.replicas if isinstance(rows, (FoundRows, ViewRows)) else rows
         self._replicas = found_in if isinstance(found_in, ReplicatedRows) else None
+        self._cleared = rows.use.cleared if isinstance(rows, TableRows) else None
         self._watch = found_in.watch()
         self._seal = seal
         self._address = address
@@ -219,6 +221,7 @@ class Read:
 
         Raises:
             ReadFailure: a bound was reached.
+            Outdated: this node has deleted rows that it was reading from its own store.
         """
         command = self._command
         more: Pause | None = None
@@ -233,8 +236,16 @@ class Read:
             if more is None:
                 self.close()
         if more is None:
+            self._check_kept()
             self.warnings += self._watch.warnings(self._table_rows.keys, self._live_rows, self._plan.text)
         return more
+
+    def _check_kept(self) -> None:
+        rows, since, command = self._table_rows, self._cleared, self._command
+        if since is not None and isinstance(rows, TableRows) and since is not rows.use.cleared:
+            named = [(position, next_position(position)) for position in command.positions or ()]
+            if any(since.meets(*span) for span in named or [command.range or (b"", None)]):
+                raise Outdated
 
     # Streams
 

@@ -347,7 +347,7 @@ SEEKS_NS_MAX: Final = 2_000_000
 """By how much the seeks of one loop pass may exceed DIRECT_GET_NS in all, before further scans are put off."""
 
 PUT_OFF_MAX: Final = 256
-"""Reads that a replica puts off. It runs further ones at once, so that its loop is late and coordinators slow down."""
+"""Reads that a node puts off. It runs further ones at once, so that its loop is late and coordinators slow down."""
 
 WARY_GETS: Final = 512
 """Gets that leave the disk to the reader threads, once direct ones were too slow."""

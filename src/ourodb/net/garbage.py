@@ -13,8 +13,8 @@ from typing import Final
 
 from ourodb.ports import Scheduler
 
-ALLOCATIONS: Final = 50_000
-"""The net allocations between two collections of the youngest generation."""
+ALLOCATIONS: Final = 20_000
+"""The net allocations between two collections of the youngest generation. While a cache fills, each scans them all."""
 YOUNG_COLLECTIONS: Final = 1
 """The collections of the youngest generation after which the middle one is collected."""
 NEVER: Final = 1 << 30

@@ -32,6 +32,7 @@ from ourodb.replication.replica.reads import (
     KeysCommand,
     RangeCommand,
     ReadCommand,
+    end_of,
     is_put_off,
     true_digesting,
 )
@@ -73,6 +74,7 @@ class Fetch:
 
     __slots__ = (
         "_answers",
+        "_cleared",
         "_context",
         "_digests",
         "_each",
@@ -146,6 +148,7 @@ class Fetch:
         self._tries = 1
         self._epoch = 0
         """The route's epoch."""
+        self._cleared = command.rows.use.cleared
 
     def start(self) -> Fetch:
         """Send the requests, and read locally if this node is among the replicas."""
@@ -264,6 +267,8 @@ class Fetch:
     def _reading_here(self) -> SlicedWork[None]:
         """Read locally in time slices, since a row may have many elements."""
         me, tries = self._context.peers.me, self._tries
+        if not self._is_wanted(me, tries):
+            return
         chunk = yield from self.command.running()
         digest = None if isinstance(chunk, Wait) else (yield from self._digesting(chunk))
         if self._is_wanted(me, tries):
@@ -298,17 +303,19 @@ class Fetch:
         return not self.is_done and self._repair is None and node in self._pending and tries == self._tries
 
     def _have_read_here(self, chunk: Chunk | Wait) -> None:
-        me = self._context.peers.me
+        me, command, cleared = self._context.peers.me, self.command, self._cleared
         if isinstance(chunk, Wait):
             self._context.store.fetch(DATA, chunk.key, self._fetched)
-            return
-        del self._pending[me]
-        self._answers[me] = chunk
-        self._look()
+        elif cleared is not command.rows.use.cleared and cleared.meets(command.position, end_of(command)):
+            self._finish(None, Outdated())
+        else:
+            del self._pending[me]
+            self._answers[me] = chunk
+            self._look()
 
     def _fetched(self, value: bytes | None | Exception) -> None:
         me = self._context.peers.me
-        if self.is_done or self._repair is not None or me not in self._pending:
+        if not self._is_wanted(me, self._tries):
             return
         if isinstance(value, Exception):
             self._failed(me, reason_of(value), str(value))

@@ -25,7 +25,7 @@ from ourodb.cql.plan.select import ReadCommand, SelectPlan
 from ourodb.cql.syntax import ast
 from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import Value
-from ourodb.errors import InvalidRequest
+from ourodb.errors import InvalidRequest, Outdated
 from ourodb.ports import Ports
 from ourodb.replication.consistency import misuse
 from ourodb.replication.replica.reads import RowCommand
@@ -38,13 +38,14 @@ from ourodb.session.plans import check_current, is_current
 from ourodb.session.stepping import SteppedRead
 from ourodb.session.virtual_tables import VirtualTables
 from ourodb.storage.chunk import finding_row, live_row
+from ourodb.storage.clearing import Cleared
 from ourodb.storage.families import DATA
 from ourodb.storage.indexes.building import is_built
-from ourodb.storage.keys import TableKeys
+from ourodb.storage.keys import TableKeys, next_position
 from ourodb.storage.row import LiveRow, Wait
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tombstones import TombstoneWatch, TooManyTombstones
-from ourodb.time_slices import SlicedWork, computing
+from ourodb.time_slices import SlicedWork, T, computing
 
 
 class Reads:
@@ -195,9 +196,11 @@ class Reads:
                 fetch.wake = partial(self._answer_point, plan, values, command, fetch, options, answer)
         elif rows.is_multicell:
             watch = rows.watch()
-            finding = rows.getting_group(position, key, options.now_s, watch)
+            finding = _if_kept(
+                rows.getting_group(position, key, options.now_s, watch), position, rows.use.cleared
+            )
             work = self._answering_row(plan, values, options, answer, finding, watch)
-            if rows.is_held_up:
+            if rows.is_held_up and not self._slicer.is_full:
                 answer.will_come(limits.LONG_READ_WEIGHT)
                 self._slicer.put_off(answer.traced(work), answer.fail)
             else:
@@ -242,6 +245,8 @@ class Reads:
         watch: TombstoneWatch,
     ) -> SlicedWork[None]:
         """Resolve and send a local or fetched row in slices, because it may have many elements."""
+        if not answer.is_wanted:
+            return
         try:
             row = yield from finding
         except TooManyTombstones as error:
@@ -335,6 +340,14 @@ class Reads:
                 self.run(plan, values, options, answer, bound)
         except Exception as failure:
             answer.fail(failure)
+
+
+def _if_kept(finding: SlicedWork[T], position: bytes, since: Cleared) -> SlicedWork[T]:
+    """Raises Outdated if this node has deleted the partition's range by the time that the row is read."""
+    found = yield from finding
+    if since.meets(position, next_position(position)):
+        raise Outdated
+    return found
 
 
 def has_changed(plan: SelectPlan, options: ExecuteOptions, coordinator: Coordinator) -> bool:

@@ -17,6 +17,7 @@ from ourodb.errors import StoreError
 from ourodb.limits import CHUNK_BYTES_MAX, FETCHES_AT_ONCE_MAX
 from ourodb.ports import LATER, Later, Store, Write, value_of
 from ourodb.schema.tombstone_gc import TIMEOUT
+from ourodb.storage.clearing import Cleared
 from ourodb.storage.expiry import FAR, entry, first_due
 from ourodb.storage.families import DATA, EXPIRY, METADATA, TABLE_USE
 from ourodb.storage.indexes.entries import NOTHING, TableIndexes
@@ -67,11 +68,13 @@ class TableUse:
         past: keeps the old values of rows, for reads as of a time.
         indexes: the table's current indexes; None if it has none.
         is_written: the table has changed since repair last reset this.
+        cleared: will list the ranges that are deleted from now on.
     """
 
     def __init__(self, incarnation: bytes, gc_grace_s: int, *, has_headers: bool) -> None:
         self.incarnation = incarnation
         self.is_written = True
+        self.cleared = Cleared()
         self.gc_grace_s = self.purged_after_s = self.carried_s = gc_grace_s
         self.purge_mode = TIMEOUT
         self.stamped_from_s = 0

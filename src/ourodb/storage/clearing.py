@@ -1,9 +1,34 @@
-"""Deletes ranges of keys, and skips those that are empty."""
+"""Deletes ranges of keys, and tells the reads that were under way."""
 
 from __future__ import annotations
 
 from ourodb.errors import OuroError
 from ourodb.ports import Store
+
+
+class Cleared:
+    """The ranges of a table that were deleted since some moment: a list that grows at its empty end.
+
+    A read that spans loop passes takes that end (``TableUse.cleared``) when it is admitted, and asks it once it has
+    read. The table holds only the end, so what no read needs is freed.
+    """
+
+    def __init__(self) -> None:
+        self._next: tuple[bytes, bytes | None, Cleared] | None = None
+
+    def add(self, start: bytes, end: bytes | None) -> Cleared:
+        """Append the positions [start, end), and return the new end of the list."""
+        self._next = start, end, Cleared()
+        return self._next[2]
+
+    def meets(self, start: bytes, end: bytes | None) -> bool:
+        """Whether any of the positions [start, end) was deleted. An end of None is the end of the table."""
+        later = self
+        while later._next is not None:
+            low, high, later = later._next
+            if (high is None or start < high) and (end is None or low < end):
+                return True
+        return False
 
 
 class Clearing:

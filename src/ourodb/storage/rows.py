@@ -251,6 +251,7 @@ class Rows:
             marks.forget(clearing, table.incarnation, start, end)
         base = held.use.incarnation
         clearing.add(DATA, base + start, held.keys.end if end is None else base + end)
+        held.use.cleared = held.use.cleared.add(start, end)
         self.dropped(table.incarnation, start, end)
         return True
 
@@ -298,8 +299,9 @@ class Rows:
 
     def drop(self, incarnation: int) -> None:
         """Delete the rows of a dropped or truncated table; its entries in the purge index die when they are due."""
-        self._tables.pop(incarnation, None)
-        self._kept.pop(incarnation, None)
+        for rows in (self._tables.pop(incarnation, None), self._kept.pop(incarnation, None)):
+            if rows is not None:
+                rows.use.cleared = rows.use.cleared.add(b"", None)
         self._altered.pop(incarnation, None)
         start = _INCARNATION.pack(incarnation)
         end = _INCARNATION.pack(incarnation + 1)

@@ -444,7 +444,7 @@ def _chunk_of(row: Mutation | Wait | None) -> Chunk | Wait:
 
 def is_put_off(command: ReadCommand, store: Store, slicer: Slicer) -> bool:
     """Whether a command has to wait because it scans, and scans have held up this pass. Reads by key never do."""
-    if not store.is_held_up or len(slicer.not_begun) >= limits.PUT_OFF_MAX:
+    if not store.is_held_up or slicer.is_full:
         return False
     is_named = isinstance(command, RangeCommand) and bool(command.named)
     return command.rows.is_multicell or not (is_named or command.verb in (Verb.READ_ROW, Verb.READ_KEYS))

@@ -29,11 +29,13 @@ from ourodb.replication.replica.reads import (
     ReadCommand,
     decode_command,
     digesting_of,
+    end_of,
     is_put_off,
 )
 from ourodb.replication.replica.writes import Pieces, Writes
 from ourodb.storage.apply import UnknownIncarnation
 from ourodb.storage.chunk import Chunk
+from ourodb.storage.clearing import Cleared
 from ourodb.storage.families import DATA
 from ourodb.storage.mutation import Mutation, decode_mutation, decoding_mutation, decoding_mutations
 from ourodb.storage.record import CorruptRecord
@@ -259,14 +261,27 @@ class Replica:
     def on_read(self, verb: Verb, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         self.read(verb, body, epoch, ReadReply(self._peers, link, verb), request)
 
-    def read(self, verb: int, body: bytes, epoch: int, results: ReadResults, number: int) -> None:
+    def read(
+        self,
+        verb: int,
+        body: bytes,
+        epoch: int,
+        results: ReadResults,
+        number: int,
+        since: Cleared | None = None,
+    ) -> None:
         """Carry out a read of a peer that has applied ``epoch``.
 
         A row with many elements is read in slices, and a long chunk or one that is put off in its turn.
+
+        Args:
+            since: of the first attempt, if the read has waited for the disk.
         """
         try:
             command, digest = decode_command(verb, body, self._rows)
             self._check_fence(command, epoch)
+            if since is not None:
+                _check_kept(command, since)
             waits = is_put_off(command, self._store, self.slicer)
             chunk = None if waits or command.is_long or command.is_sliced else command.run()
         except (OuroError, msgspec.DecodeError) as error:
@@ -278,13 +293,14 @@ class Replica:
                 results, number, finish(digesting_of(command, chunk, is_fast)) if digest else chunk.encode()
             )
             return
+        since = command.rows.use.cleared
         # Partials, since compiled closures that refer to each other would form a reference cycle.
-        again = partial(self.read, verb, body, epoch, results, number)
+        again = partial(self.read, verb, body, epoch, results, number, since)
         if chunk is not None:
             self._fetch(results, number, chunk, again)
             return
         failed = partial(self._read_failed, verb, body, epoch, results, number)
-        reading = self._reading(results, number, command, digest, again)
+        reading = self._reading(results, number, command, digest, again, since)
         try:
             if command.is_long:
                 self.slicer.add(reading, failed)
@@ -296,9 +312,16 @@ class Replica:
             failed(error)
 
     def _reading(
-        self, results: ReadResults, number: int, command: ReadCommand, digest: bool, again: Callable[[], None]
+        self,
+        results: ReadResults,
+        number: int,
+        command: ReadCommand,
+        digest: bool,
+        again: Callable[[], None],
+        since: Cleared,
     ) -> SlicedWork[None]:
         chunk = yield from command.running()
+        _check_kept(command, since)
         if isinstance(chunk, Wait):
             self._fetch(results, number, chunk, again)
             return
@@ -397,6 +420,11 @@ class Replica:
             return
         self._parked.append((epoch, again))
         self.catch_up(epoch)
+
+
+def _check_kept(command: ReadCommand, since: Cleared) -> None:
+    if since.meets(command.position, end_of(command)):
+        raise CoordinatorBehind("the replica has deleted these rows while the read waited")
 
 
 def _give(results: ReadResults, number: int, reply: bytes) -> None:
