@@ -26,8 +26,7 @@ import msgspec
 import structlog
 
 from ourodb import limits
-from ourodb.cql.plan.modification import CounterDelta
-from ourodb.cql.plan.recipes import IncrementRecipe
+from ourodb.cql.plan.modification import CounterDelta, ModificationPlan
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     UNDONE,
@@ -51,7 +50,7 @@ from ourodb.replication.messages import (
 )
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.replica.replica import Handler, Replica
-from ourodb.replication.replica.writes import OnWritten, as_request_error, attempt
+from ourodb.replication.replica.writes import OnWritten, as_request_error, attempt, log_if_bug
 from ourodb.replication.routes import Route
 from ourodb.ring.shards import Shards
 from ourodb.ring.write import Together, WriteContext, WriteOperation
@@ -173,13 +172,7 @@ class Counters:
             self._add(_Addition(key[0], partition, level, timestamp), routes[key], together)
 
     def add_together(
-        self,
-        recipe: IncrementRecipe,
-        amounts: list[Mutation],
-        route: Route,
-        level: int,
-        now_s: int,
-        done: OnWritten,
+        self, plan: ModificationPlan, amounts: list[Mutation], route: Route, level: int, done: OnWritten
     ) -> int:
         """Lead the increments of a bundle, up to the first that is wrong or rare. Returns how many those are.
 
@@ -190,9 +183,10 @@ class Counters:
         try:
             unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
             self._context.peers.check_room()
-        except RequestError:
+            written = self._shards.add_each(plan, amounts)
+        except Exception as error:
+            log_if_bug(error)
             return 0
-        written = self._shards.add_each(recipe, amounts, now_s)
         if written:
             added = done if route.alone else partial(self._replicate, written, route, level, done)
             self._context.writes.when_synced(added, unknown)
