@@ -243,8 +243,8 @@ class Read:
     def _check_kept(self) -> None:
         rows, since, command = self._table_rows, self._cleared, self._command
         if since is not None and isinstance(rows, TableRows) and since is not rows.use.cleared:
-            named = [(position, next_position(position)) for position in command.positions or ()]
-            if any(since.meets(*span) for span in named or [command.range or (b"", None)]):
+            is_met = any(since.meets(each, next_position(each)) for each in command.positions or ())
+            if is_met or (command.range is not None and since.meets(*command.range)):
                 raise Outdated
 
     # Streams
