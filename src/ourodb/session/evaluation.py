@@ -29,7 +29,7 @@ from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.plan.transaction import TransactionPlan, values_of
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest, RequestError
-from ourodb.ports import MICROS, Clock, Random
+from ourodb.ports import Clock, Random
 from ourodb.ranges.replica.transaction_records import Place
 from ourodb.ranges.write_messages import Command, Evaluation, Job, Read
 from ourodb.replication.messages import Aborted
@@ -142,7 +142,7 @@ class Evaluator:
             self.clock,
             self._random,
             program.timestamp_us,
-            program.now_s or self.clock.wall_us() // MICROS,
+            program.now_s,
             consistency=command.level,
             keyspace=program.keyspace,
             version=program.version,
@@ -489,7 +489,7 @@ class TransactionJob:
             row = source(plan.table).get_row(position, key, options.now_s)
             return (plan.point.encode(row),) if isinstance(row, LiveRow) else ()
         command.page_size, command.paging_state = 0, None
-        read = Select(plan, command, options, source(plan.table), self._evaluator.seal)
+        read = Select(plan, command, options, source(plan.table), self._evaluator.seal, in_runs=False)
         while read.step() is not None:
             pass
         return read.rows

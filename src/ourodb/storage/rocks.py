@@ -53,6 +53,7 @@ from ourodb.storage.families import DATA, METADATA, NAMES, PAST
 from ourodb.storage.frozen import FrozenEngine
 from ourodb.storage.memory import overlaid
 from ourodb.storage.opening import FULL_DISK, open_engine, open_synced, write_synced
+from ourodb.storage.pairs import forward
 from ourodb.storage.readers import OnRead, Readers
 from ourodb.storage.row_cache import RowCache
 
@@ -352,7 +353,8 @@ class RocksStore:
         return True
 
     def _pairs(self, iterator: Any, start: bytes, end: bytes, reverse: bool) -> Pairs:
-        pairs = self._backward(iterator, start, end) if reverse else self._forward(iterator, start, end)
+        check = self._check_status
+        pairs = self._backward(iterator, start, end) if reverse else forward(iterator, start, end, check)
         return chain.from_iterable(self._timed(pairs))
 
     def _timed(self, pairs: Pairs) -> Iterator[Pairs]:
@@ -363,15 +365,6 @@ class RocksStore:
         self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
         yield iter(first)
         yield pairs
-
-    def _forward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the pairs of an iterator whose upper bound is ``end``. Past its last pair its key is None."""
-        key_of, value_of, step = iterator.key, iterator.value, iterator.next
-        iterator.seek(start)
-        while (key := key_of()) is not None:
-            yield key, value_of()
-            step()
-        self._check_status(iterator, end)
 
     def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         key_of, value_of, step = iterator.key, iterator.value, iterator.prev
