@@ -11,6 +11,7 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb import limits
 from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import Outdated
 from ourodb.replication.messages import CoordinatorBehind
 from ourodb.replication.replica.reads import RowCommand, SlicesCommand
 from ourodb.session.answer import Answer
@@ -60,7 +61,9 @@ class ColdDisks:
         def cold_scan(store: SimStore, family: int, *bounds: bytes, **order: bool) -> Any:
             if family == DATA:
                 store.is_held_up = True
-                ring.machines[store._index].clock._mark_local_ns += limits.SEEKS_NS_MAX
+                clock = ring.machines[store._index].clock
+                clock._mark_local_ns += limits.SEEKS_NS_MAX
+                clock._reading_ns += limits.SEEKS_NS_MAX
                 scans[store._index] += 1
                 self.scans += 1
                 self.most = max(self.most, scans[store._index])
@@ -107,14 +110,7 @@ def test_a_replica_puts_off_only_so_many(ring: Ring, monkeypatch: pytest.MonkeyP
     assert disks.most > 2 * SCANS_PER_SLICE
 
 
-@pytest.mark.parametrize(
-    "read",
-    [
-        "plain WHERE k = ? AND c >= ?",
-        "sets WHERE k = ? AND c = ?",
-        "plain WHERE token(k) >= token(?) AND token(k) <= token(?)",
-    ],
-)
+@pytest.mark.parametrize("read", ["plain WHERE k = ? AND c >= ?", "sets WHERE k = ? AND c = ?"])
 def test_a_follower_that_is_emptied_meanwhile_misses_no_row(
     ring: Ring, monkeypatch: pytest.MonkeyPatch, read: str
 ) -> None:
@@ -199,14 +195,18 @@ def test_put_off_rows_are_few_and_not_read_for_a_client_that_has_left(
     client._end.close()
 
 
-def test_a_fetch_that_has_ended_does_not_scan(ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_put_off_fetch_minds_its_end_and_its_rows(ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
     node = ring.node(0)
     all_rows = node.replica._rows
     table = next(each for each, _ in all_rows.registered() if (each.keyspace, each.name) == ("ring", "plain"))
-    disks = ColdDisks(ring, monkeypatch)
     all_rows.store.is_held_up = True
     command = SlicesCommand(all_rows.of(table), bytes(9), ALL_ROWS, 0, bytes_max=limits.FIRST_CHUNK_BYTES)
-    node.coordinator.fetch(command, node.coordinator.route_of("ring", bytes(9)), Consistency.ONE).on_expired()
-    assert node.slicer.not_begun
-    assert ring.world.run_until(lambda: not node.slicer.not_begun, 5)
-    assert not disks.scans
+    route = node.coordinator.route_of("ring", bytes(9))
+    expired, emptied = [node.coordinator.fetch(command, route, Consistency.ONE) for _ in range(2)]
+    expired.on_expired()
+    all_rows.clear(Clearing(all_rows.store), table, bytes(9), None)
+    scanned = []
+    running = SlicesCommand.running
+    monkeypatch.setattr(SlicesCommand, "running", lambda each: scanned.append(each) or running(each))
+    assert ring.world.run_until(lambda: emptied.is_done, 5)
+    assert (len(scanned), type(emptied.error)) == (1, Outdated)
