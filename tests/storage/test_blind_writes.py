@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from dataclasses import replace
+from itertools import count
 from pathlib import Path
 
 import pytest
+from tests.durability.folders import copy, logs, open_store, sync
 from tests.storage.refusing import on_disk
 from tests.storage.tables import PLAIN
 
 from ourodb import limits
+from ourodb.checksum import crc32
 from ourodb.errors import Overloaded, StoreDamaged
 from ourodb.ports import Later, Store
 from ourodb.storage.families import DATA, METADATA, TABLE_USE
@@ -83,7 +87,6 @@ def test_rows_that_an_older_release_wrote_are_always_read(mark: bytes | None) ->
     for at_us in (START_US, 2 * START_US):
         rows = started(store)
         assert rows.known(PLAIN.incarnation).use.has_headers == (mark is not None)
-        rows.known(PLAIN.incarnation).use.batch_lost()
         assert reads_for(rows, inserted(at_us))
 
 
@@ -97,6 +100,64 @@ def test_a_table_that_cant_be_scanned_does_not_count_as_empty() -> None:
             return super().scan(family, start, end, reverse=reverse)
 
     assert reads_for(started(DamagedStore()), inserted(START_US))
+
+
+def test_timestamps_in_the_future_make_only_their_own_table_read() -> None:
+    rows = started(CountingStore())
+    other = replace(PLAIN, incarnation=PLAIN.incarnation + 1)
+    rows.register(other)
+    slot = crc32(PREFIX + bytes(12) + b"\x40") % limits.RECENT_SLOTS
+    prefix = other.incarnation.to_bytes(4, "big")
+    positions = (number.to_bytes(12, "big") for number in count())
+    sharing = next(each for each in positions if crc32(prefix + each + b"\x40") % limits.RECENT_SLOTS == slot)
+    in_nanoseconds = inserted(1000 * START_US)
+    rows.apply(Mutation(other.incarnation, sharing, [(b"\x40", encode_row(in_nanoseconds))], NOW), NOW)
+    assert not reads_for(rows, inserted(START_US))
+    assert not reads_for(rows, in_nanoseconds)
+    assert reads_for(rows, inserted(START_US + 1))
+
+
+def test_a_large_write_that_waited_leaves_no_mark_of_a_dropped_table() -> None:
+    rows = started(MemoryStore())
+    work = rows.gathering([write_of(0, inserted(START_US))], NOW, lambda: not rows.has(PLAIN.incarnation))
+    rows.drop(PLAIN.incarnation)
+    assert not finish(work)
+    assert rows.store.get(METADATA, TABLE_USE + PREFIX) is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_large", [False, True])
+@pytest.mark.parametrize(
+    "row",
+    [inserted(9 * START_US), inserted(START_US + 1, (3,)), Row(deletion=(9 * START_US, NOW))],
+    ids=["newer", "another column", "deleted"],
+)
+def test_a_row_behind_a_gap_in_the_logs_is_merged_with(tmp_path: Path, row: Row, is_large: bool) -> None:
+    """A crash of the machine loses the end of one log, with the first such row, and keeps the next log."""
+    store = open_store(tmp_path / "before")
+    rows = started(store)
+    rows.apply(write_of(1, inserted(START_US)), NOW)
+    sync(store)
+    log = logs(store.path)[-1]
+    gap_start = log.stat().st_size
+    rows.apply(write_of(2, row), NOW)
+    store.settle()
+    gap_end = log.stat().st_size
+    if is_large:
+        assert finish(rows.gathering([write_of(0, row)], NOW, lambda: False))
+    else:
+        rows.apply(write_of(0, row), NOW)
+    store.settle()
+    crashed, content = copy(store.path, tmp_path / "crashed"), log.read_bytes()
+    store.close()
+    (crashed / log.name).write_bytes(content[:gap_start])
+    (crashed / "000099.log").write_bytes(content[gap_end:])
+
+    store, hinted = open_store(crashed), inserted(2 * START_US)
+    started(store).apply(write_of(0, hinted), NOW)
+    found = store.get(DATA, PREFIX + bytes(12) + b"\x40")
+    store.close()
+    assert found == merge(encode_row(row), encode_row(hinted))
 
 
 def random_row(draw: random.Random, at_us: int, rarely: float) -> Row:
@@ -128,7 +189,7 @@ def test_the_store_holds_the_merge_of_all_writes_through_restarts_and_lost_batch
             store.settle()
             rows.register(PLAIN)
             expected: dict[bytes, bytes] = {}
-            at_us = START_US * draw.randrange(1, 1000) if draw.random() < 0.5 else START_US
+            at_us = draw.randrange(START_US // 10, START_US)
             for _ in range(40):
                 at_us += draw.choice([1, 5, 5, limits.MARK_LAG_US_MAX - 1, 10 * limits.MARK_LAG_US_MAX])
                 late_us = draw.choice([0, 0, 0, 5, limits.MARK_LAG_US_MAX, 6 * limits.MARK_LAG_US_MAX])

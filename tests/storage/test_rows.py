@@ -124,7 +124,6 @@ def test_refused_write_leaves_no_belief_behind() -> None:
     for refused in (mutation, deletion):
         with pytest.raises(Overloaded):
             rows.apply(refused, NOW)
-    assert not rows.use.is_marked
     store.full = False
     rows.apply(mutation, NOW)
     rows.apply(deletion, NOW)

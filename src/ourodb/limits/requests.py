@@ -310,8 +310,11 @@ ARENA_BLOCK_BYTES: Final = 512 * KIB
 RECENT_SLOTS: Final = 1 << 14
 """Of ``TableUse.recent``. A write that was overtaken by another one with its slot reads the stored row."""
 
+RECENT_AHEAD_S_MAX: Final = 2
+"""A timestamp that is further ahead of the clock's second stays out of ``TableUse.recent``."""
+
 MARK_LAG_US_MAX: Final = 5_000_000
-"""A table's mark is written again when its rows are this much newer."""
+"""A table's mark is moved on when its rows are this much newer."""
 
 FETCHES_AT_ONCE_MAX: Final = 64
 """Keys that aren't in memory which a mutation asks for in one go."""

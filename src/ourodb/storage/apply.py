@@ -1,7 +1,9 @@
 """Applies mutations: merges each record into the stored one, and writes everything in one atomic batch.
 
-The batch also holds the entries of the purge index. A table's *mark* says what its keys may hold, and is written before
-the record that makes it necessary. Both are written once and then assumed to be there, until the store loses a batch.
+The batch also holds the entries of the purge index. They are written once and then assumed to be there, until the store
+loses a batch. A table's *mark* says what its keys may hold. Every batch repeats it, since a crash of the machine may
+lose one batch and keep a later one (``wal.check``). A data file can't be ahead of the mark either: RocksDB syncs the
+logs that hold its rows before it writes the file.
 
 Most writes needn't read: a row that has every column that was ever written in its table, and is newer than all under
 its key, is the result of any merge. The mark bounds what was stored before the node started, and ``recent`` the rest.
@@ -18,7 +20,13 @@ from typing import Final
 
 from ourodb.checksum import crc32
 from ourodb.errors import StoreError
-from ourodb.limits import CHUNK_BYTES_MAX, FETCHES_AT_ONCE_MAX, MARK_LAG_US_MAX, RECENT_SLOTS
+from ourodb.limits import (
+    CHUNK_BYTES_MAX,
+    FETCHES_AT_ONCE_MAX,
+    MARK_LAG_US_MAX,
+    RECENT_AHEAD_S_MAX,
+    RECENT_SLOTS,
+)
 from ourodb.ports import LATER, Later, Store, Write, value_of
 from ourodb.schema.tombstone_gc import TIMEOUT
 from ourodb.storage.clearing import is_empty
@@ -63,11 +71,11 @@ class TableUse:
         incarnation: the first four bytes of the table's keys.
         has_headers: a header, an element of a static column or a range tombstone was ever written. Reads don't look for
             them until then.
-        is_marked: the mark in the store is up to date.
+        mark: the write that stores ``has_headers``, ``parts`` and ``marked_us``; None until the table needs one.
         parts: all that its rows have ever had (``record.parts_of``); ``ANY_PARTS`` if that isn't known.
         marked_us: no row is more than ``MARK_LAG_US_MAX`` newer.
-        earlier_us: no row that was stored before the mark was loaded is newer.
-        recent: the greatest timestamp written since, by the hash of the key; all tables of a node share it.
+        earlier_us: no row is newer that was stored before the mark was loaded, or that was far ahead of the clock.
+        recent: the greatest timestamp of the other rows, by the hash of the key; all tables of a node share it.
         gc_grace_s: as in the newest version of the table.
         purge_mode: when tombstones may be purged (``schema.tombstone_gc``).
         purged_after_s: the least time from a tombstone's arrival to its purge.
@@ -95,7 +103,7 @@ class TableUse:
         self.past: Past | None = None
         self.indexes: TableIndexes | None = None
         self.has_headers = has_headers
-        self.is_marked = True
+        self.mark: Write | None = None
         self.parts = ANY_PARTS
         self.marked_us = self.earlier_us = 0
         self.recent = _NO_SLOTS
@@ -109,47 +117,45 @@ class TableUse:
         if len(mark) > 1:
             use.marked_us = int.from_bytes(mark[1:9], "big")
             use.parts = int.from_bytes(mark[9:], "big", signed=True)
-            # A crash of the machine may lose the latest marks and keep rows after them (``wal.check``).
-            use.earlier_us = use.marked_us + 4 * MARK_LAG_US_MAX
+            use.earlier_us = use.marked_us + MARK_LAG_US_MAX
+            use._renew_mark()
         elif is_empty(store, DATA, incarnation, (int.from_bytes(incarnation, "big") + 1).to_bytes(4, "big")):
             use.parts = 0
         return use
 
-    def note(self, store: Store, key: bytes, suffix: bytes, record: bytes) -> bool:
+    def note(self, key: bytes, suffix: bytes, record: bytes, now_s: int) -> bool:
         """Take note of a record, before it is written. Returns whether the stored one needn't be read for that."""
         if suffix[0] != ROW and not self.has_headers:
-            self.has_headers, self.is_marked = True, False
+            self.has_headers = True
+            self._renew_mark()
         is_newest = False
         if record[0] == ROW_FORMAT and self.parts != ANY_PARTS:
             parts = parts_of(record)
             least_us, greatest_us = timestamps_of(record)
             if parts & ~self.parts or greatest_us > self.marked_us + MARK_LAG_US_MAX:
                 self.parts |= parts
-                self.marked_us, self.is_marked = max(self.marked_us, greatest_us), False
+                self.marked_us = max(self.marked_us, greatest_us)
+                self._renew_mark()
             slot = crc32(key) % RECENT_SLOTS
             recent_us = self.recent[slot]
-            self.recent[slot] = max(recent_us, greatest_us)
             is_whole = parts == self.parts and parts != ANY_PARTS
             is_newest = is_whole and least_us > max(recent_us, self.earlier_us)
-        if not self.is_marked:
-            self._mark(store)
+            if greatest_us > (now_s + RECENT_AHEAD_S_MAX) * 1_000_000:
+                # In ``recent`` it would make the writes of other tables read, too.
+                self.earlier_us = max(self.earlier_us, greatest_us)
+            else:
+                self.recent[slot] = max(recent_us, greatest_us)
         return is_newest and self.indexes is None and self.past is None
 
-    def _mark(self, store: Store) -> None:
+    def _renew_mark(self) -> None:
         mark = bytes((HAS_HEADERS if self.has_headers else 0,)) + self.marked_us.to_bytes(8, "big")
         mark += self.parts.to_bytes(self.parts.bit_length() // 8 + 1, "big", signed=True)
-        store.apply(((METADATA, TABLE_USE + self.incarnation, mark),))
-        self.is_marked = True
+        self.mark = METADATA, TABLE_USE + self.incarnation, mark
 
     @property
     def is_quiet(self) -> bool:
         """Whether no index, purge or large write needs to know which rows change."""
         return self.indexes is None and self.watched is None and not self.gathered
-
-    def batch_lost(self) -> None:
-        """Forget which marks and index entries are stored: the lost batch may have held them."""
-        self.is_marked = False
-        self.indexed.clear()
 
     def note_written(self, mutation: Mutation) -> None:
         """Tell repair, the purge and the large writes in progress that a mutation is in the store."""
@@ -191,7 +197,7 @@ def apply_all(
     Returns:
         None if they are applied. Wait if none was: fetch the key and call again.
     """
-    if apply_all_plain(store, changes, keeps_past=keeps_past):
+    if apply_all_plain(store, changes, now_s, keeps_past=keeps_past):
         return None
     merged = Merged(store, now_s, keeps_past=keeps_past)
     for use, mutation in changes:
@@ -205,7 +211,9 @@ def apply_all(
     return None
 
 
-def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], *, keeps_past: bool) -> bool:
+def apply_all_plain(
+    store: Store, changes: Sequence[tuple[TableUse, Mutation]], now_s: int, *, keeps_past: bool
+) -> bool:
     """The fast path of ``apply_all``: the mutations are rows without TTL or tombstones, in tables without indexes.
 
     Returns whether the mutations are applied; if not, none of them is.
@@ -220,7 +228,7 @@ def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], 
                 return False
             key = use.incarnation + mutation.position + suffix
             keys.append(key)
-            if not use.note(store, key, suffix, record):
+            if not use.note(key, suffix, record, now_s):
                 asked.append(key)
     found = store.get_all(DATA, asked, CHUNK_BYTES_MAX)
     if len(found) < len(asked):
@@ -248,8 +256,14 @@ def apply_all_plain(store: Store, changes: Sequence[tuple[TableUse, Mutation]], 
                 if past is not None:
                     writes.append(past.before(key, stored, at_us))
     if writes:
+        writes.extend(_marks(changes))
         store.apply(writes)
     return True
+
+
+def _marks(changes: Sequence[tuple[TableUse, Mutation]]) -> list[Write]:
+    """Return the mark of each table once."""
+    return list({use.incarnation: use.mark for use, _ in changes if use.mark is not None}.values())
 
 
 class Merged:
@@ -262,9 +276,18 @@ class Merged:
     """
 
     __slots__ = (
-        "_before", "_entries", "_keeps_past", "_now_s", "_pasts", "_ranges", "_store", "_stored", "cold", "fetched",
+        "_before",
+        "_entries",
+        "_keeps_past",
+        "_now_s",
+        "_pasts",
+        "_ranges",
+        "_store",
+        "_stored",
+        "cold",
+        "fetched",
         "pending",
-    )  # fmt: skip
+    )
 
     def __init__(self, store: Store, now_s: int, *, keeps_past: bool = False) -> None:
         self.pending: dict[bytes, bytes] = {}
@@ -302,7 +325,7 @@ class Merged:
                 record = restamp(record, arrived_s)
             due_s = min(due_s, first_due(record, use.purged_after_s, now_s))
             key = prefix + suffix
-            is_blind = use.note(store, key, suffix, record)
+            is_blind = use.note(key, suffix, record, now_s)
             if record[0] == RANGE_FORMAT:
                 end, deletion = decode_range(record)
                 gathered = self._ranges.setdefault(prefix + RANGE_TOMBSTONE_BYTE, [])
@@ -336,13 +359,13 @@ class Merged:
         if due_s != FAR:
             self._entries[entry(due_s, now_s, use.incarnation, mutation.position)] = use
 
-    def others(self, changes: Iterable[tuple[TableUse, Mutation]]) -> list[Write]:
-        """Return the writes that accompany the records: index entries, range tombstones, the purge index.
+    def others(self, changes: Sequence[tuple[TableUse, Mutation]]) -> list[Write]:
+        """Return the writes that accompany the records: marks, index entries, range tombstones, the purge index.
 
         Args:
             changes: the mutations that the records came from.
         """
-        writes: list[Write] = self._before
+        writes = self._before + _marks(changes)
         for use, mutation in changes:
             if use.indexes is not None:
                 writes.extend(self._indexed(use, use.indexes, mutation))

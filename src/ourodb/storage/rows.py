@@ -288,7 +288,8 @@ class Rows:
                 return False
             changes.append((rows.use, mutation))
         self.check_open(mutations)
-        return apply_all_plain(self.store, changes, keeps_past=True)
+        # The time only decides which later writes needn't read, and in these tables all do.
+        return apply_all_plain(self.store, changes, 0, keeps_past=True)
 
     def follow_past(self, keyspace: str, past: Past) -> None:
         """Keep the old values of a keyspace's tables from now on."""
@@ -361,7 +362,8 @@ class Rows:
         if error is not None:
             self.batches_lost += 1
             for rows in self._tables.values():
-                rows.use.batch_lost()
+                # The lost batch may have held these entries.
+                rows.use.indexed.clear()
 
 
 class TableRows:

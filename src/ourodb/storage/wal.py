@@ -132,7 +132,8 @@ def check(walks: list[Walk], synced: int) -> str:
     """What is wrong with the logs of a store: empty when RocksDB may replay them.
 
     What was never synced may be missing after a crash of the machine, even in the middle: logs reach the disk in
-    any order.
+    any order. The logs behind such a gap are replayed, as they may hold durable writes: ``synced`` can be out of date,
+    and an obsolete log whose deletion was lost looks like one before a gap.
 
     Args:
         walks: of all logs, oldest first.
