@@ -16,7 +16,7 @@ from tests.cql.plan.random_rows import (
     random_table,
     random_writes,
 )
-from tests.cql.plan.selecting import NOW_S, Bench, int_bytes, options, read_of
+from tests.cql.plan.selecting import NOW_S, Bench, int_bytes, ints, options, read_of, rows_of_page
 from tests.harness.read_path import Net
 from tests.storage.chunks import read_range
 from tests.storage.tables import PLAIN
@@ -30,6 +30,7 @@ from ourodb.errors import ReadFailure
 from ourodb.ports import NodeId
 from ourodb.schema.model import Table
 from ourodb.storage.meaning import Dropped, digest
+from ourodb.storage.mutation import MutationBuilder
 from ourodb.storage.rows import Rows
 from ourodb.storage.tombstones import TombstoneBounds
 
@@ -129,6 +130,73 @@ def test_a_page_reads_only_its_rows_wherever_it_begins() -> None:
         [int_bytes(291)],
     ]
     assert store.keys == 2
+
+
+def with_null_cells(rows: int, bounds: TombstoneBounds) -> tuple[Bench, Net]:
+    """One partition, alone and on three replicas. In each row v is c, and w is a tombstone."""
+    bench, net = Bench(PLAIN), Net(PLAIN, 3)
+    bench.rows = Rows(bench.rows.store, bounds).register(PLAIN)
+    builder = MutationBuilder(bench.rows.keys, bench.rows.keys.position([int_bytes(1)]), 1, NOW_S)
+    for c in range(rows):
+        row = builder.row([int_bytes(c)])
+        row.cell(PLAIN.columns["v"], int_bytes(c), 0)
+        row.tombstone(PLAIN.columns["w"])
+    mutation = builder.build()
+    assert bench.rows.apply(mutation, NOW_S) is None
+    for node in net.nodes.values():
+        node.hold(mutation)
+    return bench, net
+
+
+@pytest.mark.parametrize("is_replicated", [False, True])
+@pytest.mark.parametrize("selection", ["c", "c + 0"])
+def test_rows_that_fail_the_filter_fill_the_pages_of_sql(selection: str, is_replicated: bool) -> None:
+    bench, net = with_null_cells(35, TombstoneBounds(10, 10))
+    plan = bench.plan(f"SELECT {selection} FROM t WHERE v > 6 AND v < 12 ALLOW FILTERING")
+    node, found, state = net.nodes[NodeId(1)], [], None
+    while state is not None or not found:
+        asked = options(10, state)
+        asked.counts_rows_read = True
+        rows = node.replicated(Consistency.QUORUM) if is_replicated else bench.rows
+        read = read_of(plan, [], asked, lambda _, rows=rows: rows)
+        while read.step() is not None:
+            net.deliver_all()
+        found.append([ints(row)[0] for row in rows_of_page(read, plan)])
+        state = read.paging_state
+    assert found == [[7, 8, 9], [10, 11], [], []]
+    with pytest.raises(ReadFailure, match="11 tombstones"):
+        bench.page(plan, [], 10)
+
+
+@pytest.mark.parametrize(
+    ("size", "rest", "is_taken"), [(2, "", False), (5_000, "LIMIT 1025", False), (5_000, "", True)]
+)
+def test_only_a_long_further_page_takes_the_permit_at_once(size: int, rest: str, is_taken: bool) -> None:
+    bench, net = with_null_cells(5, TombstoneBounds())
+    plan, node = bench.plan(f"SELECT c FROM t WHERE v >= 0 {rest} ALLOW FILTERING"), net.nodes[NodeId(1)]
+    asked = options(size, bench.page(plan, [], 2)[1])
+    read = read_of(plan, [], asked, lambda command: node.replicated(Consistency.QUORUM, rows_wanted(command)))
+    assert read.step() is not None
+    assert read.has_place == is_taken
+
+
+def test_only_a_plain_result_may_pass_its_limit_with_the_last_row(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench, _ = with_null_cells(1, TombstoneBounds())
+    monkeypatch.setattr(limits, "RESULT_BYTES_MAX", 7)
+    assert bench.select("SELECT v FROM t") == [[int_bytes(0)]]
+    for text in ("v FROM t WHERE v = 0 ALLOW FILTERING", "max(v) FROM t", "max(v) FROM t GROUP BY p"):
+        assert bench.select(f"SELECT {text}", page_size=5) == [[int_bytes(0)]]
+        with pytest.raises(ReadFailure, match="isn't paged"):
+            bench.select(f"SELECT {text}")
+
+
+def test_the_warning_of_a_page_that_ends_by_bytes_counts_its_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench, _ = with_null_cells(5, TombstoneBounds(1))
+    monkeypatch.setattr(limits, "PAGE_BYTES_MAX", 24)
+    read = read_of(bench.plan("SELECT v FROM t"), [], options(100), lambda _: bench.rows)
+    assert read.step() is None
+    assert read.count == 3
+    assert read.warnings[0].startswith("Read 3 live rows")
 
 
 def test_plain_rows_have_the_digest_that_their_decoded_cells_have() -> None:

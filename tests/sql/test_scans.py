@@ -14,7 +14,8 @@ from tests.harness.nodes import NodeProcess
 
 from ourodb.bench.client import Client
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import InvalidRequest
+from ourodb.cql.wire.requests import QueryParameters
+from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.sql import fetching
 from ourodb.sql.client import NodeClient
 from ourodb.sql.engine import Engine, Task
@@ -110,6 +111,31 @@ def test_nodes_get_the_conditions_that_save_work(
 ) -> None:
     assert watched.number(text) == right
     assert ["< ?" in each for each in watched.sent] == [is_at_nodes]
+
+
+def test_a_page_ends_after_the_rows_read_however_few_pass(engine: Engine, node: NodeProcess) -> None:
+    text = "SELECT v FROM scans.t WHERE v = 7 ALLOW FILTERING"
+    with closing(NodeClient((node.host, node.port))) as client:
+        pages = client.pages(client.prepare(text), QueryParameters(Consistency.ONE, True, [], page_size=70))
+        assert sorted(page.rows for page in pages) == [0, 0, 0, 0, 1]
+
+
+def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(
+    watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    older = NodeClient((node.host, node.port))
+    look, pages = older._look, []
+
+    def failing(*response: Any) -> Any:
+        if pages:
+            raise ReadFailure(Consistency.ONE, 0, 1, {}, False, "too many tombstones")
+        pages.append(look(*response))
+        return pages[0]
+
+    monkeypatch.setattr(older, "_look", failing)
+    monkeypatch.setattr(watched.engine._connections, "others", lambda role: [older])
+    assert watched.number("SELECT count(up) FROM t WHERE v < 250") == 250
+    assert pages[0].state is not None
 
 
 @pytest.mark.parametrize(("keys", "requests"), [(90, 0), (20, 20)])

@@ -5,7 +5,8 @@ one slice of work and returns PAUSE, or None when the page is complete, so a lon
 consumes a stream of live rows, filters and groups them, and stops at the page size, at LIMIT or at a limit in bytes.
 Pages end between result rows, so with GROUP BY between groups; the next page starts after the last row that went into
 this one. A full page carries a paging state even if no row follows, as in Cassandra: some programs take a full page as
-the sign to continue, and would start over without a state.
+the sign to continue, and would start over without a state. For the SQL engine, rows that fail the filter fill a page
+too (``ExecuteOptions.counts_rows_read``), so that it meets no more tombstones than a page without the filter.
 
 If nothing is left to sort or group by, the stream tests and copies plain rows in runs (``storage.runs``): a page takes
 the result rows as they are, and aggregates take their columns, or the subtotals of replicas (``totals``).
@@ -109,9 +110,12 @@ class Read:
         "_command",
         "_consistency",
         "_copying",
+        "_counts_rows_read",
         "_group",
         "_group_of",
         "_in_partition",
+        "_is_paged",
+        "_is_plain",
         "_last",
         "_limit_left",
         "_live_rows",
@@ -174,7 +178,7 @@ class Read:
         self._group: list[GroupState] | None = None
         self._group_of: tuple[object, ...] | None = None
         self._sorted: list[tuple[bytes, bytes]] = []
-        paged = command.page_size > 0 and command.sort is None
+        paged = self._is_paged = command.page_size > 0 and command.sort is None
         self._page_left = command.page_size if paged else UNLIMITED
         self._bytes_left = limits.PAGE_BYTES_MAX if paged else limits.RESULT_BYTES_MAX
         state = None
@@ -183,11 +187,20 @@ class Read:
             self._limit_left = min(self._limit_left, state.remaining)
         self._copying: Copying | None = None
         self._whole: WholeGroup | None = None
-        in_runs = in_runs and found_in is rows and rows.keys.table is plan.table and command.sort is None
-        if in_runs and command.per_partition_limit == UNLIMITED and not command.one_per_partition:
+        takes_all = command.sort is None and command.per_partition_limit == UNLIMITED
+        takes_all = takes_all and not command.one_per_partition
+        self._is_plain = takes_all and not command.tests and command.groups is None
+        """Each row of the stream is a result row."""
+        self._counts_rows_read = options.counts_rows_read and takes_all and found_in is rows
+        wanted = min(self._page_left, self._limit_left)
+        if self._replicas is not None:
+            self._replicas.is_page_long = wanted > limits.CHUNK_KEYS_PER_PASS
+        if in_runs and takes_all and found_in is rows and rows.keys.table is plan.table:
             copier = plan.copier_with(command.tests)
             if copier is not None and command.groups is None:
-                self._copying = Copying(copier.run, min(self._page_left, self._limit_left), self._bytes_left)
+                self._copying = Copying(copier.run, wanted, self._bytes_left)
+                if self._counts_rows_read:
+                    self._copying.live = self._page_left
             elif copier is not None and command.groups is not None:
                 self._copying = Copying(copier.run, UNLIMITED)
                 self._whole = WholeGroup(plan, command.groups)
@@ -355,17 +368,17 @@ class Read:
         encode, sort, copying = command.encode, command.sort, self._copying
         assert encode is not None
         for row in self._stream:
+            if self._page_is_full() and (self._is_plain or isinstance(row, Pause)):
+                self._more_pages()
+                return None
             if isinstance(row, Pause):
-                if self._page_is_full():
-                    self._more_pages()
-                    return None
                 return PAUSE
             self._live_rows += rows_in(row)
             partition = row.partition
             if partition is not self._partition:
                 self._enter(partition)
             count = row.count if isinstance(row, CopiedRows) else int(_passes(row, command.tests))
-            if not count:
+            if not count and not self._counts_rows_read:
                 continue
             if self._page_is_full():
                 self._more_pages()
@@ -373,12 +386,16 @@ class Read:
             if self._in_partition <= 0:
                 partition.done = True
                 continue
-            encoded = row.body if isinstance(row, CopiedRows) else encode(row)
+            encoded = row.body if isinstance(row, CopiedRows) else encode(row) if count else b""
             if sort is not None:
                 self._sorted.append((sort(row), encoded))
-            else:
+            elif count:
                 self.rows.append(encoded)
             self._took(row, count, len(encoded))
+            if self._counts_rows_read:
+                self._page_left -= rows_in(row) - count
+                if copying is not None:
+                    copying.live = self._page_left
             if command.one_per_partition or self._in_partition <= 0:
                 partition.done = True
             if self._limit_left <= 0 and sort is None:
@@ -409,7 +426,13 @@ class Read:
         self._page_left -= count
         self._limit_left -= count
         self._in_partition -= count
+        self._took_bytes(size)
+
+    def _took_bytes(self, size: int) -> None:
+        """Raises ReadFailure past the limit of an unpaged result. Only the last row of a plain one may pass it."""
         self._bytes_left -= size
+        if self._bytes_left <= 0 and not self._is_paged and not self._is_plain:
+            raise self._too_large()
 
     # Groups
 
@@ -451,6 +474,7 @@ class Read:
         if self._whole is not None:
             self._live_rows += self._whole.rows
             self.rows, self.count = [encode_row([state.result() for state in self._whole.states])], 1
+            self._took_bytes(len(self.rows[0]))
         elif self._group is not None:
             self._end_group(command)
             if prefix >= 0 and self._page_left <= 0 < self._limit_left:
@@ -496,13 +520,14 @@ class Read:
             return False
         return last.partition.done or last.clustering_key is None or not self._plan.table.clustering
 
+    def _too_large(self) -> ReadFailure:
+        text = f"the result has more than {limits.RESULT_BYTES_MAX:,} bytes and isn't paged; set a page size"
+        return _failure(self._plan.table, READ_SIZE, text, self._consistency, self._address)
+
     def _more_pages(self) -> None:
         """End a full page with a paging state. Raises ReadFailure if the client won't ask for a next page."""
-        if not self._command.page_size or self._command.sort is not None:
-            text = (
-                f"the result has more than {limits.RESULT_BYTES_MAX:,} bytes and isn't paged; set a page size"
-            )
-            raise _failure(self._plan.table, READ_SIZE, text, self._consistency, self._address)
+        if not self._is_paged:
+            raise self._too_large()
         last = self._last
         assert last is not None
         limited = self._command.per_partition_limit != UNLIMITED

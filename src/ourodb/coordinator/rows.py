@@ -50,6 +50,7 @@ class ReplicatedRows:
         context, rows, level: as given; ``NamedRows`` and its users read by them, too.
         waiting: the fetch or permit that the stream waits for; None if it can continue.
         group: takes the subtotals that replicas send in place of rows; the reader may set it.
+        is_page_long: the reader's page may take more rows than one chunk has; the reader may set it.
     """
 
     def __init__(
@@ -69,6 +70,7 @@ class ReplicatedRows:
         """
         self.waiting: Awaited | None = None
         self.group: WholeGroup | None = None
+        self.is_page_long = False
         self.keys = rows.keys
         self.context = context
         self.rows = rows
@@ -225,7 +227,7 @@ class ReplicatedRows:
         """As ``TableRows.scan``."""
         watch = watch or self.watch()
         if resume_after is not None:
-            if self._rows_max > limits.CHUNK_KEYS_PER_PASS:
+            if self.is_page_long:
                 # The last page was full, so this one is likely to be long, too: small first chunks would be wasted.
                 yield from self._take_place()
             rest = after_row(slices, resume_after)

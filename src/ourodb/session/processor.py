@@ -83,6 +83,7 @@ from ourodb.session.tracing import Traces
 from ourodb.session.transactions import TransactionStatements
 from ourodb.session.user_functions import FunctionStatements
 from ourodb.session.vigil import Vigil
+from ourodb.sql.messages import DRIVER_NAME
 from ourodb.storage.indexes.building import IndexBuilds
 from ourodb.storage.rows import Rows
 from ourodb.time_slices import SlicedWork
@@ -387,6 +388,7 @@ class QueryProcessor:
             raise Outdated
         options = self._options(session, parameters, session.keyspace)
         options.calls = answer.calls
+        options.counts_rows_read = session.connection.options.get("DRIVER_NAME") == DRIVER_NAME
         answer.skips_metadata = parameters.skip_metadata and not (options.version < 5 and plan.may_change)
         self._reads.run(plan, parameters.values, options, answer)
 

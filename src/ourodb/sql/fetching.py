@@ -504,10 +504,11 @@ class Fetching:
             try:
                 try:
                     pages_of(client, text, parameters)
-                except (BenchError, InvalidRequest):
+                except (BenchError, InvalidRequest, ReadFailure):
                     if client is self.client or is_over:
                         raise
-                    # This node can go on where the other was. An older release may lack the query's functions.
+                    # This node can go on where the other was. An older release may lack the query's functions,
+                    # and its filtered pages are longer, so they meet more tombstones.
                     client.close()
                     with closing(self._connections.own(self._question.role)) as own:
                         pages_of(own, text, parameters)
@@ -516,9 +517,8 @@ class Fetching:
                 pages.put(error)
 
         def pages_of(client: NodeClient, text: str, parameters: QueryParameters) -> None:
-            # Totals and rare rows come only after a long scan. This node's silence is no failure; the statement's time
-            # limits it.
-            is_patient = (query.source.is_totals or bool(query.conditions)) and client.is_own
+            # Totals come only after the last row. This node's silence is no failure; the statement's time limits it.
+            is_patient = query.source.is_totals and client.is_own
             for page in client.pages(client.prepare(text), parameters, is_patient=is_patient):
                 room.acquire()
                 if is_over:

@@ -19,7 +19,7 @@ HEAD: Final = struct.Struct(">IQ")
 NODE: Final = "ourodb"
 """The user name of the ring's own processes; their password is derived from the cluster's secret."""
 DRIVER_NAME: Final = "OuroDB joins"
-"""The process's driver name, by which nodes know not to send its own queries back to it."""
+"""The process's driver name, by which nodes know not to send its own queries back to it, and how to page them."""
 PASSWORD: Final = "OURODB_NODE_PASSWORD"
 """The environment variable that holds that password."""
 HATCH: Final = "OURODB_NODE_HATCH"

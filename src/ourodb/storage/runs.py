@@ -37,13 +37,15 @@ class Copying:
     """What a reader tells its streams so that they copy rows.
 
     Attributes:
-        wanted, room: a run ends with the row that reaches so many rows, or bytes; the reader keeps them up to date.
+        live, wanted, room: a run ends with the row that reaches so many live rows, result rows, or bytes; the reader
+            keeps them up to date.
     """
 
-    __slots__ = ("room", "run", "wanted")
+    __slots__ = ("live", "room", "run", "wanted")
 
     def __init__(self, run: Run, wanted: int, room: int = RUN_BYTES_MAX) -> None:
         self.run = run
+        self.live = limits.CHUNK_ROWS_MAX
         self.wanted = wanted
         self.room = room
 
@@ -96,7 +98,7 @@ def copied_rows(
         left: Pair | None = pair
         if headed is None:
             met: list[tuple[bytes, int]] = []
-            most = pause_in if pause_every else limits.CHUNK_ROWS_MAX, copying.wanted, copying.room
+            most = min(pause_in, copying.live) if pause_every else copying.live, copying.wanted, copying.room
             body, count, live, last, left = copying.run(pair, pairs, view.now_s, deleted, most, met)
             for key, tombstones in met:
                 (only or _partition_of(view, key)).met(tombstones)

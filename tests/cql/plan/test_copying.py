@@ -4,6 +4,7 @@ back, tombstones are miscounted, or damaged bytes crash the node.
 
 from __future__ import annotations
 
+import struct
 from dataclasses import replace
 from random import Random
 
@@ -15,7 +16,7 @@ from tests.cql.plan.random_rows import (
     random_table,
     random_writes,
 )
-from tests.cql.plan.selecting import NOW_S, Bench, options
+from tests.cql.plan.selecting import NOW_S, Bench, int_bytes, options
 from tests.harness.native import twins
 from tests.storage.tables import COUNTERS, PLAIN, WIDE
 
@@ -159,6 +160,38 @@ def test_of_damaged_bytes_c_takes_only_what_python_makes_the_same_of(monkeypatch
         left += in_c.count(None)
         taken += len(in_c) - in_c.count(None)
     assert min(taken, left) > 500
+
+
+@pytest.mark.slow
+def test_a_damaged_row_is_left_rather_than_taken_to_fail_a_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    def run(copier, key: bytes, record: bytes) -> object:
+        """None: the row is left. A test in Python may refuse a damaged value."""
+        met: list[tuple[bytes, int]] = []
+        try:
+            *found, left = copier.run((key, record), iter(()), NOW_S, NEVER, (9, 9, 9_999), met)
+        except (ValueError, InvalidRequest, struct.error) as error:
+            return type(error)
+        assert not (left and met)
+        return None if left else (found, met)
+
+    taken = 0
+    for seed in range(40):
+        case = Case(seed, monkeypatch)
+        copiers = case.copiers_with(case.random_tests())
+        for key, record in zip(case.keys * 3, case.records * 3, strict=True):
+            pair = damaged(case.draw, key), damaged(case.draw, record)
+            in_python, in_c = [run(copier, *pair) for copier in copiers]
+            assert in_c in (None, in_python), seed
+            taken += in_c is not None
+    assert taken > 100
+
+    bench = Bench(PLAIN)
+    bench.put([int_bytes(1)], [int_bytes(1)], {"v": int_bytes(5)})
+    ((key, record),) = bench.rows.store.scan(DATA, b"", b"\xff")
+    tests = bench.plan("SELECT c FROM t WHERE v = 5 ALLOW FILTERING").bind([], options()).tests
+    case.rows, case.columns = bench.rows, [PLAIN.columns["c"]]
+    for copier in case.copiers_with(tests):
+        assert [cut for cut in range(9) if run(copier, key, record[: len(record) - cut])] == [0]
 
 
 def test_which_selections_have_a_copier() -> None:

@@ -145,13 +145,14 @@ class RowCopier:
         rows: list[bytes] = []
         live, last, tests = 0, b"", self._tests
         for key, record in chain((first,), pairs):
-            row = self._row(key, record, now_s, deleted_us, met)
+            cells = [copier._cell(key, record, now_s, deleted_us) for copier, _ in tests] if tests else ()
+            row = None if None in cells else self._row(key, record, now_s, deleted_us, met)
             if row is None:
                 return b"".join(rows), len(rows), live, last, (key, record)
             live, last = live + 1, key
-            for copier, passes in tests:
-                cell = copier._row(key, record, now_s, deleted_us, [])
-                if cell is None or cell == NULL or not passes(cell[4:]):
+            for cell, (_, passes) in zip(cells, tests, strict=True):
+                assert cell is not None
+                if cell == NULL or not passes(cell[4:]):
                     break
             else:
                 rows.append(row)
@@ -161,6 +162,11 @@ class RowCopier:
             if live >= live_max:
                 break
         return b"".join(rows), len(rows), live, last, None
+
+    def _cell(self, key: bytes, record: bytes, now_s: int, floor: int) -> bytes | None:
+        """Return the cell of a copier's only column; None if the row must be resolved, as when the cell is cut off."""
+        cell = self._row(key, record, now_s, floor, [])
+        return cell if cell is None or cell == NULL or cell[:4] == _pack_int(len(cell) - 4) else None
 
     def _row(self, key: bytes, record: bytes, now_s: int, floor: int, met: Met | None) -> bytes | None:
         own_ids, key_places = self._own_ids, self._key_places

@@ -38,11 +38,12 @@ class ExecuteOptions:
         partitions: (keyspace, position) of the only ones to change; None: all that the statements name.
         epoch: of the metadata log, as of which the statement is compiled.
         is_clients_now: the client has sent ``now_s``.
+        counts_rows_read: ``page_size`` counts the rows that fail a filter too, so a page may be short or empty.
     """
 
     __slots__ = (
-        "at_us", "calls", "clock", "consistency", "draws", "epoch", "is_clients_now", "keyspace", "now_s", "page_size",
-        "paging_state", "partitions", "random", "serial_consistency", "timestamp_us", "version",
+        "at_us", "calls", "clock", "consistency", "counts_rows_read", "draws", "epoch", "is_clients_now", "keyspace",
+        "now_s", "page_size", "paging_state", "partitions", "random", "serial_consistency", "timestamp_us", "version",
     )  # fmt: skip
 
     def __init__(
@@ -74,6 +75,7 @@ class ExecuteOptions:
         self.epoch = epoch
         self.is_clients_now = is_clients_now
         self.at_us = 0
+        self.counts_rows_read = False
         self.calls: Calls | None = None
         self.draws: Draws | None = None
         self.partitions: frozenset[tuple[str, bytes]] | None = None
