@@ -195,6 +195,10 @@ class Store(Protocol):
         """
         ...
 
+    def sync_now(self) -> None:
+        """Settle, and block until all is on disk: only for a node's start. Raises as ``settle``, or StoreError."""
+        ...
+
 
 def get_each(store: Store, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
     """``Store.get_all`` by one ``get`` for each key."""

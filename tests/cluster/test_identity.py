@@ -5,14 +5,19 @@ If this fails, increments that were acknowledged vanish when a node is restored 
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import msgspec
 import pytest
+from tests.sim.talkers import talkers
 from tests.storage.stores import store_of
 
 from ourodb.cluster.identity import KEY, load_identity, mark_clean_stop, renew_counter_incarnation
 from ourodb.storage.counter import increment, merge_shards, total
 from ourodb.storage.families import METADATA, TABLE_USE
 from ourodb.storage.memory import MemoryStore
+from ourodb.storage.opening import SYNCED
+from ourodb.storage.rocks import RocksStore
 
 
 class Draws:
@@ -69,3 +74,28 @@ def test_marks_of_tables_keep_only_their_flags_once_an_older_release_has_run() -
     store.apply([(METADATA, KEY, msgspec.msgpack.encode(known))])
     load_identity(store, Draws(), 300)
     assert store.get(METADATA, key) == b"\x01"
+
+
+def test_a_power_loss_just_after_a_start_does_not_bring_back_the_clean_stop() -> None:
+    """The run may have counted in its incarnation, so the next one needs another."""
+    for seed in range(8):
+        world, _ = talkers(seed, 1)
+        machine = world.machines[0]
+        assert machine.process is not None
+        store = machine.process.store
+        first = load_identity(store, Draws(), 100)
+        mark_clean_stop(store)
+        store.close()
+        load_identity(store, Draws(), 200)
+        machine.lose_power()
+        after = load_identity(machine.disk.content, Draws(), 300)
+        assert after.counter_incarnation > first.counter_incarnation
+
+
+def test_a_start_syncs_the_log_of_the_engine(tmp_path: Path) -> None:
+    store = RocksStore(tmp_path, None)  # type: ignore[arg-type]
+    try:
+        load_identity(store, Draws(), 100)
+        assert int.from_bytes((tmp_path / SYNCED).read_bytes(), "big") > 0
+    finally:
+        store.close()

@@ -63,6 +63,7 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
         now_s: seconds since 1970.
     Raises:
         StoreDamaged: it can't be read.
+        StoreError: it can't be written.
     """
     encoded = value_of(store, METADATA, KEY)
     mark = value_of(store, METADATA, CLEAN_KEY)
@@ -83,7 +84,8 @@ def load_identity(store: Store, random: Random, now_s: int) -> Identity:
         store.apply([(METADATA, key, value[:1]) for key, value in marks])
         stored.keeps_marks = True
     store.apply(((METADATA, KEY, msgspec.msgpack.encode(stored)), (METADATA, CLEAN_KEY, None)))
-    store.settle()
+    # A power loss must not bring back the mark of a clean stop, or void marks of tables, once this run has written.
+    store.sync_now()
     host, note = UUID(bytes=stored.host_id), (mark or b"")[1:]
     return Identity(host, stored.counter_incarnation, stored.has_former_peers, stored.asked, note)
 

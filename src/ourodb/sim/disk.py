@@ -387,6 +387,10 @@ class SimStore:
         if not self._is_syncing:
             self._begin_sync()
 
+    def sync_now(self) -> None:
+        self.settle()
+        self._disk.synced(self._disk.settled)
+
     def _begin_sync(self) -> None:
         self._is_syncing = True
         waiting, self._waiting = self._waiting, []

@@ -217,3 +217,6 @@ class MemoryStore:
 
     def sync(self, done: Callable[[Exception | None], None]) -> None:
         done(None)
+
+    def sync_now(self) -> None:
+        """Do nothing: this store has no disk."""

@@ -531,6 +531,13 @@ class RocksStore:
         self._waiting.append(done)
         self._flush_on()
 
+    def sync_now(self) -> None:
+        self.settle()
+        try:
+            self._flush()
+        except Exception as error:
+            raise self._told(error) from error
+
     def _flush_on(self) -> None:
         """Start an fsync for the waiting callbacks, unless one is running."""
         if self._waiting and not self._flushing and not self._closed:
