@@ -7,7 +7,7 @@ from typing import Final
 
 from sqlglot import exp
 
-from ourodb.sql.conversions import aligned, calculated, converted, scaled, text, with_nanoseconds
+from ourodb.sql.conversions import aligned, calculated, converted, refuse_stored, scaled, text
 from ourodb.sql.decimals import assembled, numeric_of, parts
 from ourodb.sql.kinds import (
     BIGINT,
@@ -16,7 +16,6 @@ from ourodb.sql.kinds import (
     INTERVAL,
     OTHER,
     REAL,
-    STORED,
     TEXT,
     VARIED,
     WHOLE,
@@ -190,8 +189,7 @@ def _within(node: exp.WithinGroup) -> exp.Expr:
 
 @rule(exp.Ordered)
 def _ordered(node: exp.Ordered) -> exp.Expr:
-    if kind(node.this) == STORED:
-        raise with_nanoseconds(node.this)
+    refuse_stored(node.this)
     known = parts(node.this) if kind(node.this) == VARIED else None
     if known is not None:
         node.set("this", known.value)

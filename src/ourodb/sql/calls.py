@@ -8,7 +8,7 @@ from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
 from ourodb.sql import kinds
-from ourodb.sql.conversions import bare, calculated, converted, literal_as, text, with_nanoseconds
+from ourodb.sql.conversions import bare, calculated, converted, literal_as, refuse_stored, text
 from ourodb.sql.decimals import assembled, numeric_of, parts
 from ourodb.sql.kinds import (
     BIGINT,
@@ -21,7 +21,6 @@ from ourodb.sql.kinds import (
     NULL,
     OTHER,
     REAL,
-    STORED,
     TEXT,
     TIMESTAMP,
     VARIED,
@@ -84,8 +83,7 @@ def _cast(node: exp.Cast) -> exp.Expr:
             return call("bytes_read", value, of=BYTES)
     if to == BOOLEAN and is_number(found) and found != INT:
         raise InvalidRequest(f"cannot cast type {found.name} to boolean")
-    if found == STORED:
-        raise with_nanoseconds(value)
+    refuse_stored(value)
     if to == OTHER:
         return typed(exp.Cast(this=value, to=type_), OTHER)
     return cast(value, to)

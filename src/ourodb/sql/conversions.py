@@ -61,8 +61,7 @@ def text(node: exp.Expr) -> exp.Expr:
         return call("interval_written", node, of=TEXT)
     if found == BYTES:
         return call("bytes_written", node, of=TEXT)
-    if found == STORED:
-        raise with_nanoseconds(node)
+    refuse_stored(node)
     return call("written", node, of=TEXT) if found == OTHER else cast(node, TEXT)
 
 
@@ -72,10 +71,12 @@ def bare(node: exp.Expr) -> exp.Expr:
     return node
 
 
-def with_nanoseconds(node: exp.Expr) -> InvalidRequest:
-    return InvalidRequest(
-        f"{node.name or 'A duration'} has nanoseconds, so queries can only give it as it is"
-    )
+def refuse_stored(*values: exp.Expr) -> None:
+    """Raise InvalidRequest if one of these values is a duration with nanoseconds."""
+    for value in values:
+        if kind(value) == STORED:
+            name = value.name or "A duration"
+            raise InvalidRequest(f"{name} has nanoseconds, so queries can only give it as it is")
 
 
 def refused(test: exp.Expr, message: str, value: exp.Expr) -> exp.Expr:

@@ -22,10 +22,10 @@ from ourodb.sql.conversions import (
     in_nanoseconds,
     interval,
     literal_as,
+    refuse_stored,
     refused,
     scaled,
     text,
-    with_nanoseconds,
 )
 from ourodb.sql.decimals import SCALE_MAX, all_parts, assembled, in_values, numeric_of, parts
 from ourodb.sql.kinds import (
@@ -226,8 +226,7 @@ def _numeric(node: exp.Binary, left: exp.Expr, right: exp.Expr) -> exp.Expr:
 
 def _dated(node: exp.Binary, left: exp.Expr, right: exp.Expr) -> exp.Expr:
     found, other = kind(left), kind(right)
-    if STORED in (found, other):
-        raise with_nanoseconds(left if found == STORED else right)
+    refuse_stored(left, right)
     made = type(node)(this=left, expression=right)
     if isinstance(node, exp.Add | exp.Sub):
         if found == DATE and other == DATE:
@@ -294,8 +293,7 @@ def _comparison(node: exp.Binary) -> exp.Expr:
 def align(node: exp.Expr, *names: str) -> None:
     """Convert these arguments of the node so that they compare as in PostgreSQL."""
     values = [each for name in names for each in _listed(node.args.get(name))]
-    if any(kind(value) == STORED for value in values):
-        raise with_nanoseconds(next(value for value in values if kind(value) == STORED))
+    refuse_stored(*values)
     for value, new in zip(values, comparable([value.copy() for value in values]), strict=True):
         value.replace(new)
 
@@ -315,9 +313,7 @@ def _listed(value: Any) -> list[exp.Expr]:
 
 @rule(exp.Group)
 def _group(node: exp.Group) -> exp.Expr:
-    for each in node.expressions:
-        if kind(each) == STORED:
-            raise with_nanoseconds(each)
+    refuse_stored(*node.expressions)
     return node
 
 

@@ -7,14 +7,13 @@ from typing import Final
 from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
-from ourodb.sql.conversions import bare, converted, with_nanoseconds
+from ourodb.sql.conversions import bare, converted, refuse_stored
 from ourodb.sql.kinds import (
     BIGINT,
     DATE,
     DOUBLE,
     INTERVAL,
     OTHER,
-    STORED,
     TIMESTAMP,
     WHOLE_NUMERIC,
     Kind,
@@ -40,8 +39,7 @@ _PARTS: Final = {
 def _extract(node: exp.Extract) -> exp.Expr:
     part, value = node.this.name.lower(), node.expression.copy()
     found = kind(value)
-    if found == STORED:
-        raise with_nanoseconds(value)
+    refuse_stored(value)
     if part not in _PARTS:
         raise InvalidRequest(f'unit "{part}" not recognized')
     digits = _PARTS[part]
