@@ -48,24 +48,17 @@ def _cast(node: exp.Cast) -> exp.Expr:
     found, to = kind(value), kinds.of_sql(type_)
     limits = [int(each.name) for each in type_.expressions if isinstance(each, exp.DataTypeParam)]
     if found == NULL:
-        return typed(
-            exp.Cast(this=value, to=exp.DataType.build(kinds.duckdb_name(to) if to != OTHER else "VARCHAR")),
-            to,
-        )
+        type_ = exp.DataType.build(kinds.duckdb_name(TEXT if to == OTHER else to))
+        return typed(exp.Cast(this=value, to=type_), to)
     if found == LITERAL and to not in (OTHER, TEXT, TIMESTAMP) and isinstance(bare(value), exp.Literal):
         value = literal_as(value, to)
         found = kind(value)
     if is_numeric(to):
         return _as_numeric(value, found, limits)
     if to == TEXT:
-        made = text(value)
-        return (
-            call("left", made, limits[0], of=TEXT)
-            if limits
-            else typed(exp.Paren(this=made), TEXT)
-            if found != TEXT
-            else made
-        )
+        if limits:
+            return call("left", text(value), limits[0], of=TEXT)
+        return value if found == TEXT else typed(exp.Paren(this=text(value)), TEXT)
     if found == to != OTHER:
         return value
     if found == VARIED:
@@ -135,13 +128,10 @@ def _rounded(node: exp.Func) -> exp.Expr:
     value, digits = node.this.copy(), node.args.get("decimals")
     found, name = kind(value), type(node).__name__.lower()
     if found in (DOUBLE, REAL, LITERAL, *WHOLE) and digits is None:
+        if name == "trunc":
+            return call("trunc", cast(value, DOUBLE), of=DOUBLE)
         # Half to even, as the processor has it.
-        return call(
-            "round_even" if name == "round" else "trunc",
-            cast(value, DOUBLE),
-            *([0] if name == "round" else []),
-            of=DOUBLE,
-        )
+        return call("round_even", cast(value, DOUBLE), 0, of=DOUBLE)
     if found in (DOUBLE, REAL):
         raise InvalidRequest(
             f"function {name}(double precision, integer) does not exist: cast the number to numeric"
@@ -155,14 +145,11 @@ def _rounded(node: exp.Func) -> exp.Expr:
     return numeric_of(written)
 
 
-_BY_NUMERIC: Final[dict[type[exp.Expr], str]] = {exp.Sqrt: "sqrt", exp.Exp: "exp", exp.Ln: "ln"}
-
-
-@rule(*_BY_NUMERIC)
+@rule(exp.Sqrt, exp.Exp, exp.Ln)
 def _by_digits(node: exp.Func) -> exp.Expr:
     value = node.this.copy()
     if is_numeric(kind(value)):
-        return calculated(_BY_NUMERIC[type(node)], value)
+        return calculated(node.key, value)
     return typed(type(node)(this=converted(value, DOUBLE)), DOUBLE)
 
 

@@ -155,11 +155,9 @@ def _filled(
     """
     signs = {"MI": "-" if is_below else " ", "PL": " " if is_below else "+", "SG": "-" if is_below else "+"}
     has_sign = any(item in signs or item in ("S", "PR") for item in items)
-    sign = (
-        ("-" if is_below else "+" if items[:1] == ["S"] else " ")
-        if not has_sign or items[:1] == ["S"]
-        else ""
-    )
+    sign = "" if has_sign else "-" if is_below else " "
+    if items[:1] == ["S"]:
+        sign = signs["SG"]
     made, has_begun, place = "", False, 0
     for index, item in enumerate(items):
         if index < point and item in ("9", "0"):
@@ -177,15 +175,13 @@ def _filled(
                 has_begun, made = True, made + sign
             place, made = 0, made + "."
         elif item in ("9", "0"):
-            if is_short and index > least and not fraction[place:].strip("0"):
-                place += 1
-                continue
-            made += fraction[place]
+            if not is_short or index <= least or fraction[place:].strip("0"):
+                made += fraction[place]
             place += 1
         elif item in signs:
             made += signs[item]
         elif item == "S":
-            made += "" if index == 0 else "-" if is_below else "+"
+            made += signs["SG"] if index else ""
         elif item == "PR":
             made = f"<{made.strip()}>".rjust(len(made) + 2) if is_below else f" {made} "
         elif item != "L":

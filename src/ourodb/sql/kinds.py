@@ -194,15 +194,7 @@ def common(kinds: Iterable[Kind], *, compared: bool = False) -> Kind:
 
 def call(name: str, *arguments: exp.Expr | str | int, of: Kind) -> exp.Expr:
     """A call of one of DuckDB's functions, or ours."""
-    made = [
-        exp.Literal.string(each)
-        if isinstance(each, str)
-        else exp.Literal.number(each)
-        if isinstance(each, int)
-        else each
-        for each in arguments
-    ]
-    return typed(exp.Anonymous(this=name, expressions=made), of)
+    return typed(exp.Anonymous(this=name, expressions=[exp.convert(each) for each in arguments]), of)
 
 
 def cast(node: exp.Expr, to: Kind) -> exp.Expr:

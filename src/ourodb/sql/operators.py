@@ -156,10 +156,7 @@ def zero_refused(node: exp.Expr) -> exp.Expr:
     return refused(test, "division by zero", node.copy())
 
 
-_OPERATIONS: Final = {exp.Add: "add", exp.Sub: "sub", exp.Mul: "mul", exp.Div: "div", exp.Mod: "mod"}
-
-
-@rule(*_OPERATIONS)
+@rule(exp.Add, exp.Sub, exp.Mul, exp.Div, exp.Mod)
 def _arithmetic(node: exp.Binary) -> exp.Expr:
     left, right = _resolved(node)
     found, other = kind(left), kind(right)
@@ -191,13 +188,13 @@ def _resolved(node: exp.Binary) -> tuple[exp.Expr, exp.Expr]:
     left, right = node.left.copy(), node.right.copy()
     found, other = kind(left), kind(right)
     if found == LITERAL and other != LITERAL:
-        left = literal_as(left, _beside(other, node, is_left=True))
+        left = literal_as(left, _beside(other, node))
     elif other == LITERAL and found != LITERAL:
-        right = literal_as(right, _beside(found, node, is_left=False))
+        right = literal_as(right, _beside(found, node))
     return left, right
 
 
-def _beside(other: Kind, node: exp.Expr, *, is_left: bool) -> Kind:
+def _beside(other: Kind, node: exp.Expr) -> Kind:
     if other in (DATE, TIMESTAMP, TIME) and isinstance(node, exp.Add):
         return INTERVAL
     if other == INTERVAL and not isinstance(node, exp.Add | exp.Sub):
@@ -209,7 +206,7 @@ def _numeric(node: exp.Binary, left: exp.Expr, right: exp.Expr) -> exp.Expr:
     first, second = parts(left), parts(right)
     digits, others = scale(kind(left)), scale(kind(right))
     if first is None or second is None or isinstance(node, exp.Div | exp.Mod):
-        return calculated(_OPERATIONS[type(node)], left, right)
+        return calculated(node.key, left, right)
     made = exp.Paren(this=type(node)(this=first.value, expression=second.value))
     if isinstance(node, exp.Mul):
         places = first.digits + second.digits
@@ -371,8 +368,7 @@ def _case(node: exp.Case) -> exp.Expr:
         value.replace(made[0])
         for branch, new in zip(branches, made[1:], strict=True):
             branch.set("this", new)
-    default = node.args.get("default")
-    values = [branch.args["true"] for branch in branches] + ([] if default is None else [default])
+    values = [branch.args["true"] for branch in branches] + _listed(node.args.get("default"))
     made, found = aligned([value.copy() for value in values])
     known = all_parts(values) if found == VARIED else None
     if known is not None:

@@ -7,7 +7,7 @@ from typing import Final
 from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
-from ourodb.sql.conversions import bare, converted, refuse_stored
+from ourodb.sql.conversions import bare, constant, converted, refuse_stored
 from ourodb.sql.kinds import (
     BIGINT,
     DATE,
@@ -16,7 +16,6 @@ from ourodb.sql.kinds import (
     OTHER,
     TIMESTAMP,
     WHOLE_NUMERIC,
-    Kind,
     call,
     cast,
     kind,
@@ -52,22 +51,14 @@ def _extract(node: exp.Extract) -> exp.Expr:
         made = call(name, value, of=BIGINT)
     else:
         made = typed(exp.Extract(this=exp.var(part), expression=value), WHOLE_NUMERIC)
-    if node.args.get("date_part"):
-        made = cast(made, DOUBLE)
-        if digits:
-            made = typed(
-                exp.Paren(
-                    this=exp.Div(this=made, expression=exp.Literal.number(10**digits), typed=True, safe=True)
-                ),
-                DOUBLE,
-            )
-        return made
+    is_double = node.args.get("date_part")
     if not digits:
-        return made
-    unit = cast(exp.Literal.string(f"0.{'1'.rjust(digits, '0')}"), Kind("numeric", digits))
-    return typed(
-        exp.Paren(this=exp.Mul(this=cast(made, WHOLE_NUMERIC), expression=unit)), Kind("numeric", digits)
-    )
+        return cast(made, DOUBLE) if is_double else made
+    if is_double:
+        made = exp.Div(this=cast(made, DOUBLE), expression=exp.convert(10**digits), typed=True, safe=True)
+        return typed(exp.Paren(this=made), DOUBLE)
+    unit = constant(f"0.{1:0{digits}}")
+    return typed(exp.Paren(this=exp.Mul(this=cast(made, WHOLE_NUMERIC), expression=unit)), kind(unit))
 
 
 @rule(exp.TimestampTrunc, exp.DateTrunc)
@@ -76,12 +67,8 @@ def _truncated(node: exp.Expr) -> exp.Expr:
     found = kind(value)
     if found == DATE:
         value = cast(value, TIMESTAMP)
-    return call(
-        "date_trunc",
-        str(node.args["unit"].name).lower(),
-        value,
-        of=INTERVAL if found == INTERVAL else TIMESTAMP,
-    )
+    unit = node.args["unit"].name.lower()
+    return call("date_trunc", unit, value, of=INTERVAL if found == INTERVAL else TIMESTAMP)
 
 
 _MOMENT: Final = "moment"
@@ -115,9 +102,8 @@ def _of_seconds(node: exp.UnixToTime) -> exp.Expr:
 def _at_time_zone(node: exp.AtTimeZone) -> exp.Expr:
     """Convert an instant to a zone's local time, or a ``timestamp '…'`` literal in that zone to an instant."""
     value, zone = bare(node.this), node.args["zone"].copy()
-    is_moment = value.find(exp.Column) is not None or _MOMENT in value.meta
-    if isinstance(value, exp.Anonymous) and value.name.lower() == "timezone" and _MOMENT not in value.meta:
-        is_moment = False
+    is_local = isinstance(value, exp.Anonymous) and value.name.lower() == "timezone"
+    is_moment = _MOMENT in value.meta or (value.find(exp.Column) is not None and not is_local)
     value = converted(value.copy(), TIMESTAMP)
     if is_moment:
         value = call("timezone", "UTC", value, of=OTHER)
