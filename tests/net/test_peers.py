@@ -714,7 +714,6 @@ def test_a_message_that_cannot_be_handled_costs_only_itself() -> None:
         for message in (b"one", b"bad", b"two"):
             link.send(DATA, message)
         await until(lambda: bob.messages == [b"one", b"two"])
-        assert bob.transport.receive_failures == 1
         assert bob.connections == 1
         await ann.stop()
         await bob.stop()

@@ -44,13 +44,13 @@ class IncomingProtocol(asyncio.Protocol):
     __slots__ = ("_deadline", "_owner", "_transport", "connection", "link", "source")
 
     _transport: asyncio.Transport
+    _deadline: asyncio.TimerHandle
 
     def __init__(self, owner: PeerTransport) -> None:
         self.connection = owner.answer()
         self.link: PeerLink | None = None
         self.source = "?"
         self._owner = owner
-        self._deadline: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -87,7 +87,7 @@ class IncomingProtocol(asyncio.Protocol):
         self.connection.receive_eof()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._stop_waiting()
+        self._deadline.cancel()
         self.connection.receive_eof()
         self._owner.part(self)
 
@@ -109,14 +109,9 @@ class IncomingProtocol(asyncio.Protocol):
             self._transport.write(outgoing)
         if connection.state is not State.READY or connection.peer is None:
             return None
-        self._stop_waiting()
+        self._deadline.cancel()
         self.link = self._owner.introduce(self, connection.peer, connection.lane)
         return self.link
-
-    def _stop_waiting(self) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
-            self._deadline = None
 
 
 class PeerTransport(Dialer):
@@ -128,7 +123,6 @@ class PeerTransport(Dialer):
         messages_in: received on established connections.
         handshakes_refused: incoming connections whose handshake failed.
         connections_broken: connections of peers that ended with malformed frames.
-        receive_failures: messages whose handling raised.
     """
 
     def __init__(
@@ -156,7 +150,6 @@ class PeerTransport(Dialer):
         self.messages_in = 0
         self.handshakes_refused = 0
         self.connections_broken = 0
-        self.receive_failures = 0
         self._links: dict[Address, PeerLink] = {}
         self._strangers: dict[IncomingProtocol, None] = {}
         self._incoming: dict[tuple[UUID, int], IncomingProtocol] = {}
@@ -293,7 +286,6 @@ class PeerTransport(Dialer):
                 receive(link, message)
             except Exception as error:
                 # One message that we can't handle must not cost the peer those behind it.
-                self.receive_failures += 1
                 self.complain("message of a peer failed", error, peer=str(link.peer), exc_info=error)
 
 

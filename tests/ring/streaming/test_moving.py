@@ -162,7 +162,7 @@ def test_a_node_that_gains_a_range_takes_no_writes_of_it_before_it_knows(ring: R
     is_taken = node.replica.knows(
         found.incarnation, node.peers.epoch + 1, lambda: answers.append(None), answers.append, b"\x80" * 10
     )
-    assert (is_taken, node.replica.parked, answers) == (False, 1, [])
+    assert (is_taken, answers) == (False, [])
     node.replica.epoch_applied(node.peers.epoch + 1)
     assert answers == [None]
 

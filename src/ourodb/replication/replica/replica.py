@@ -126,10 +126,6 @@ class Replica:
         self._clock = clock
         self._parked: list[tuple[int, Callable[[], None]]] = []
 
-    @property
-    def parked(self) -> int:
-        return len(self._parked)
-
     def handlers(self) -> dict[int, Handler]:
         """Return the message handlers by verb."""
         return {
