@@ -146,20 +146,17 @@ class IndexBuilds:
 
         def verifying() -> SlicedWork[None]:
             for table, drift in zip(tables, drifts, strict=True):
-                yield from self._verifying(table, drift)
+                rows = self._rows.known(table.incarnation)
+                built = [index for index in table.indexed_by if is_built(self._store, index)]
+                yield from completing(self._store, rows, built, drift)
+                for index in built:
+                    yield from sweeping(self._store, rows, index, drift)
             done(drifts)
 
         def failed(error: Exception) -> None:
             done(error if isinstance(error, OuroError) else OuroError(str(error)))
 
         self._slicer.add(verifying(), failed)
-
-    def _verifying(self, table: Table, drift: Drift) -> SlicedWork[None]:
-        rows = self._rows.known(table.incarnation)
-        built = [index for index in table.indexed_by if is_built(self._store, index)]
-        yield from completing(self._store, rows, built, drift)
-        for index in built:
-            yield from sweeping(self._store, rows, index, drift)
 
     def _rows_dropped(self, table: int, start: bytes, end: bytes | None) -> None:
         """Schedule the deletion of the entries of rows that have moved to other nodes."""
