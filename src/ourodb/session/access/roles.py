@@ -214,19 +214,7 @@ class RoleStatements:
     ) -> None:
         role, grants = statement.grantee, not statement.revokes
         resource = resources.named(statement.resource, keyspace, self._metadata.view.schema)
-        said = self._authorized(user, statement.permissions, resource, role)
-        had = self._access.grants.get((role, resource), ())
-        if needless := [each for each in said if (each in had) == grants]:
-            was = "already" if grants else "not"
-            answer.warnings = [
-                f"Role '{role}' was {was} granted {', '.join(needless)} on {resources.shown(resource)}"
-            ]
-        self._submit((Grant if grants else Revoke)(role, resource, said), answer)
-
-    def _authorized(
-        self, user: User, permissions: tuple[str, ...] | None, resource: str, role: str
-    ) -> tuple[str, ...]:
-        """Authorize a GRANT or REVOKE. Returns the permissions that apply to the resource."""
+        permissions = statement.permissions
         applicable = resources.applicable(resource)
         said = (
             applicable if permissions is None else tuple(each for each in applicable if each in permissions)
@@ -243,7 +231,13 @@ class RoleStatements:
             raise InvalidRequest(f"Role {role} doesn't exist")
         if not self._is_there(resource):
             raise InvalidRequest(f"Resource {resources.shown(resource)} doesn't exist")
-        return said
+        had = self._access.grants.get((role, resource), ())
+        if needless := [each for each in said if (each in had) == grants]:
+            was = "already" if grants else "not"
+            answer.warnings = [
+                f"Role '{role}' was {was} granted {', '.join(needless)} on {resources.shown(resource)}"
+            ]
+        self._submit((Grant if grants else Revoke)(role, resource, said), answer)
 
     def _is_there(self, resource: str) -> bool:
         kind, _, rest = resource.partition("/")
