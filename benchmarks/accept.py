@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import multiprocessing
 import os
 import statistics
@@ -323,7 +324,7 @@ def measure_leaders(seconds: float) -> dict[str, float]:
 
 def measure_transfers(seconds: float) -> dict[str, float]:
     """Transactions and conditional writes in a keyspace with six ranges, beside plain inserts and PostgreSQL."""
-    bounds = [LED_KEYS * part // 6 for part in range(1, 6)]
+    bounds = [math.ceil(LED_KEYS * part / 6) for part in range(1, 6)]
     sharding = f"AND consistency = 'global' AND sharding = {{'by': 'key', 'key': 'bigint', 'at': {bounds}}}"
     found: dict[str, list[float]] = {}
     with ExitStack() as stack:
@@ -344,12 +345,13 @@ def measure_transfers(seconds: float) -> dict[str, float]:
         for _ in range(PAIRS):
             inserts, _ = load(options)
             theirs = 0.0 if postgres is None else postgres(seconds)
-            for name, workload, apart in (
+            # Accounts at a fixed distance would pair the same ranges each time, and these may have one leader.
+            for name, workload, parts in (
                 ("transfers_near", "transfer", 1),
-                ("transfers_far", "transfer", LED_KEYS // 2),
+                ("transfers_far", "transfer", 6),
                 ("conditions", "condition", 1),
             ):
-                per_s, _ = load(replace(options, workload=workload, apart=apart))
+                per_s, _ = load(replace(options, workload=workload, parts=parts))
                 found.setdefault(name, []).append(per_s / inserts)
                 found.setdefault(f"{name}_per_s", []).append(per_s)
                 if theirs and workload == "transfer":

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import permutations
 
 import pytest
 
 from ourodb.bench.options import BenchError, Options
+from ourodb.bench.transfers import Transfers
 from ourodb.bench.workload import INSERT, READ, SLICE, Payloads, Workload, statements_of
 from ourodb.cql.wire.primitives import Reader
 
@@ -115,3 +117,9 @@ def test_what_does_not_go_together_is_refused(changes: dict[str, object], said: 
     with pytest.raises(BenchError) as refusal:
         replace(KV, **changes).check()  # type: ignore[arg-type]
     assert said in str(refusal.value)
+
+
+def test_transfers_go_between_any_two_parts() -> None:
+    source = Transfers(Options(workload="transfer", keys=60, parts=6, reads=0.0), 0)
+    pairs = {(payer // 10, int.from_bytes(values[-8:]) // 10) for _, payer, values in source.draw(600)}
+    assert pairs == set(permutations(range(6), 2))

@@ -33,6 +33,7 @@ class Options:
         slice_rows: rows that one range read returns.
         page_rows: rows in a page of a scan.
         apart: the difference between the two account numbers of a transfer.
+        parts: if more than 1, the payee is instead any account in another of so many equal parts of the table.
         row_bytes: total size of a row's value columns.
         reads: share of requests that read, 0 to 1.
         rate: requests a second of all processes together; 0: as fast as possible.
@@ -55,6 +56,7 @@ class Options:
     slice_rows: int = 100
     page_rows: int = 5_000
     apart: int = 1
+    parts: int = 1
     row_bytes: int = 128
     columns: int = 1
     reads: float = 0.5

@@ -2,7 +2,7 @@
 ``counter`` adds 1 to a counter.
 
 Accounts are numbered like rows, and account n pays account n + ``apart``. In a keyspace that is sharded by key,
-neighbours usually share a range, while accounts half the table apart lie in two.
+neighbours usually share a range. With ``parts``, transfers go between any two ranges of equal size.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Transfers(Workload):
     def draw(self, count: int) -> list[Operation]:
         """The next operations of the measured load; see ``Source``."""
         reads, chance = self._options.reads, self._chance
-        accounts, apart = self._options.keys, self._options.apart
+        accounts, apart, parts = self._options.keys, self._options.apart, self._options.parts
         operations: list[Operation] = []
         for payer in self._keys.draw(count):
             if chance() < reads:
@@ -70,7 +70,9 @@ class Transfers(Workload):
             if self._options.workload == "condition":
                 operations.append((CONDITION, payer, _pack_account(8, BALANCE - payer, 8, payer)))
                 continue
-            payee = (payer + apart) % accounts
+            payee = (payer + apart) % accounts if parts == 1 else payer
+            while parts > 1 and payee * parts // accounts == payer * parts // accounts:
+                payee = int(chance() * accounts)
             values = _pack_transfer(8, payer, 8, CENTS, 8, CENTS, 8, payer, 8, CENTS, 8, payee)
             operations.append((TRANSFER, payer, values))
         return operations
