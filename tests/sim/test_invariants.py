@@ -10,6 +10,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
+import msgspec
 import pytest
 
 from ourodb import limits
@@ -121,7 +122,9 @@ def test_two_leaders_of_one_term(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_vote_that_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     write = EntryLog.write
-    monkeypatch.setattr(EntryLog, "write", lambda self, persist: write(self, replace(persist, vote=None)))
+    monkeypatch.setattr(
+        EntryLog, "write", lambda self, persist: write(self, msgspec.structs.replace(persist, vote=None))
+    )
     ring = Ring3()
     victim = ring.leader
     victim.kill()
@@ -204,7 +207,7 @@ def test_an_entry_that_the_disk_gives_back_as_another(monkeypatch: pytest.Monkey
     def write_other(self: EntryLog, persist: Persist) -> None:
         if self._store is store:
             others = [replace(entry, kind=EntryKind.NOOP, payload=b"") for entry in persist.entries]
-            persist = replace(persist, entries=tuple(others))
+            persist = msgspec.structs.replace(persist, entries=tuple(others))
         write(self, persist)
 
     monkeypatch.setattr(EntryLog, "write", write_other)

@@ -16,15 +16,15 @@ earlier ones do, as in one with a single write-ahead log.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import TypeAlias
+
+import msgspec
 
 from ourodb.cluster.raft.messages import Entry, Message, Snapshot
 from ourodb.ports import NodeId
 
 
-@dataclass(slots=True)
-class Persist:
+class Persist(msgspec.Struct):
     """Put on disk, all or nothing, and fsync.
 
     Attributes:
@@ -41,30 +41,26 @@ class Persist:
     snapshot: Snapshot | None
 
 
-@dataclass(slots=True)
-class Send:
+class Send(msgspec.Struct):
     """Send a message, which may get lost."""
 
     to: NodeId
     message: Message
 
 
-@dataclass(slots=True)
-class Apply:
+class Apply(msgspec.Struct):
     """These entries are committed: apply them. Ascending and gapless from one Apply or Restore to the next."""
 
     entries: tuple[Entry, ...]
 
 
-@dataclass(slots=True)
-class Restore:
+class Restore(msgspec.Struct):
     """Replace the state machine's state with this snapshot."""
 
     snapshot: Snapshot
 
 
-@dataclass(slots=True)
-class Confirmed:
+class Confirmed(msgspec.Struct):
     """The machine was still the leader when it began the rounds up to this number (``Raft.confirm``).
 
     All entries committed by then are in an earlier Apply or Restore. It waits for those, and for no fsync.
@@ -76,8 +72,7 @@ class Confirmed:
 Effect: TypeAlias = Persist | Send | Apply | Restore | Confirmed
 
 
-@dataclass(slots=True)
-class Output:
+class Output(msgspec.Struct):
     """The effects of one event.
 
     Attributes:
@@ -86,4 +81,4 @@ class Output:
     """
 
     effects: list[Effect]
-    ahead: list[Send] = field(default_factory=list)
+    ahead: list[Send] = []

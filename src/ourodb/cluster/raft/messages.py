@@ -30,7 +30,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from itertools import pairwise
 from typing import Annotated, Final, TypeAlias
 
 import msgspec
@@ -247,17 +246,19 @@ def _are_voters(voters: tuple[NodeId, ...]) -> bool:
 
 
 def _check_append(message: Append) -> None:
-    indexes = [message.prev_index, *(entry.index for entry in message.entries)]
-    if any(after != before + 1 for before, after in pairwise(indexes)):
-        raise _malformed("its entries leave gaps")
-    terms = [message.prev_term, *(entry.term for entry in message.entries), message.term]
-    if any(after < before for before, after in pairwise(terms)):
-        raise _malformed("its entries' terms go back")
+    index, term = message.prev_index, message.prev_term
     for entry in message.entries:
+        if entry.index != index + 1:
+            raise _malformed("its entries leave gaps")
+        if entry.term < term:
+            raise _malformed("its entries' terms go back")
+        index, term = entry.index, entry.term
         if len(entry.payload) > limits.RAFT_ENTRY_BYTES_MAX:
             raise _malformed(f"entry {entry.index} has {len(entry.payload)} bytes")
         if entry.kind is EntryKind.VOTERS:
             decode_voters(entry.payload)
+    if message.term < term:
+        raise _malformed("its entries' terms go back")
 
 
 def _check_snapshot(message: InstallSnapshot) -> None:

@@ -22,12 +22,13 @@ _STAMP: Final = struct.Struct(">Q")
 _EPOCH: Final = struct.Struct(">I")
 
 
-class Head(NamedTuple):
+class Head:
     """The header of an entry."""
 
-    floor: int
-    stamp: int
-    epoch: int
+    def __init__(self, floor: int, stamp: int, epoch: int) -> None:
+        self.floor = floor
+        self.stamp = stamp
+        self.epoch = epoch
 
 
 class State(NamedTuple):
@@ -58,12 +59,13 @@ class State(NamedTuple):
 
 def encode_changes(head: Head, mutations: Iterable[bytes]) -> bytes:
     """The payload of an entry with these encoded mutations."""
-    return b"".join([_HEAD.pack(FORMAT, *head), *mutations])
+    return b"".join([_HEAD.pack(FORMAT, head.floor, head.stamp, head.epoch), *mutations])
 
 
 def head_of(entry: Entry) -> Head:
     """The header of a command entry."""
-    return Head(*_HEAD.unpack_from(entry.payload)[1:])
+    _, floor, stamp, epoch = _HEAD.unpack_from(entry.payload)
+    return Head(floor, stamp, epoch)
 
 
 def changes_of(entry: Entry) -> list[Mutation]:

@@ -293,4 +293,4 @@ def entry_of(changes: list[Change], head: Head) -> tuple[bytes, int, list[Mutati
                 stamp += 1
         stamp += 1
     encoded = [mutation.encode() for mutation in made]
-    return encode_changes(head._replace(stamp=stamp), encoded), stamp, made
+    return encode_changes(Head(head.floor, stamp, head.epoch), encoded), stamp, made
