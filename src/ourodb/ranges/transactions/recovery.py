@@ -17,7 +17,7 @@ from typing import Final
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
 from ourodb.ranges.client.writes import RangeWrites, Request
-from ourodb.ranges.replica.intents import struck
+from ourodb.ranges.replica.intents import Noted, struck
 from ourodb.ranges.replica.locks import Holder, Intent
 from ourodb.ranges.replica.queue import Change, OnCommitted
 from ourodb.ranges.replica.replica import RangeReplica
@@ -40,9 +40,6 @@ RECORDS_MS: Final = 3_000
 FORGET_MS: Final = 100
 """The records of so long a time are deleted in one entry."""
 
-Question = tuple[int, bytes, Place]
-"""The range that has intents, their transaction, and the place of their record."""
-
 
 class Recovery:
     """For the ranges that one node leads.
@@ -55,8 +52,8 @@ class Recovery:
         self.settled = 0
         self._writes = writes
         self._client = writes.client
-        self._due_ms: dict[Question, int] = {}
-        """When the record is to be asked for."""
+        self._due_ms: dict[Noted, int] = {}
+        """When the record of an intent is to be asked for."""
         self._records: set[bytes] = set()
         """The transactions whose records were there at the last look."""
         self._needless: dict[RangeReplica, list[tuple[bytes, bytes]]] = {}
@@ -149,23 +146,21 @@ class Recovery:
     # When the first leader doesn't
 
     def _look_at_intents(self) -> None:
+        """Nearly all intents are gone before they are due, and cost no more than their entry in ``_due_ms``."""
         client = self._client
         client.scheduler.after(LOOK_MS, self._look_at_intents)
-        found: dict[Question, list[bytes]] = {}
-        for number, replica in client.range_store.replicas.items():
+        now_ms, before, self._due_ms = client.peers.now_ms(), self._due_ms, {}
+        due: dict[tuple[RangeReplica, bytes, Place], list[Noted]] = {}
+        for replica in client.range_store.replicas.values():
             if replica.intents.promises and replica.leads:
                 for position, intents in replica.intents.promises.items():
-                    if replica.range.has(position):
-                        for transaction, intent in intents.items():
-                            found.setdefault((number, transaction, intent.promise.first), []).append(position)
-        now_ms = client.peers.now_ms()
-        self._due_ms = {key: self._due_ms.get(key, now_ms + LEFT_MS) for key in found}
-        for question, positions in found.items():
-            if self._due_ms[question] <= now_ms:
-                self._due_ms[question] = now_ms + AGAIN_MS
-                number, transaction, first = question
-                told = partial(self._resolve_here, client.range_store.replicas[number], question, positions)
-                self._ask_for_record(first, transaction, told)
+                    for transaction, intent in intents.items():
+                        due_ms = self._due_ms[intent] = before.get(intent, now_ms + LEFT_MS)
+                        if due_ms <= now_ms and replica.range.has(position):
+                            self._due_ms[intent] = now_ms + AGAIN_MS
+                            due.setdefault((replica, transaction, intent.promise.first), []).append(intent)
+        for (replica, transaction, first), old in due.items():
+            self._ask_for_record(first, transaction, partial(self._resolve_here, replica, transaction, old))
 
     def _ask_for_record(self, first: Place, transaction: bytes, told: OnOutcome) -> None:
         routes = routes_of(self._writes, (first,), skips_dropped=True)
@@ -176,20 +171,17 @@ class Recovery:
             self._ask(route, positions, transaction, None, told)
 
     def _resolve_here(
-        self,
-        replica: RangeReplica,
-        question: Question,
-        positions: list[bytes],
-        status: Outcome | RequestError,
+        self, replica: RangeReplica, transaction: bytes, intents: list[Noted], status: Outcome | RequestError
     ) -> None:
         if not isinstance(status, Outcome):
             return
         if status.has_intent:
             # That partition is asking for its own record: ask it again at the next look.
-            self._due_ms[question] = 0
+            self._due_ms.update(dict.fromkeys(intents, 0))
         else:
-            self.settled += len(positions)
-            resolve(self, replica, Resolve(question[1], positions, status.at_us), lambda error: None)
+            self.settled += len(intents)
+            positions = [intent.position for intent in intents]
+            resolve(self, replica, Resolve(transaction, positions, status.at_us), lambda error: None)
 
     def _look_at_records(self) -> None:
         self._client.scheduler.after(RECORDS_MS, self._look_at_records)
