@@ -37,11 +37,11 @@ _EXPANSION_MAX: Final = 255
 _SAVED_MIN: Final = 8
 """A compressed body is kept when it is at least the eighth part smaller."""
 
-_pack_header = struct.Struct("<IIII").pack
-_header = struct.Struct("<IIII").unpack_from
-_pack_lengths = struct.Struct("<II").pack
-_pack_length = struct.Struct("<I").pack
-_length = struct.Struct("<I").unpack_from
+_pack_header: Final = struct.Struct("<IIII").pack
+_header: Final = struct.Struct("<IIII").unpack_from
+_pack_lengths: Final = struct.Struct("<II").pack
+_pack_length: Final = struct.Struct("<I").pack
+_length: Final = struct.Struct("<I").unpack_from
 
 
 class FrameEncoder:

@@ -34,7 +34,7 @@ class Restore(msgspec.Struct, array_like=True, tag=0):
     mutations: bytes
 
 
-class Read(msgspec.Struct, array_like=True):
+class Read(msgspec.Struct, array_like=True, gc=False):
     """Rows of one partition of one table that a command depends on.
 
     Attributes:
@@ -49,7 +49,7 @@ class Read(msgspec.Struct, array_like=True):
     rows_max: int = 0
 
 
-class Command(msgspec.Struct, array_like=True, tag=1):
+class Command(msgspec.Struct, array_like=True, gc=False, tag=1):
     """A condition, a counter, a list index, a transaction, or a logged batch over several ranges.
 
     Attributes:
@@ -91,7 +91,7 @@ class Command(msgspec.Struct, array_like=True, tag=1):
         return self.is_redefined(schema) or (job is not None and job.is_outdated())
 
 
-class Resolve(msgspec.Struct, array_like=True, tag=2):
+class Resolve(msgspec.Struct, array_like=True, gc=False, tag=2):
     """Ends a transaction in some partitions of the range. A second one changes nothing; that of a commit fails.
 
     Attributes:
@@ -116,14 +116,14 @@ class Bundle(msgspec.Struct, array_like=True, tag=4):
     mutations: bytes
 
 
-class RangeWrite(msgspec.Struct, array_like=True):
+class RangeWrite(msgspec.Struct, array_like=True, gc=False):
     """The body of RANGE_WRITE."""
 
     range: int
     items: Sequence[bytes | Restore | Bundle | Command | Resolve | Status]
 
 
-class Part(msgspec.Struct, array_like=True):
+class Part(msgspec.Struct, array_like=True, gc=False):
     """What a command did in one range.
 
     Attributes:
@@ -140,7 +140,7 @@ class Part(msgspec.Struct, array_like=True):
     waited_ms: int
 
 
-class Outcome(msgspec.Struct, array_like=True):
+class Outcome(msgspec.Struct, array_like=True, gc=False):
     """How an item has ended.
 
     Attributes:
@@ -168,7 +168,7 @@ class Outcome(msgspec.Struct, array_like=True):
     error: bytes = b""
 
 
-class WriteAnswer(msgspec.Struct, array_like=True):
+class WriteAnswer(msgspec.Struct, array_like=True, gc=False):
     """The items that have ended since the last answer, by their number in the message.
 
     Attributes:

@@ -9,7 +9,7 @@ import msgspec
 from ourodb.cql.analysis.functions.user import KnownCall
 
 
-class Statements(msgspec.Struct, array_like=True, tag=0):
+class Statements(msgspec.Struct, array_like=True, gc=False, tag=0):
     """Conditional statements, statements that read a list, or a transaction.
 
     Attributes:

@@ -35,8 +35,11 @@ from ourodb.storage.record import (
 from ourodb.time_slices import SlicedWork, finish
 
 _HEAD: Final = struct.Struct(">III")
-_HEAD_BYTES: Final = _HEAD.size
+_HEAD_BYTES: Final = 12
 _LENGTH: Final = struct.Struct(">I")
+_pack_head: Final = _HEAD.pack
+_head_at: Final = _HEAD.unpack_from
+_SHORT_LENGTHS: Final = tuple(map(_LENGTH.pack, range(1024)))
 
 ROW_BYTES = 64
 CELL_BYTES = 16
@@ -74,12 +77,10 @@ class Mutation:
         """For hints, batch logs and peers: ``u32 incarnation | u32 writes | u32 length | position``, then for each
         write ``u32 length | suffix | u32 length | record``.
         """
-        position = self.position
         if len(self.writes) == 1:
-            ((suffix, record),) = self.writes
-            head = _HEAD.pack(self.incarnation, 1, len(position))
-            sizes = _LENGTH.pack(len(suffix)), _LENGTH.pack(len(record))
-            return b"%b%b%b%b%b%b" % (head, position, sizes[0], suffix, sizes[1], record)
+            position, (suffix, record) = self.position, self.writes[0]
+            head = _pack_head(self.incarnation, 1, len(position))
+            return b"%b%b%b%b%b%b" % (head, position, _length_of(suffix), suffix, _length_of(record), record)
         return finish(self.encoding())
 
     def encoding(self) -> SlicedWork[bytes]:
@@ -94,14 +95,21 @@ class Mutation:
         return b"".join(parts)
 
 
+def _length_of(data: bytes) -> bytes:
+    return _SHORT_LENGTHS[len(data)] if len(data) < len(_SHORT_LENGTHS) else _LENGTH.pack(len(data))
+
+
+def _length_at(buf: bytes, at: int) -> int:
+    """Compiled, this makes no object, where ``struct`` makes two."""
+    return buf[at] << 24 | buf[at + 1] << 16 | buf[at + 2] << 8 | buf[at + 3]
+
+
 def encoded_bytes(mutation: Mutation) -> int:
     """Return the length of ``Mutation.encode``, without encoding."""
-    writes = mutation.writes
-    if len(writes) == 1:
-        ((suffix, record),) = writes
-        return _HEAD_BYTES + len(mutation.position) + 8 + len(suffix) + len(record)
-    size = sum([len(suffix) + len(record) for suffix, record in writes])
-    return _HEAD_BYTES + len(mutation.position) + 8 * len(writes) + size
+    size = _HEAD_BYTES + len(mutation.position)
+    for suffix, record in mutation.writes:
+        size += 8 + len(suffix) + len(record)
+    return size
 
 
 def encoding_mutations(mutations: Iterable[Mutation]) -> SlicedWork[bytes]:
@@ -119,22 +127,21 @@ def decode_mutation(buf: bytes, offset: int = 0) -> tuple[Mutation, int]:
     Raises:
         CorruptRecord: the bytes are no mutation.
     """
+    count: int
     length: int
     try:
-        incarnation, count, length = _HEAD.unpack_from(buf, offset)
+        incarnation, count, length = _head_at(buf, offset)
         if count == 1:
             # The common case: one row.
             offset += _HEAD_BYTES
             suffix_at = offset + length + 4
-            (length,) = _LENGTH.unpack_from(buf, suffix_at - 4)
-            record_at = suffix_at + length + 4
-            (length,) = _LENGTH.unpack_from(buf, record_at - 4)
-            end = record_at + length
+            record_at = suffix_at + _length_at(buf, suffix_at - 4) + 4
+            end = record_at + _length_at(buf, record_at - 4)
             if end > len(buf):
                 raise CorruptRecord("a mutation ends too early")
             write = (buf[suffix_at : record_at - 4], buf[record_at:end])
             return Mutation(incarnation, buf[offset : suffix_at - 4], [write]), end
-    except struct.error as error:
+    except (struct.error, IndexError) as error:
         raise CorruptRecord("a mutation ends too early") from error
     return finish(decoding_mutation(buf, offset))
 

@@ -82,7 +82,7 @@ _META: Final = struct.Struct(">Bqiq")
 _LENGTH: Final = struct.Struct(">i")
 _ELEMENT: Final = struct.Struct(">BBqiq")
 _TIMESTAMPS: Final = struct.Struct(">qq")
-_TIMESTAMP: Final = struct.Struct(">q")
+_timestamp_at: Final = struct.Struct(">q").unpack_from
 _RANGE: Final = struct.Struct(">Bqq")
 
 _SHORTS = tuple(struct.Struct(f">{count}H") for count in range(64))
@@ -322,7 +322,7 @@ def counted_row(stored: bytes, incoming: bytes) -> bytes | None:
 
 def greatest_timestamp(record: bytes) -> int:
     """Return the greatest timestamp of a row record."""
-    timestamp: int = _TIMESTAMP.unpack_from(record, 10)[0]
+    timestamp: int = _timestamp_at(record, 10)[0]
     return timestamp
 
 
@@ -334,7 +334,7 @@ def timestamps_of(record: bytes) -> tuple[int, int]:
 def uniform_cells(record: bytes) -> dict[int, tuple[bytes, int, int, int]]:
     """The cells of a UNIFORM record as a read gives them: (value, timestamp, ttl, expires_at) by column id."""
     flags = record[1]
-    (greatest,) = _TIMESTAMP.unpack_from(record, 10)
+    (greatest,) = _timestamp_at(record, 10)
     offset = 18
     ttl = expires_at = 0
     if flags & EXPIRING_ALL:

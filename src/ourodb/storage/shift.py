@@ -44,6 +44,7 @@ UNNAMED_US: Final = -12_000_000_000_000_007
 """Stands for a ballot's time that isn't known yet; no list has elements of 1589."""
 
 _TIMES: Final = struct.Struct(">qq")
+_pack_times: Final = _TIMES.pack
 
 
 def taking_place(mutation: Mutation, at_us: int) -> Mutation:
@@ -55,7 +56,7 @@ def taking_place(mutation: Mutation, at_us: int) -> Mutation:
     suffix, record = mutation.writes[0]
     if len(mutation.writes) == 1 and record[0] == ROW_FORMAT and record[1] & (UNIFORM | DELETION) == UNIFORM:
         # The common case: one UNIFORM row, whose least and greatest timestamp are the same.
-        record = b"%b%b%b" % (record[:2], _TIMES.pack(at_us, at_us), record[18:])
+        record = b"%b%b%b" % (record[:2], _pack_times(at_us, at_us), record[18:])
         return Mutation(mutation.incarnation, mutation.position, [(suffix, record)], mutation.stamped_at)
     by_us = at_us - latest_of(mutation)
     writes = [(suffix, shift_record(record, by_us)) for suffix, record in mutation.writes]
@@ -119,7 +120,7 @@ def shift_record(record: bytes, by_us: int) -> bytes:
 def _shift_uniform(record: bytes, by_us: int) -> bytes:
     """Shift a UNIFORM row, whose only timestamps are in its head."""
     least, greatest = _TIMES.unpack_from(record, 2)
-    return b"%b%b%b" % (record[:2], _TIMES.pack(least + by_us, greatest + by_us), record[18:])
+    return b"%b%b%b" % (record[:2], _pack_times(least + by_us, greatest + by_us), record[18:])
 
 
 def _shift_row(row: Row, by_us: int) -> Row:

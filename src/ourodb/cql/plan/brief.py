@@ -23,7 +23,7 @@ from ourodb.storage.keys import TableKeys
 from ourodb.storage.mutation import Mutation, row_suffix
 from ourodb.storage.record import UniformShape
 
-_pack_length = struct.Struct(">i").pack
+_pack_length: Final = struct.Struct(">i").pack
 
 TIMESTAMP_US: Final = 1
 """A placeholder timestamp for the writes: the leader assigns the real one."""

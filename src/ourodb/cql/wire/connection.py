@@ -82,7 +82,7 @@ EVENT_STREAM: Final = -1
 _LENGTH_NEGATIVE: Final = 1 << 31
 
 _pack_legacy_header = struct.Struct(">BBbBI").pack
-_pack_void = struct.Struct(">BBhBII").pack
+_pack_void: Final = struct.Struct(">BBhBII").pack
 
 
 class State(IntEnum):

@@ -39,8 +39,8 @@ EVENT_TYPES: Final = ("TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE")
 TIMESTAMP_NONE: Final = -(1 << 63)
 """Not a timestamp: Cassandra keeps it for «none» and refuses it from clients."""
 
-_short = struct.Struct(">H").unpack_from
-_int = struct.Struct(">i").unpack_from
+_short: Final = struct.Struct(">H").unpack_from
+_int: Final = struct.Struct(">i").unpack_from
 _consistency_flags_v4 = struct.Struct(">HB").unpack_from
 _consistency_flags_v5 = struct.Struct(">HI").unpack_from
 

@@ -8,7 +8,7 @@ Place = tuple[str, bytes]
 """(keyspace, position)."""
 
 
-class Promise(msgspec.Struct, array_like=True, tag=0):
+class Promise(msgspec.Struct, array_like=True, gc=False, tag=0):
     """An intent: a transaction's changes of one partition, not yet resolved.
 
     Attributes:
@@ -20,7 +20,7 @@ class Promise(msgspec.Struct, array_like=True, tag=0):
     changes: bytes
 
 
-class Record(msgspec.Struct, array_like=True, tag=1):
+class Record(msgspec.Struct, array_like=True, gc=False, tag=1):
     """Says that a transaction has committed.
 
     Attributes:

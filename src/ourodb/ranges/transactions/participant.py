@@ -90,6 +90,7 @@ class Participant:
             if keyspace != range_.keyspace or not range_.has(position):
                 break
             positions.append(position)
+        self._is_first = not held
         self._own = partitions[held : held + len(positions)]
         self._later = partitions[held + len(positions) :]
         self._holder = Holder(b"", Intent.EVALUATE, 0, frozenset(positions))
@@ -217,7 +218,7 @@ class Participant:
             return
         self._entry = self._entry or self._entry_of(decision)
         assert self._change is not None
-        if not command.held:
+        if self._is_first:
             self._change.done = self._shared.client.range_store.loads.timed(self._change.done)
         else:
             # Until the intents are applied, only a lock keeps plain writes off their partitions.
@@ -247,7 +248,7 @@ class Participant:
                 raise
             # The error tells of the rows, as a result does: the leaders confirm it like one.
             return Outcome(invalid=encode_error(VERSION_MAX, as_request_error(error)))
-        if not command.held:
+        if self._is_first:
             self._entry, self._has_changes = mutations, bool(mutations)
             return Outcome(evaluation.rows, has_changes=bool(mutations))
         writes = {place: encode_mutations(changes) for place, changes in evaluation.changes.items()}
@@ -262,7 +263,7 @@ class Participant:
         assert self._change is not None
         self._note_turn()
         self._term, self._change = self._replica.term, None
-        if self._command.held:
+        if not self._is_first:
             self._replica.locks.retire(self._id)
         self._send_on([], None)
 
@@ -289,7 +290,7 @@ class Participant:
             transaction=self._id,
             held=command.held + len(self._own),
             seen=[*command.seen, *[chunk.encode() for chunk in chunks]],
-            wants_decision=command.held > 0,
+            wants_decision=not self._is_first,
         )
         self._has_begun = True
         shared.writes.add(route, command_request(route, onward, self._job, self._heard))
@@ -314,7 +315,7 @@ class Participant:
             self._answer(decision)
         if decision.has_changes:
             self._entry = self._entry_of(decision)
-            self._write(0 if self._command.held else decision.at_us + 1)
+            self._write(decision.at_us + 1 if self._is_first else 0)
         elif self._replica.locks.has(self._holder):
             self._release()
             self._confirm()
@@ -334,7 +335,7 @@ class Participant:
         command, ledger = self._command, self._replica.intents.incarnation
         writes = command.writes or decision.writes
         self._has_changes = not writes.keys().isdisjoint(self._own)
-        if command.held:
+        if not self._is_first:
             return [self._intent(ledger, place, writes.get(place, b"")) for place in self._own]
         entry = [mutation for place in self._own for mutation in decode_mutations(writes.get(place, b""))]
         if self._later:
@@ -384,7 +385,7 @@ class Participant:
 
     def _finish(self) -> None:
         """Answer, once this range and all later ones have done their part."""
-        behind, command = self._behind, self._command
+        behind = self._behind
         if self._has_ended or not self._is_done_here or behind is None:
             return
         self._has_ended = True
@@ -392,15 +393,13 @@ class Participant:
         index, term = self._replica.position
         waited_for = (first[0], self._waited_for) if self._waited_for else None
         part = Part(self._replica.range.id, index, term, self._has_changes, waited_for, self._waited_ms)
-        writes = (
-            {place: each for place, each in behind.writes.items() if place < first} if command.held else {}
-        )
+        writes = {} if self._is_first else {at: each for at, each in behind.writes.items() if at < first}
         at_us = max(self._at_us, behind.at_us)
         outcome = Outcome(
             behind.rows, behind.invalid, behind.has_changes, writes, True, at_us, [part, *behind.parts]
         )
         recovery = self._shared.recovery
-        if command.held or not self._later or not behind.has_changes:
+        if not self._is_first or not self._later or not behind.has_changes:
             self._answer(outcome)
         elif self._later[-1][0] == first[0]:
             self._answer(outcome)
@@ -421,7 +420,7 @@ class Participant:
                 error = Aborted("a range has no leader at the moment")
             elif isinstance(error, Outdated):
                 error = Aborted("the schema has changed")
-            if self._later and not self._command.held:
+            if self._later and self._is_first:
                 self._shared.recovery.aborted(self._id, self._later)
         self._answer(error)
 
