@@ -39,7 +39,7 @@ _HEAD_BYTES: Final = 12
 _LENGTH: Final = struct.Struct(">I")
 _pack_head: Final = _HEAD.pack
 _head_at: Final = _HEAD.unpack_from
-_SHORT_LENGTHS: Final = tuple(map(_LENGTH.pack, range(1024)))
+_pack_length: Final = _LENGTH.pack
 
 ROW_BYTES = 64
 CELL_BYTES = 16
@@ -80,7 +80,8 @@ class Mutation:
         if len(self.writes) == 1:
             position, (suffix, record) = self.position, self.writes[0]
             head = _pack_head(self.incarnation, 1, len(position))
-            return b"%b%b%b%b%b%b" % (head, position, _length_of(suffix), suffix, _length_of(record), record)
+            sizes = _pack_length(len(suffix)), _pack_length(len(record))
+            return b"%b%b%b%b%b%b" % (head, position, sizes[0], suffix, sizes[1], record)
         return finish(self.encoding())
 
     def encoding(self) -> SlicedWork[bytes]:
@@ -93,10 +94,6 @@ class Mutation:
             for suffix, record in writes[start : start + CODED_AT_ONCE]:
                 parts += (pack(len(suffix)), suffix, pack(len(record)), record)
         return b"".join(parts)
-
-
-def _length_of(data: bytes) -> bytes:
-    return _SHORT_LENGTHS[len(data)] if len(data) < len(_SHORT_LENGTHS) else _LENGTH.pack(len(data))
 
 
 def _length_at(buf: bytes, at: int) -> int:
