@@ -24,13 +24,13 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests tests-together tests-beside tests-apart tests-demo tests-compiled \
-  thorough sweep short-sweep soak check lint types layers format accept compiled lock clean quick-instructions instructions wheels wheel-tried
+  thorough sweep soak check lint types layers format accept compiled lock clean quick-instructions instructions wheels wheel-tried
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
 	@echo "make quick   within two minutes: did a change break something?"
-	@echo "make test    set everything up, check the code, run all tests"
-	@echo "make thorough what takes longer: mistakes planted for the simulator to find, long sweeps"
+	@echo "make test    within twenty minutes: set everything up, check the code, run the tests"
+	@echo "make thorough what takes longer: compiled code, costly variants, mistakes planted for the simulator, long sweeps"
 	@echo "make sweep   clusters in the simulator, by a fixed set of seeds, as sources and compiled"
 	@echo "make soak    clusters in the simulator, by seeds that nobody had before, until stopped or one fails"
 	@echo "make check   ruff, mypy, import-linter"
@@ -77,10 +77,6 @@ APART := $(addprefix tests/,hostile ring/test_clocks.py ring/test_faults.py ring
   ranges/test_faults.py ranges/test_killed_leader.py)
 # It takes the usual ports, where commands look first, so it has a network of its own, or runs last.
 DEMO := tests/demo
-# What Cassandra answered, and whatever compiled code might do otherwise. On a ring only compiled nodes are asked: the sources
-# are the same, and hold on one node.
-ON_A_RING := tests/goldens/test_on_a_ring.py tests/goldens/test_with_leaders.py
-COMPILED := tests/goldens tests/session/test_no_garbage.py
 
 # Runs a command in a network of its own, with nothing but loopback; empty where there are no such namespaces.
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
@@ -98,11 +94,10 @@ tests:
 	@$(MAKE) --no-print-directory --keep-going --jobs 3 tests-together tests-beside check
 
 tests-beside:
-	@$(MAKE) --no-print-directory --keep-going --jobs 2 tests-apart build/unoptimized/.stamp; failed=$$?; \
-	  $(MAKE) --no-print-directory --keep-going --jobs 1 $(if $(OWN_NETWORK),tests-demo) tests-compiled short-sweep && exit $$failed
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 tests-apart $(if $(OWN_NETWORK),tests-demo) quick-seeds
 
 tests-together: $(VENV)/.stamp-bytecode
-	nice $(PYTEST) --numprocesses $(WORKERS) --dist worksteal -m "not thorough" $(addprefix --ignore=,$(APART) $(DEMO) $(ON_A_RING))
+	nice $(PYTEST) --numprocesses $(WORKERS) --dist worksteal -m "not thorough" $(addprefix --ignore=,$(APART) $(DEMO))
 
 tests-apart: $(VENV)/.stamp-dev
 	$(PYTEST) $(APART)
@@ -110,15 +105,16 @@ tests-apart: $(VENV)/.stamp-dev
 tests-demo: $(VENV)/.stamp-dev
 	$(OWN_NETWORK) $(PYTEST) $(DEMO)
 
-tests-compiled: build/unoptimized/.stamp
-	PYTHONPATH=build/unoptimized nice $(PYTEST) --numprocesses 2 -m "not thorough" --override-ini pythonpath=. $(COMPILED)
+# What Cassandra answered, in all variants, and whatever compiled code might do otherwise.
+tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(PYTEST) --numprocesses 2 --override-ini pythonpath=. tests/goldens tests/session/test_no_garbage.py
 
-# What takes longer than a change can wait: mistakes that are planted, which the simulator has to find, and long sweeps. The
-# first failure ends it, so that it counts where there isn't time for all. All seeds here and in `make test` are fixed: what a
-# new one finds, which is for `make soak`, must not stop whoever changes something else.
-thorough: $(VENV)/.stamp-dev
-	$(MAKE) wheel-tried
-	$(PYTEST) --numprocesses 2 --dist worksteal --exitfirst -m thorough
+# What takes longer than a change can wait. The first part that fails ends it, so that it counts where there isn't time for
+# all. All seeds here and in `make test` are fixed: what a new one finds, which is for `make soak`, must not stop whoever
+# changes something else.
+thorough: $(VENV)/.stamp-dev $(SCYLLA)/.stamp
+	$(MAKE) wheel-tried tests-compiled
+	$(PYTEST) --numprocesses 3 --dist worksteal --exitfirst -m thorough --ignore tests/goldens
 	$(MAKE) sweep
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
 	@echo "make thorough: all is well"
@@ -131,9 +127,6 @@ sweep: $(VENV)/.stamp-dev build/unoptimized/.stamp
 	tail -n 1 reports/sweep.txt | grep --quiet "^verdict: ok"
 	PYTHONPATH=build/unoptimized $(BIN)/python -m ourodb.sim --seeds $(SEEDS) | tail -n 1 | tee reports/compiled.txt
 	tail -n 1 reports/sweep.txt | diff - reports/compiled.txt
-
-short-sweep: SEEDS = 1..8
-short-sweep: sweep
 
 soak: $(VENV)/.stamp-dev
 	$(BIN)/python -m ourodb.sim --soak --shrink
@@ -183,7 +176,7 @@ wheel-tried: build/compiled/.stamp
 	  { $(call install,build/installed,--only-binary :all: --require-hashes -r requirements/runtime.txt); } && \
 	  python $(PIP_INSTALL) --only-binary :all: $(THE_WHEEL) && python -I tests/deploy/installed.py
 
-# For `make test`: the same code by this machine's compiler, which takes less time without optimizing.
+# For `make sweep`: the same code by this machine's compiler, which takes less time without optimizing.
 build/unoptimized/.stamp: $(VENV)/.stamp-dev $(SOURCES)
 	rm -rf $(@D) build/bdist.* build/lib* build/ourodb build/ops.txt build/temp* build/*.c build/*.h
 	OURO_COMPILE=unoptimized nice $(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation --target $(@D) .

@@ -91,12 +91,11 @@ def test_sources_are_found() -> None:
     assert SOURCES
 
 
-@pytest.mark.parametrize("path", SOURCES, ids=named)
-def test_module_has_one_subject_that_its_docstring_tells(path: Path) -> None:
-    text = path.read_text()
-    assert ast.get_docstring(tree_of(path)), f"{named(path)}: the module docstring is the book; write it"
-    lines = text.count("\n")
-    assert lines <= LINES_MAX, f"{named(path)}: {lines} lines; a file has one subject"
+def test_each_module_has_one_subject_that_its_docstring_tells() -> None:
+    silent = [named(path) for path in SOURCES if not ast.get_docstring(tree_of(path))]
+    assert silent == [], "the module docstring is the book; write it"
+    long = [named(path) for path in SOURCES if path.read_text().count("\n") > LINES_MAX]
+    assert long == [], f"a file has one subject, and at most {LINES_MAX} lines"
 
 
 def test_no_modules_import_each_other() -> None:

@@ -165,6 +165,7 @@ def test_a_core_that_dies_is_told_and_started_again(served: Served) -> None:
     assert served.stop() == 0
 
 
+@pytest.mark.thorough
 def test_a_core_that_has_left_is_not_started_again(served: Served) -> None:
     served.start()
     (second,) = [one for one in served.status()["members"] if not one["address"].endswith(served.peer)]

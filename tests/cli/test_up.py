@@ -516,6 +516,7 @@ def test_a_first_node_without_its_data_founds_no_second_cluster(tmp_path: Path) 
         ouro("down", "--kill", cwd=tmp_path)
 
 
+@pytest.mark.thorough
 def test_a_node_that_has_left_is_not_started_again(tmp_path: Path) -> None:
     said(ouro("up", *ports(free_ports()), *OPTIONS, cwd=tmp_path))
     folder = tmp_path / "ouro-ring"

@@ -10,6 +10,7 @@ import random
 from typing import Any
 
 import pytest
+from tests.harness.variants import variants
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, Message, Ring
 
 from ourodb.peer.messages import Verb
@@ -70,7 +71,7 @@ def run(
     return workload.problems(), stage
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", variants(range(2), usual=[0]))
 @pytest.mark.parametrize(
     ("workload", "nodes", "factor"),
     [

@@ -46,6 +46,7 @@ def test_a_bug_in_a_later_step_is_answered(monkeypatch: pytest.MonkeyPatch) -> N
     ring.rest()
 
 
+@pytest.mark.slow
 def test_a_bug_once_the_replicas_have_answered_is_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = ring_of(3)
     monkeypatch.setattr(reads, "check_current", fails)
@@ -55,6 +56,7 @@ def test_a_bug_once_the_replicas_have_answered_is_answered(monkeypatch: pytest.M
     ring.rest()
 
 
+@pytest.mark.slow
 def test_a_bug_once_the_disk_has_answered_is_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = ring_of(1)
     monkeypatch.setattr(reads, "check_current", fails)

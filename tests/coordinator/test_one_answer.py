@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import pytest
 from tests.coordinator.answers import run
+from tests.harness.variants import variants
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [3, 12, 17, 20])
+@pytest.mark.parametrize("seed", variants([3, 12, 17, 20], usual=[3, 12]))
 def test_all_ways_to_find_rows_give_one_answer(seed: int) -> None:
     assert run(seed) > 200
 

@@ -153,6 +153,7 @@ def test_three_times_the_capacity_takes_little_of_it() -> None:
             assert sum(ring.here(index, "t", key) is not None for index in range(3)) >= 2
 
 
+@pytest.mark.slow
 def test_who_waits_for_answers_is_refused_nothing_however_long_it_takes() -> None:
     crowd = Crowd()
     for in_flight in range(20, 300, 20):

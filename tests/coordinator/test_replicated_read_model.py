@@ -158,6 +158,7 @@ class Replicated:
         return read
 
 
+@pytest.mark.slow
 @given(data, queries(), st.integers(0, 1 << 32))
 def test_select_is_what_it_means(model: Data, query: Query, seed: int) -> None:
     draw = Random(seed)
@@ -222,6 +223,7 @@ def test_what_this_node_looks_at_in_vain_is_read_in_steps_too() -> None:
     assert len(stream) >= 4_000 // (limits.CHUNK_KEYS_PER_PASS + limits.ROWS_PER_STEP)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reverse", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_replicas_get_differently_far_through_slices_and_partitions_without_rows(reverse: bool) -> None:
     """One holds what nobody wants between the rows that the others have, so that its chunks end sooner."""

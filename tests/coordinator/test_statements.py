@@ -336,6 +336,7 @@ def test_what_lists_of_keys_multiply_to_is_bounded(
     assert ring.reply(ring.ask(0, statement, values=[*values, *[keys(3) for _ in lists]])).error is None
 
 
+@pytest.mark.slow
 def test_the_texts_of_a_batch_are_bounded_together(ring: Ring) -> None:
     """By their words, which take far more memory than documents that are written out."""
     wire = Wire(ring.world, ring.world.new_place(), ring.machines[0], 5, "")

@@ -192,6 +192,7 @@ class Pods:
         eventually(is_whole, "all pods know each other", 60)
 
 
+@pytest.mark.thorough
 def test_pods_find_each_other(start: Start, tmp_path: Path) -> None:
     pods = Pods(start, tmp_path)
     for number in range(3):

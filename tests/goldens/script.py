@@ -73,6 +73,8 @@ KINDS = (
     "views",
 )
 """One script for each way that a request takes through a ring."""
+USUAL = ("aggregates", "batch", "counters", "lists", "lwt_statics", "paging", "token")
+"""Those that ``make test`` runs on three nodes; the others wait long for changes of the schema."""
 
 
 @dataclass(slots=True)

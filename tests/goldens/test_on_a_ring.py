@@ -25,19 +25,17 @@ DEFINITIONS = ("ddl_", "describe", "system_schema", "errors_syntax")
 SCRIPTS = sorted(path for path in GOLDENS.glob("*.cql") if not path.stem.startswith(DEFINITIONS))
 SLOW = ("ttl", "types_clustering")
 """Scripts that are run at one level only."""
+# ``make test`` runs a few scripts at QUORUM, and ``make thorough`` all of them, compiled.
 CASES = [
-    *(pytest.param(path, ConsistencyLevel.QUORUM, id=f"{path.stem}-QUORUM") for path in SCRIPTS),
-    # The level decides how many replicas the coordinator asks, so one script of each kind of request shows it.
-    *(
-        pytest.param(
-            path,
-            ConsistencyLevel.ALL,
-            id=f"{path.stem}-ALL",
-            marks=() if path.stem in script.KINDS else pytest.mark.thorough,
-        )
-        for path in SCRIPTS
-        if path.stem not in SLOW
-    ),
+    pytest.param(
+        path,
+        ConsistencyLevel.name_to_value[level],
+        id=f"{path.stem}-{level}",
+        marks=() if level == "QUORUM" and path.stem in script.USUAL else pytest.mark.thorough,
+    )
+    for level in ("QUORUM", "ALL")
+    for path in SCRIPTS
+    if level == "QUORUM" or path.stem not in SLOW
 ]
 
 

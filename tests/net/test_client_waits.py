@@ -76,6 +76,13 @@ class Socket:
     close = abort
 
 
+class StillClock(SystemClock):
+    """Admission ends a pass by the clock; by this one, a busy machine ends none early."""
+
+    def monotonic_ns(self) -> int:
+        return 10**9
+
+
 class NoBundles:
     """Leaves every request to the processor."""
 
@@ -125,7 +132,7 @@ class Door:
         loop = asyncio.get_running_loop()
         self.processor: Any = processor or LongReads()
         passes = Passes(loop)
-        clock = SystemClock()
+        clock = StillClock()
         congestion = Congestion(clock, LoopScheduler(loop), lambda: 1)
         admission = Admission(clock, congestion, passes.arm)
         passes.settle = admission.go_on

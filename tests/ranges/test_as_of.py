@@ -6,6 +6,7 @@ If this fails, somebody who has deleted what he shouldn't have gets it back wron
 from __future__ import annotations
 
 import pytest
+from tests.harness.variants import variants
 from tests.harness.virtual_ring import Ring
 
 from ourodb.errors import InvalidRequest
@@ -51,6 +52,7 @@ CHANGES = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query", ["SELECT * FROM bank.notes", "SELECT * FROM bank.notes WHERE id = 2 AND at > 0"]
 )
@@ -67,6 +69,7 @@ def test_each_moment_is_as_it_was(ring: Ring, query: str) -> None:
         assert found == then, (ago, CHANGES[::-1][:ago])
 
 
+@pytest.mark.slow
 def test_it_is_there_after_a_restart_and_gone_after_its_time(ring: Ring) -> None:
     before = rows(ring, "SELECT * FROM bank.notes")
     ring.done(0, "TRUNCATE bank.notes")
@@ -117,7 +120,7 @@ def test_keyspaces_without_leaders_have_no_past(ring: Ring) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keys", ["", " WHERE id IN (0, 1, 2, 3)"])
+@pytest.mark.parametrize("keys", variants(["", " WHERE id IN (0, 1, 2, 3)"], usual=[""]))
 def test_rows_that_nobody_has_asked_for_in_long_are_read_as_ever(ring: Ring, keys: str) -> None:
     """What the last writes replaced has been let go by then."""
     for waited_s in (100, 300):
@@ -172,6 +175,7 @@ def test_a_new_index_is_used_at_once(monkeypatch: pytest.MonkeyPatch, kind: str)
     assert not scans
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["", "ALTER TABLE bank.notes ADD v int", "TRUNCATE bank.notes", "restart"])
 def test_columns_that_were_dropped_are_there_again(ring: Ring, then: str) -> None:
     ring.done(0, "ALTER TABLE bank.notes ADD seen map<int, int> static")
@@ -204,6 +208,7 @@ def test_columns_that_were_dropped_are_there_again(ring: Ring, then: str) -> Non
     assert cell(8) not in [row[0] for row in ring.done(1, f"{query} AS OF '-500ms'").rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("up_to_us", [1_000, 9_000_000_000_000_000])
 def test_columns_are_shown_as_they_were_before_some_of_their_values_died(ring: Ring, up_to_us: int) -> None:
     query = "SELECT id, at, s, v, tags FROM bank.notes"

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import pytest
+from tests.harness.variants import variants
 
 from ourodb.schema.model import GLOBAL
 from ourodb.sim.faults.kinds import FAULTS
@@ -29,7 +30,9 @@ OPTIONS: Final[dict[str, Any]] = {
 }
 
 
-@pytest.mark.parametrize("workload", ["register", "append", "set", "counter", "monotonic"])
+@pytest.mark.parametrize(
+    "workload", variants(["register", "append", "set", "counter", "monotonic"], usual=["register", "append"])
+)
 def test_nothing_is_ever_wrong_where_there_are_leaders(workload: str) -> None:
     for seed in (1,):
         verdict = run(Plan(seed, workload, **OPTIONS), build_node, inspect)
@@ -37,6 +40,7 @@ def test_nothing_is_ever_wrong_where_there_are_leaders(workload: str) -> None:
         assert sum(verdict.struck.values()) > 1
 
 
+@pytest.mark.thorough
 def test_leaders_are_moved_and_no_request_fails() -> None:
     """Whoever moves a leader to make a node idle would stop clients for it."""
     plan = Plan(1, "append", consistency=GLOBAL, faults=("lead",), seconds=4, quiet_seconds=2, gap_ms_max=400)

@@ -188,6 +188,7 @@ def test_what_is_under_way_when_a_node_stops_is_left_to_others_as_hints() -> Non
     assert (answers, bench.peers.in_flight, bench.scheduler.timers) == ([None], 0, [])
 
 
+@pytest.mark.slow
 def test_there_is_a_bound() -> None:
     bench = Bench()
     operations = [Waiting() for _ in range(limits.PEER_REQUESTS_MAX + 1)]

@@ -71,6 +71,7 @@ def values(ring: Ring, table: str = "t") -> set[int | None]:
 # Storing
 
 
+@pytest.mark.slow
 def test_it_is_stored_in_other_failure_domains_before_anything_is_written(ring: Ring) -> None:
     for index in range(6):
         ring.seen.clear()
@@ -103,6 +104,7 @@ def test_keepers_have_it_on_disk_before_they_say_so(sync_period_ms: int | None) 
     ring.rest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_reply", [False, True])
 def test_nothing_is_written_of_what_couldn_t_be_stored(ring: Ring, is_reply: bool) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.BATCH_STORE and message.is_reply == is_reply)
@@ -117,6 +119,7 @@ def test_nothing_is_written_of_what_couldn_t_be_stored(ring: Ring, is_reply: boo
     assert values(ring) == ({1} if is_reply else {None})
 
 
+@pytest.mark.slow
 def test_levels_are_checked_before_it_is_stored(ring: Ring) -> None:
     for index in (3, 4, 5):
         ring.kill(index)
@@ -125,6 +128,7 @@ def test_levels_are_checked_before_it_is_stored(ring: Ring) -> None:
     assert ring.seen == []
 
 
+@pytest.mark.slow
 def test_what_is_stored_is_never_told_as_undone(ring: Ring) -> None:
     """Its level can't be had any more by then; its keepers will write it all the same."""
     ring.fate = lambda message: HOLD if message.verb == Verb.BATCH_STORE and message.is_reply else PASS
@@ -141,6 +145,7 @@ def test_what_is_stored_is_never_told_as_undone(ring: Ring) -> None:
     assert values(ring) == {1}
 
 
+@pytest.mark.slow
 def test_where_no_keeper_has_room_nothing_happens(ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BATCH_LOG_BYTES_MAX", 10)
     assert isinstance(ring.run(0, batch()).error, Overloaded)
@@ -162,6 +167,7 @@ def test_a_keeper_that_hears_nobody_is_replaced() -> None:
     assert kept(ring) == []
 
 
+@pytest.mark.slow
 def test_a_keeper_whose_link_breaks_is_replaced(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.BATCH_STORE and not message.is_reply)
     promise = ring.ask(0, batch())
@@ -178,6 +184,7 @@ def test_a_keeper_whose_link_breaks_is_replaced(ring: Ring) -> None:
 # Replaying
 
 
+@pytest.mark.slow
 def test_a_batch_whose_coordinator_died_is_finished_by_others(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.WRITE and message.sender == 0)
     ring.ask(0, batch())
@@ -194,6 +201,7 @@ def test_a_batch_whose_coordinator_died_is_finished_by_others(ring: Ring) -> Non
     assert values(ring) == {1}
 
 
+@pytest.mark.slow
 def test_keepers_that_lost_their_power_finish_it_all_the_same(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.WRITE and message.sender == 0)
     ring.ask(0, batch())
@@ -213,6 +221,7 @@ def test_keepers_that_lost_their_power_finish_it_all_the_same(ring: Ring) -> Non
     assert values(ring) == {1}
 
 
+@pytest.mark.slow
 def test_it_is_kept_until_all_of_it_is_acknowledged(ring: Ring) -> None:
     """One partition times out at the client's level: the client is told, and the batch comes to its end."""
     victim = ring.replicas("t", 3)[:2]
@@ -226,6 +235,7 @@ def test_it_is_kept_until_all_of_it_is_acknowledged(ring: Ring) -> None:
     assert (values(ring), kept(ring)) == ({1}, [])
 
 
+@pytest.mark.slow
 def test_a_replay_that_comes_late_undoes_nothing(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.BATCH_REMOVE)
     ring.done(0, batch(1))
@@ -240,6 +250,7 @@ def test_a_replay_that_comes_late_undoes_nothing(ring: Ring) -> None:
     assert rows[3] == [None, None, None]
 
 
+@pytest.mark.slow
 def test_replicas_that_are_down_get_hints_from_the_keepers(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.WRITE and message.sender == 0)
     ring.ask(0, batch())
@@ -257,6 +268,7 @@ def test_replicas_that_are_down_get_hints_from_the_keepers(ring: Ring) -> None:
     assert values(ring) == {1}
 
 
+@pytest.mark.slow
 def test_a_table_that_is_gone_drops_out(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.WRITE and message.sender == 0)
     ring.ask(0, batch(1, "tu"))
@@ -268,6 +280,7 @@ def test_a_table_that_is_gone_drops_out(ring: Ring) -> None:
     assert (values(ring), kept(ring)) == ({1}, [])
 
 
+@pytest.mark.slow
 def test_clocks_of_keepers_may_be_set(ring: Ring) -> None:
     ring.fate = losing(lambda message: message.verb == Verb.WRITE and message.sender == 0)
     ring.ask(0, batch())

@@ -65,6 +65,7 @@ def come_back(ring: Ring, index: int) -> None:
     ring.world.remove(machine)
 
 
+@pytest.mark.slow
 def test_what_only_a_removed_node_has_taken_is_handed_over(ring: Ring) -> None:
     mine = [key for key in KEYS if 3 in ring.replicas("t", key)]
     assert 20 < len(mine) < len(KEYS)
@@ -103,6 +104,7 @@ def test_what_only_a_removed_node_has_taken_is_handed_over(ring: Ring) -> None:
     assert list(map(as_int, kept)) == [mine[0], 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["repair", "timeout"])
 def test_what_was_deleted_while_a_node_was_away_does_not_come_back(
     mode: str, monkeypatch: pytest.MonkeyPatch
@@ -126,6 +128,7 @@ def test_what_was_deleted_while_a_node_was_away_does_not_come_back(
     assert ring.done(0, "SELECT k FROM ks.old", Consistency.ALL).rows == []
 
 
+@pytest.mark.slow
 def test_a_node_that_is_ended_while_it_hands_over_begins_again(ring: Ring) -> None:
     mine = [key for key in KEYS if 3 in ring.replicas("t", key)]
     paths = between([3], [0, 1, 2])
@@ -152,6 +155,7 @@ def test_a_node_that_is_ended_while_it_hands_over_begins_again(ring: Ring) -> No
         assert as_int(ring.done(0, f"SELECT v FROM ks.t WHERE k = {key}").cell("v")) == 7
 
 
+@pytest.mark.slow
 def test_hints_of_a_node_that_leaves_are_with_others_before_it_goes() -> None:
     """The writes are hints and nothing else: their only replica has just died."""
     ring = Ring(5)

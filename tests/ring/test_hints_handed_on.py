@@ -324,6 +324,7 @@ def moving() -> Iterator[Moving]:
     ring.rest()
 
 
+@pytest.mark.slow
 def test_hints_don_t_multiply_while_a_range_moves_and_a_replica_is_slow(moving: Moving) -> None:
     moving.pass_except_from(moving.slow)
     moving.ring.start(moving.away)
@@ -353,6 +354,7 @@ def test_a_table_that_isn_t_known_yet_is_not_taken_for_gone() -> None:
         hand_on(Mutation(node.view.schema.next_incarnation - 1, b"", []), 0, lambda is_over: None)
 
 
+@pytest.mark.slow
 def test_hints_don_t_multiply_while_a_range_moves_and_nobody_acknowledges(moving: Moving) -> None:
     moving.pass_except_from(moving.away, moving.slow)
     moving.ring.start(moving.away)

@@ -176,6 +176,7 @@ def late(request: pytest.FixtureRequest) -> Iterator[Late]:
     late.ring.rest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_what_it_writes(late: Late, case: str) -> None:
     there, missed, statement, question, expected = CASES[case]
@@ -186,6 +187,7 @@ def test_what_it_writes(late: Late, case: str) -> None:
     assert as_int(reply.cell("v")) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", READS)
 def test_what_it_shows(late: Late, case: str) -> None:
     there, missed, statement, expected = READS[case]
@@ -257,6 +259,7 @@ def test_what_only_gains_something_is_no_reason_to_fail(late: Late) -> None:
     assert late.ring.done(late.other, "SELECT k FROM {t} WHERE v = 5".format(**names)).rows
 
 
+@pytest.mark.slow
 def test_a_logged_batch_that_cannot_be_begun_anew_is_whole(late: Late) -> None:
     """One part has reached this node's own copy, the other one was refused; elements of lists would come twice."""
     ring = late.ring

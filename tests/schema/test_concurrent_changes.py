@@ -122,6 +122,7 @@ def schema_of(node: NodeProcess) -> dict[str, list[str]]:
         session.cluster.shutdown()
 
 
+@pytest.mark.thorough
 def test_conflicting_changes(make_ring: Callable[..., Ring]) -> None:
     seed = seed_of_run()
     print(f"OURO_SEED={seed}")

@@ -57,6 +57,7 @@ def test_what_is_wrong_with_it_is_said(ring: Ring) -> None:
         assert isinstance(ring.reply(ring.ask(0, text)).error, error)
 
 
+@pytest.mark.slow
 def test_a_statement_has_a_bounded_number_of_words() -> None:
     """Each takes far more memory than its letters."""
     parse(f"SELECT {'a,' * 10_000} a FROM t {COMMENT}")

@@ -138,6 +138,7 @@ def test_each_fault_alone_strikes_and_heals(fault: str) -> None:
     assert verdict.struck[fault] > 0
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("fault", [fault for fault in HARMLESS_TO_UNSYNCED if fault not in MOVES])
 def test_faults_that_are_called_harmless_lose_nothing_that_is_not_synced(fault: str) -> None:
     """Each of these toys acknowledges at once and syncs every three seconds."""

@@ -60,6 +60,7 @@ def test_fresh_seeds_are_new() -> None:
 # --- Sweeping --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_a_sweep_says_what_its_runs_say_one_by_one() -> None:
     traces = {plan.seed: with_toys(plan).trace for plan in plans(3)}
     seen: dict[int, str] = {}

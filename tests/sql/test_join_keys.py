@@ -12,6 +12,7 @@ import pytest
 from cassandra.cluster import Cluster, Session
 from tests.coordinator.answers import VALUES
 from tests.harness.nodes import NodeProcess
+from tests.harness.variants import variants
 
 LAYOUTS = {
     "asked": "id int PRIMARY KEY, x {type}",
@@ -41,7 +42,9 @@ def session(node: NodeProcess) -> Iterator[Session]:
     cluster.shutdown()
 
 
-@pytest.mark.parametrize("type_", TYPES)
+@pytest.mark.parametrize(
+    "type_", variants(TYPES, usual=["int", "varint", "decimal", "double", "text", "timestamp"])
+)
 def test_values_are_found_however_they_are_spelled(session: Session, type_: str) -> None:
     literals = [literal for literal in VALUES[type_] if literal not in APART]
     for name, layout in LAYOUTS.items():

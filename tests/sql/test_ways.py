@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from tests.clients import cluster_of
 from tests.harness.nodes import NodeProcess
+from tests.harness.variants import variants
 
 from ourodb.testing.ring import PATIENCE_S, Ring
 
@@ -130,7 +131,11 @@ def answer(session: Any, text: str) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("kind", "has_empty"), [*[(kind, False) for kind in VALUES], ("text", True), ("blob", True)]
+    ("kind", "has_empty"),
+    variants(
+        [*[(kind, False) for kind in VALUES], ("text", True), ("blob", True)],
+        usual=[("int", False), ("double", False), ("timestamp", False), ("text", True)],
+    ),
 )
 def test_all_ways_give_one_answer(one_node: Any, kind: str, has_empty: bool) -> None:
     compare(one_node, kind, has_empty)

@@ -86,6 +86,7 @@ def test_many_keys_are_there_once_all_were_fetched(cold: ColdStore) -> None:
     assert {key: cold.store.get(DATA, key) for key in KEYS} == values
 
 
+@pytest.mark.slow
 def test_a_key_has_its_value_or_comes_later(cold: ColdStore) -> None:
     """Over restarts with data files, indexes and filters in every state between memory and disk."""
     draw = random.Random(8)

@@ -49,6 +49,7 @@ def test_a_small_table_is_counted(keys: TableKeys) -> None:
         assert 1000 <= mean_bytes < 1200
 
 
+@pytest.mark.slow
 def test_a_large_table_is_sampled(keys: TableKeys) -> None:
     count = limits.ESTIMATE_KEYS_MAX * 3
     store = store_with(keys, count, 1)

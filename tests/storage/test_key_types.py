@@ -4,6 +4,7 @@ an ALTER TYPE are lost, found under another value, or come in the wrong order.
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.cql.types.values import model_compare, values
@@ -81,6 +82,7 @@ def _grown(draw: st.DrawFn) -> tuple[CqlType, dict[str, int], list[bytes]]:
     return part, key_fields, draw(st.lists(values(part), min_size=2, max_size=2))
 
 
+@pytest.mark.slow
 @given(_grown(), st.booleans())
 @settings(max_examples=60)
 def test_keys_come_in_the_order_of_their_values(
@@ -100,6 +102,7 @@ def test_keys_come_in_the_order_of_their_values(
         assert encode(a) + b"\xff" <= encode(b) + following
 
 
+@pytest.mark.slow
 @given(_grown(), st.booleans(), st.sampled_from(FOLLOWING), st.binary(max_size=3))
 @settings(max_examples=60)
 def test_a_value_is_read_from_its_key(

@@ -14,6 +14,7 @@ from random import Random
 
 import pytest
 from tests.durability.folders import open_store, write
+from tests.harness.variants import variants
 
 from ourodb.ports import MICROS, Write
 from ourodb.storage.families import DATA, PAST
@@ -48,7 +49,7 @@ class Rows:
 
 
 @pytest.mark.parametrize("kept_s", [80, 8_000])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", variants(range(4), usual=[0, 1]))
 @pytest.mark.slow
 def test_each_moment_is_as_it_was(seed: int, kept_s: int) -> None:
     """In many periods, and with many changes of a key in one."""

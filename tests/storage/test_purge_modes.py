@@ -243,6 +243,7 @@ class Replicas:
         return [scene.live(self.now) > 0 for scene in self.scenes] == [self.lives] * 3
 
 
+@pytest.mark.slow
 def test_no_schedule_of_hints_comparisons_and_purges_brings_a_row_back() -> None:
     wrong = {"repair": 0, "timeout": 0}
     for mode in wrong:

@@ -108,6 +108,7 @@ def elements_of(row: LiveRow, shape: Table) -> list[Any]:
     return found
 
 
+@pytest.mark.slow
 @given(st.booleans(), st.booleans(), _steps, _steps)
 @settings(max_examples=80, deadline=None)
 def test_what_was_written_before_is_found(

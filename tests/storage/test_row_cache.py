@@ -88,6 +88,7 @@ def test_its_memory_is_bounded_whether_keys_come_or_records_grow() -> None:
     )
 
 
+@pytest.mark.slow
 def test_its_keys_are_bounded() -> None:
     cache = RowCache(1 << 40)
     for number in range(limits.CACHED_RECORDS_MAX + 1):

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import HealthCheck, settings
 from tests.storage.machine import RowsMachine
+
+pytestmark = pytest.mark.slow
 
 TestRowsInMemory = RowsMachine.TestCase
 TestRowsInMemory.settings = settings(

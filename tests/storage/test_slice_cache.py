@@ -27,6 +27,7 @@ def span(number: int, rows: int = 10) -> tuple[bytes, bytes, list[tuple[bytes, b
     return low, low + b"\xff", [(b"%b%04d" % (low, row), bytes(100)) for row in range(rows)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys_max", [8, limits.SPAN_KEYS_MAX])
 def test_slices_follow_every_kind_of_write_and_keep_their_moment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, keys_max: int

@@ -56,6 +56,7 @@ def test_news_and_deaths_are_known_everywhere_in_bounded_rounds(nodes: int, deat
     assert min(change[0] for change in network.changes_since(death_ms)) > death_ms + 2_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "loss", "rounds"), [(2, 0.01, 1_000), (3, 0.01, 1_000), (3, 0.05, 500), (30, 0.01, 60)]
 )
@@ -94,6 +95,7 @@ def test_a_node_that_is_always_slow_sees_deaths_too() -> None:
     assert not network[1].is_up(NodeId(2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, 30])
 def test_a_node_that_is_cut_off_and_returns(nodes: int) -> None:
     network = started(nodes, seed=8)
@@ -105,6 +107,7 @@ def test_a_node_that_is_cut_off_and_returns(nodes: int) -> None:
     network.rounds_until(lambda: len(network.views()) == nodes * (nodes - 1), 2)
 
 
+@pytest.mark.slow
 def test_both_halves_of_a_ring_find_each_other_again() -> None:
     network = started(30, seed=9)
     network.halves = [network.members[:15], network.members[15:]]

@@ -235,6 +235,7 @@ def test_after_a_failed_sync_nothing_more_is_promised() -> None:
     assert alone.metadata.fault is not None
 
 
+@pytest.mark.slow
 def test_snapshots_replace_the_entries_that_led_to_them() -> None:
     """Without them the log and the time to start grow for ever."""
     store = SlowStore()

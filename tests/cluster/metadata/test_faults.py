@@ -159,8 +159,8 @@ def first_incarnation(view: ClusterView) -> int:
 
 
 def seeds(count: int) -> list[object]:
-    """``make quick`` takes the first two, ``make test`` the first four."""
-    marks = [(), (), pytest.mark.slow, pytest.mark.slow]
+    """``make quick`` takes the first, ``make test`` the first two."""
+    marks = [(), pytest.mark.slow]
     return [
         pytest.param(seed, marks=marks[seed] if seed < len(marks) else pytest.mark.thorough)
         for seed in range(count)

@@ -245,6 +245,7 @@ def _batches() -> list[range]:
     return [range(first, first + SEEDS_PER_TEST) for first in range(0, SEEDS, SEEDS_PER_TEST)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", _batches(), ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}")
 def test_what_raft_promises_holds_under_faults(seeds: range) -> None:
     seen: Counter[str] = Counter()

@@ -163,6 +163,7 @@ def test_idle_groups_cost_one_message_between_two_nodes() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_groups_wake_when_they_must(seed: int) -> None:
     nodes = Nodes(seed, 6)

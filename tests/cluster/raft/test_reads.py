@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
+import pytest
 from tests.cluster.raft.group import Draws, Group, Machine, bootstrap
 
 from ourodb.ports import NodeId
@@ -73,6 +74,7 @@ class Pauses:
                 self.group.carry_out(machine)
 
 
+@pytest.mark.slow
 def test_a_read_sees_all_that_was_acknowledged_before_it_came() -> None:
     seen: Counter[str] = Counter()
     for seed in range(SEEDS):

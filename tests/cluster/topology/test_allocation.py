@@ -61,7 +61,11 @@ def unevenness(members: Sequence[Member], copies: int, data_center: str = "dc1")
     return max(shares) * len(shares) / sum(shares)
 
 
-SIZES = [*range(3, 13), 30, pytest.param(100, marks=pytest.mark.slow)]
+SIZES = [
+    *range(3, 13),
+    pytest.param(30, marks=pytest.mark.slow),
+    pytest.param(100, marks=pytest.mark.thorough),
+]
 
 
 @pytest.mark.parametrize("count", SIZES)
@@ -73,7 +77,12 @@ def test_one_rack(count: int) -> None:
 
 @pytest.mark.parametrize(
     "count",
-    [*range(3, 13), 30, pytest.param(99, marks=pytest.mark.slow), pytest.param(100, marks=pytest.mark.slow)],
+    [
+        *range(3, 13),
+        pytest.param(30, marks=pytest.mark.slow),
+        pytest.param(99, marks=pytest.mark.thorough),
+        pytest.param(100, marks=pytest.mark.thorough),
+    ],
 )
 def test_three_racks_joined_round_robin(count: int) -> None:
     members = first_of(three_racks, count)

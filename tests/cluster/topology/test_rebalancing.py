@@ -47,6 +47,7 @@ def test_one_or_two_that_left_are_made_up_for_by_few(location: Location, count: 
         assert len(set(everything)) == len(everything)
 
 
+@pytest.mark.slow
 def test_what_status_shows_is_even() -> None:
     """Of one data centre and one rack: each node's share as the primary replica."""
     left = [one for index, one in enumerate(joined(12, one_rack)) if index not in (1, 2)]

@@ -39,6 +39,7 @@ def check(text: str) -> None:
         assert met.startswith((quoted, "'", '"', "$$")), message
 
 
+@pytest.mark.slow
 @given(st.text())
 def test_any_text(text: str) -> None:
     check(text)

@@ -101,6 +101,7 @@ def test_forms_leave_room_for_bounds(drawn: tuple[CqlType, list[bytes]]) -> None
     assert 0x08 < type_.encode_ordered_desc(value)[0] < 0xF0
 
 
+@pytest.mark.slow
 @given(
     st.lists(types(ORDERED_NATIVES), min_size=2, max_size=3).flatmap(
         lambda columns: st.tuples(

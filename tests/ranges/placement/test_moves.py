@@ -56,6 +56,7 @@ def open_bank(session: Session, accounts: int) -> list[Payer]:
     return [Payer(session, account, until, PAUSE_SECONDS) for account in range(CLIENTS)]
 
 
+@pytest.mark.thorough
 def test_copies_go_where_the_nodes_are(make_ring: Callable[..., Ring]) -> None:
     """A fourth node joins, a dead one is removed, copies become fewer, and one more node leaves."""
     ring = make_ring(4)

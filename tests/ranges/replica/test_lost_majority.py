@@ -132,6 +132,7 @@ def warnings(bank: Bank) -> str:
 # Reads at ONE
 
 
+@pytest.mark.slow
 def test_every_copy_is_read_at_one_without_a_majority_also_after_a_stop_in_order() -> None:
     bank = Bank()
     key, (survivor,), dead = bank.cast()
@@ -177,6 +178,7 @@ def test_a_copy_that_lacks_what_its_node_acknowledged_is_not_read() -> None:
         bank.start(survivor)
 
 
+@pytest.mark.slow
 def test_a_promise_hides_its_partition_alone_and_is_settled_after_force() -> None:
     bank = Bank()
     _, _, dead = bank.cast()
@@ -205,6 +207,7 @@ def test_a_promise_hides_its_partition_alone_and_is_settled_after_force() -> Non
 # Force
 
 
+@pytest.mark.slow
 def test_force_is_advised_goes_on_with_the_copy_that_is_left_and_says_what_may_be_lost() -> None:
     bank = Bank()
     bank.done(
@@ -256,6 +259,7 @@ def test_force_is_advised_goes_on_with_the_copy_that_is_left_and_says_what_may_b
     bank.check_copies({each: -each for each in KEYS})
 
 
+@pytest.mark.slow
 def test_lost_nodes_that_return_as_a_majority_undo_nothing() -> None:
     bank = Bank()
     key, (survivor,), dead = bank.cast()
@@ -292,6 +296,7 @@ def test_lost_nodes_that_return_as_a_majority_undo_nothing() -> None:
     bank.check_copies({key: 200})
 
 
+@pytest.mark.slow
 def test_the_newest_of_several_copies_goes_on_and_the_others_fetch_its_rows() -> None:
     bank = Bank(7, 4)
     key, (behind, ahead), dead = bank.cast()
@@ -305,6 +310,7 @@ def test_the_newest_of_several_copies_goes_on_and_the_others_fetch_its_rows() ->
     bank.check_copies({**{each: each for each in KEYS}, key: 100})
 
 
+@pytest.mark.slow
 def test_both_halves_go_on_of_a_split_that_the_survivor_has_not_applied() -> None:
     bank = Bank()
     key, (survivor,), dead = bank.cast()
@@ -347,6 +353,7 @@ def test_force_is_not_advised_where_too_few_nodes_would_remain() -> None:
 # Without force
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("returns", [True, False], ids=["it returns", "it is forced"])
 def test_the_ring_heals_while_ranges_wait_for_a_dead_node(returns: bool) -> None:
     bank = Bank(5, 2)

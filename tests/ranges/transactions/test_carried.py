@@ -93,6 +93,7 @@ def test_what_is_wrong_is_said_as_anywhere(bank: Ring) -> None:
     assert balances(bank) == before
 
 
+@pytest.mark.slow
 def test_a_leader_that_dies_leaves_nothing_by_half() -> None:
     """The leader of the first range dies once it has asked so many things of others."""
     ring = make_bank()

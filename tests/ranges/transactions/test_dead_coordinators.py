@@ -87,6 +87,7 @@ def payments(ring: Ring, at: int) -> int:
     return third - CENTS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("victim", "messages"), [(0, 4), (1, 3), (2, 3)])
 def test_each_leader_of_the_chain_dies_at_each_message(victim: int, messages: int) -> None:
     """The first leader sends the command on, answers, and resolves twice. The others send one message less."""
@@ -121,6 +122,7 @@ def test_each_leader_of_the_chain_dies_at_each_message(victim: int, messages: in
             assert (replica.intents.promises, replica.intents.records) == ({}, {})
 
 
+@pytest.mark.slow
 def test_nobody_waits_long_for_a_gateway_that_dies_during_an_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writes, "RELEASE_3", NEWEST + 1)
     ring = make_bank()

@@ -91,6 +91,7 @@ def filled(text: str, cart: int, no: int, value: int) -> str:
     return Template(text).substitute(cart=cart, no=no, value=value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("carts", [1, 2, 3])
 @pytest.mark.parametrize("deletion", DELETIONS)
 def test_what_is_written_after_a_deletion_stays(ring: Ring, deletion: str, carts: int) -> None:
@@ -102,6 +103,7 @@ def test_what_is_written_after_a_deletion_stays(ring: Ring, deletion: str, carts
         assert compare(ring, texts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(24))
 def test_any_statements_are_as_one_after_the_other(ring: Ring, seed: int) -> None:
     chance = random.Random(seed)

@@ -32,6 +32,7 @@ def keys_at_all(ring: Ring, index: int) -> list[int]:
     return sorted(as_int(row[0]) for row in ring.done(index, "SELECT k FROM ks.t", Consistency.ALL).rows)
 
 
+@pytest.mark.slow
 def test_what_only_a_node_has_that_missed_a_move_is_handed_over(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = Ring(4)
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
@@ -69,6 +70,7 @@ def alter(ring: Ring, index: int, count: int) -> None:
     ring.done(index, f"ALTER KEYSPACE ks WITH replication = {replication}")
 
 
+@pytest.mark.slow
 def test_what_only_a_copy_has_that_there_is_to_be_no_more_is_with_the_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -147,6 +149,7 @@ def test_nodes_that_all_get_ranges_back_don_t_wait_for_each_other(monkeypatch: p
     assert keys_at_all(ring, 0) == mine
 
 
+@pytest.mark.slow
 def test_a_node_that_is_back_when_its_ranges_were_copied_from_others_hands_them_over(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -169,6 +172,7 @@ def test_a_node_that_is_back_when_its_ranges_were_copied_from_others_hands_them_
     assert keys_at_all(ring, others[0]) == mine
 
 
+@pytest.mark.slow
 def test_nothing_is_handed_over_that_was_copied() -> None:
     ring = Ring(4)
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")

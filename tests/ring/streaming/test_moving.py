@@ -109,6 +109,7 @@ def know(ring: Ring, index: int, known: ClusterView) -> None:
     node.peers.epoch = known.epoch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", list(Stage))
 def test_writes_go_to_both_sets_and_reads_to_one(ring: Ring, stage: Stage) -> None:
     begin_to_leave(ring, 3, stage)
@@ -124,6 +125,7 @@ def test_writes_go_to_both_sets_and_reads_to_one(ring: Ring, stage: Stage) -> No
     assert as_int(ring.done(gaining, f"SELECT v FROM ks.t WHERE k = {key}").cell("v")) == 7
 
 
+@pytest.mark.slow
 def test_a_level_is_met_in_each_set_by_itself(ring: Ring) -> None:
     """Who leaves and who stays are a quorum of those before; not of those after."""
     begin_to_leave(ring, 3, Stage.COPYING)
@@ -146,6 +148,7 @@ def test_a_level_is_met_in_each_set_by_itself(ring: Ring) -> None:
     assert ring.reply(promise).error is None
 
 
+@pytest.mark.slow
 def test_a_node_that_gains_a_range_takes_no_writes_of_it_before_it_knows(ring: Ring) -> None:
     """What it has of the range from earlier times is deleted as soon as it does, and the write would be with it."""
     ring.run_for(2)
@@ -258,6 +261,7 @@ def coordinator_of(ring: Ring) -> int:
     return next(index for index in range(4) if ring.id(index) in view(ring).voters)
 
 
+@pytest.mark.slow
 def test_a_statement_that_waited_for_its_turn_asks_those_who_vote_now(ring: Ring) -> None:
     """The one before it was chosen before rows began to move."""
     coordinator = coordinator_of(ring)
@@ -284,6 +288,7 @@ def test_a_statement_that_waited_for_its_turn_asks_those_who_vote_now(ring: Ring
         assert gaining_of(ring, key) <= receivers(ring, Verb.PAXOS_COMMIT, key) | {coordinator}
 
 
+@pytest.mark.slow
 def test_a_batch_that_was_being_stored_is_written_to_those_who_hold_its_rows_now(ring: Ring) -> None:
     coordinator = coordinator_of(ring)
     ring.fate = lambda message: HOLD if message.verb == Verb.BATCH_STORE and message.is_reply else PASS
@@ -301,6 +306,7 @@ def test_a_batch_that_was_being_stored_is_written_to_those_who_hold_its_rows_now
         assert gaining_of(ring, key) <= written | {coordinator}
 
 
+@pytest.mark.slow
 def test_a_counter_that_was_being_synced_is_sent_to_those_who_hold_it_now(ring: Ring) -> None:
     coordinator = coordinator_of(ring)
     store = ring.node(coordinator).ports.store
@@ -345,6 +351,7 @@ def hold_the_disk(
     return fetch, waiting, go_on
 
 
+@pytest.mark.slow
 def test_a_write_that_waited_for_its_row_is_refused_once_the_row_moves(ring: Ring) -> None:
     """What was copied from there doesn't have it."""
     coordinator = coordinator_of(ring)
@@ -367,6 +374,7 @@ def test_a_write_that_waited_for_its_row_is_refused_once_the_row_moves(ring: Rin
         assert gaining_of(ring, key) <= receivers(ring, Verb.WRITE, key) | {coordinator}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement",
     [
@@ -403,6 +411,7 @@ def test_what_the_only_holder_waited_to_do_reaches_those_who_take_over(statement
     ring.rest()
 
 
+@pytest.mark.slow
 def test_a_counter_that_waited_over_a_whole_move_is_added_where_it_is_now(ring: Ring) -> None:
     """Its leader has nothing of it any more: its shard would begin anew, and what it had added before be lost."""
     leader = next(index for index in range(4) if ring.id(index) not in view(ring).voters)
@@ -452,6 +461,7 @@ def test_a_scan_whose_ranges_move_on_is_divided_anew(ring: Ring) -> None:
     assert sorted(as_int(row[0]) or 0 for row in reply.rows) == list(KEYS)
 
 
+@pytest.mark.slow
 def test_who_knows_of_a_commit_and_has_no_rows_yet_hides_nothing(ring: Ring) -> None:
     """A node that gains a range takes over what is known of conditional statements before it copies the rows."""
     leaver = next(index for index in range(4) if ring.id(index) not in view(ring).voters)
@@ -507,6 +517,7 @@ def test_who_knows_of_a_commit_and_has_no_rows_yet_hides_nothing(ring: Ring) -> 
     until(ring, lambda: len(view(ring).members) == 3)
 
 
+@pytest.mark.slow
 def test_a_new_leader_of_the_metadata_log_moves_no_rows(ring: Ring) -> None:
     """Its first entry is a new epoch, of which no route knows: a scan that mends replicas must not wait for one."""
     ring.fate = lambda message: LOSE if message.verb in (Verb.WRITE, Verb.HINT) else PASS
@@ -523,6 +534,7 @@ def test_a_new_leader_of_the_metadata_log_moves_no_rows(ring: Ring) -> None:
     ring.start(leader)
 
 
+@pytest.mark.slow
 def test_who_has_missed_a_move_waits_for_news_though_there_is_a_new_leader(ring: Ring) -> None:
     """A new leader's first entry is an epoch, but no news: what was refused would only be refused again."""
     ring.fate = lambda message: LOSE if message.verb == Verb.STREAM else PASS
@@ -540,6 +552,7 @@ def test_who_has_missed_a_move_waits_for_news_though_there_is_a_new_leader(ring:
     until(ring, lambda: view(ring).move is None and len(view(ring).members) == 3)
 
 
+@pytest.mark.slow
 def test_what_somebody_still_reads_is_not_cleaned_away() -> None:
     """A node that holds everything alone reads its own rows, and looks at no route while it does."""
     ring = Ring(1)
@@ -588,6 +601,7 @@ def test_what_is_mended_while_a_range_changes_hands_is_on_enough_of_those_who_wi
     ring.see(holder, range(4))
 
 
+@pytest.mark.slow
 def test_another_one_votes_before_a_voter_leaves(ring: Ring) -> None:
     """Else one that dies right after it would be one too many. The leader itself leaves."""
     leader = next(index for index in range(4) if ring.id(index) == ring.node(0).metadata.leader)
@@ -610,6 +624,7 @@ def test_who_leaves_must_leave_enough_behind(ring: Ring) -> None:
         ring.node(0).send_away(NodeId(99), is_dead=False)
 
 
+@pytest.mark.slow
 def test_the_only_copies_are_given_up_on_purpose_alone(ring: Ring) -> None:
     ring.done(
         0, "CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
@@ -627,6 +642,7 @@ def test_the_only_copies_are_given_up_on_purpose_alone(ring: Ring) -> None:
     until(ring, lambda: len(view(ring).members) == 3)
 
 
+@pytest.mark.slow
 def test_two_dead_nodes_that_had_most_copies_are_removed_together() -> None:
     ring = Ring(5)
     ring.set_up(T)
@@ -645,6 +661,7 @@ def test_two_dead_nodes_that_had_most_copies_are_removed_together() -> None:
         assert ring.done(0, f"SELECT v FROM ks.t WHERE k = {key}", Consistency.QUORUM).rows
 
 
+@pytest.mark.slow
 def test_a_join_that_needs_a_node_that_is_down_waits_for_it_without_standing_in_the_way(ring: Ring) -> None:
     """It is undone after a while, so that others may come and go, and tries again until that node is back."""
     ring.done(
@@ -670,6 +687,7 @@ def test_a_join_that_needs_a_node_that_is_down_waits_for_it_without_standing_in_
     assert len(ring.done(4, "SELECT k FROM one.t").rows) == 50
 
 
+@pytest.mark.slow
 def test_all_is_there_when_a_node_has_left_and_another_has_come(ring: Ring) -> None:
     for _ in range(3):
         ring.done(0, "UPDATE ks.c SET n = n + 1 WHERE k = 1")
@@ -703,6 +721,7 @@ def test_all_is_there_when_a_node_has_left_and_another_has_come(ring: Ring) -> N
             assert held == (node.peers.me in placement.replicas_of(position).nodes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails", ["deleting", "the batch with the mark"])
 def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
     ring: Ring, monkeypatch: pytest.MonkeyPatch, fails: str
@@ -749,6 +768,7 @@ def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
     assert len(ring.done(staying[0], "SELECT k FROM ks.t", Consistency.ALL).rows) == len(KEYS)
 
 
+@pytest.mark.slow
 def test_a_newcomer_that_dies_is_given_up(ring: Ring) -> None:
     before = view(ring).ring.owners
     (guest,) = ring.world.add_machines(1, build_unwatched, apart=True)
@@ -778,6 +798,7 @@ def factor_of(ring: Ring) -> int:
     return int(view(ring).schema.keyspaces["ks"].replication.options["replication_factor"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("factors", [(1, 3), (2, 4), (4, 1, 3)])
 def test_all_is_there_with_another_number_of_copies(ring: Ring, factors: tuple[int, ...]) -> None:
     ring.done(1, "INSERT INTO ks.t (k, v) VALUES (500, 1) IF NOT EXISTS")
@@ -801,6 +822,7 @@ def test_all_is_there_with_another_number_of_copies(ring: Ring, factors: tuple[i
             assert sum(bool(list(node.rows.register(table).read(position, 0))) for node in nodes) == factor
 
 
+@pytest.mark.slow
 def test_writes_go_on_when_replicas_are_taken_away_and_at_once_given_back(ring: Ring) -> None:
     """The second move waits until the nodes have handed over what they lost in the first."""
     altered(ring, 1)
@@ -816,6 +838,7 @@ def test_writes_go_on_when_replicas_are_taken_away_and_at_once_given_back(ring: 
     assert len(ring.done(0, "SELECT k FROM ks.t", Consistency.ALL).rows) == len(KEYS)
 
 
+@pytest.mark.slow
 def test_the_copy_that_stays_gets_what_it_missed(ring: Ring) -> None:
     """A quorum of three had the write; of one, nobody would."""
     key = 7
@@ -836,6 +859,7 @@ def test_the_copy_that_stays_gets_what_it_missed(ring: Ring) -> None:
     assert as_int(ring.done(machine, f"SELECT v FROM ks.t WHERE k = {key}", Consistency.ONE).cell("v")) == 70
 
 
+@pytest.mark.slow
 def test_more_copies_come_once_the_node_that_was_down_is_back(ring: Ring) -> None:
     """Whoever leads by then knows of it."""
     altered(ring, 1)
@@ -858,6 +882,7 @@ def test_more_copies_come_once_the_node_that_was_down_is_back(ring: Ring) -> Non
     assert len(ring.done(down, "SELECT k FROM ks.t", Consistency.ONE).rows) == len(KEYS)
 
 
+@pytest.mark.slow
 def test_while_copies_are_made_a_level_is_met_among_the_old_and_among_the_new(ring: Ring) -> None:
     altered(ring, 1)
     ring.done(0, "ALTER KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}")
@@ -875,6 +900,7 @@ def test_while_copies_are_made_a_level_is_met_among_the_old_and_among_the_new(ri
     assert len(route.read_nodes(Consistency.QUORUM)) == 2
 
 
+@pytest.mark.slow
 def test_a_row_with_too_many_tombstones_to_be_read_moves(ring: Ring) -> None:
     for index in range(4):
         ring.node(index).rows.tombstones = TombstoneBounds(2, 4)
