@@ -28,6 +28,7 @@ def rows_here(ring: Ring, index: int, key: int) -> int:
     return sum(isinstance(row, LiveRow) for row in found)
 
 
+@pytest.mark.slow
 def test_a_partition_s_rows_are_seen_all_or_none() -> None:
     ring = Ring(3)
     ring.set_up(WIDE)

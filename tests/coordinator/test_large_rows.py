@@ -14,6 +14,7 @@ LIST = ListType(INT)
 MAP = MapType(INT, TEXT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [Consistency.ONE, Consistency.QUORUM])
 def test_all_elements_come_back_in_order(level: int) -> None:
     ring = Ring(4)

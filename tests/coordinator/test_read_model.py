@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import groupby, product
 from random import Random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.cql.plan.selecting import Bench, int_bytes, ints
@@ -292,6 +293,7 @@ def test_select_is_what_it_means(model: Data, query: Query) -> None:
         assert paged == expected, (text, page_size)
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(data, st.tuples(st.integers(0, 2), st.integers(0, 2)), st.tuples(small, small, small))
 def test_the_fast_path_reads_the_same_row(model: Data, key: Key, clustering: Key) -> None:

@@ -115,6 +115,7 @@ def test_nothing_is_written_at_a_level_that_can_t_be_had(ring: Ring) -> None:
 # Data centres
 
 
+@pytest.mark.slow
 def test_local_levels_never_wait_for_the_other_side(two: Ring) -> None:
     two.fate = losing_writes_to(1, 3, 5)
     for level in (Consistency.LOCAL_QUORUM, Consistency.LOCAL_ONE):
@@ -154,6 +155,7 @@ def test_a_scan_doesn_t_wait_for_what_was_asked_on_a_connection_that_broke(ring:
     assert promise.value.error is None
 
 
+@pytest.mark.slow
 def test_each_side_goes_on_when_the_link_between_them_is_cut(two: Ring) -> None:
     paths = between([0, 2, 4], [1, 3, 5])
     two.world.network.cut(paths)

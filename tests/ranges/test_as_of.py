@@ -139,6 +139,7 @@ VIEW = (
 )
 
 
+@pytest.mark.slow
 def test_a_view_goes_back_to_when_it_was_made(ring: Ring) -> None:
     ring.done(0, VIEW)
     ring.world.run_for(5)

@@ -64,12 +64,14 @@ def followers_of_the_metadata(ring: Ring) -> list[int]:
     return [index for index in range(3) if not ring.node(index).metadata.leads]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", [0, 1])
 def test_truncate_is_answered_once_all_leaders_know(place: int) -> None:
     ring = make_ring()
     assert check(ring, followers_of_the_metadata(ring)[place], SHORT_S) is None
 
 
+@pytest.mark.slow
 def test_a_leader_that_does_not_hear_of_it_is_told() -> None:
     ring = make_ring()
     error = check(ring, followers_of_the_metadata(ring)[0], LONG_S)

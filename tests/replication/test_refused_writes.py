@@ -132,6 +132,7 @@ def test_what_waits_for_its_fsync_is_not_refused_with_what_comes_after_it(scene:
     scene.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_each_is_told_what_became_of_it(scene: Scene, seed: int) -> None:
     draw = random.Random(seed)

@@ -38,6 +38,7 @@ def losing(condition: Callable[[Message], bool]) -> Callable[[Message], str]:
     return lambda message: LOSE if condition(message) else PASS
 
 
+@pytest.mark.slow
 def test_a_batch_adds_to_several_tables_under_one_key(ring: Ring) -> None:
     for index in range(4):
         ring.done(
@@ -189,6 +190,7 @@ def test_a_part_of_a_batch_that_is_refused_doesn_t_make_it_repeatable(ring: Ring
     assert (total(ring, key=1), total(ring, key=key)) == (None, 1)
 
 
+@pytest.mark.slow
 def test_a_part_of_a_batch_that_is_unavailable_doesn_t_make_it_repeatable() -> None:
     """Another part has been added: drivers repeat what was Unavailable elsewhere, and it would be added again."""
     ring = Ring(6)

@@ -194,6 +194,7 @@ def test_what_it_shows(late: Late, case: str) -> None:
     assert late.ask(late.name(), there, missed, statement) == expected
 
 
+@pytest.mark.slow
 def test_what_it_does_in_a_transaction(late: Late) -> None:
     if late.ring.node(0).view.schema.keyspaces["ks"].consistency != GLOBAL:
         pytest.skip("there are none")
@@ -213,6 +214,7 @@ def test_what_it_does_in_a_transaction(late: Late) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_keyspace_that_was_made_again(late: Late) -> None:
     ring = late.ring
     replication = REPLICATION.replace("{", "{{").replace("}", "}}")
@@ -221,6 +223,7 @@ def test_a_keyspace_that_was_made_again(late: Late) -> None:
     assert as_int(ring.done(late.other, "SELECT v FROM again.t WHERE k = 1").cell("v")) == 5
 
 
+@pytest.mark.slow
 def test_a_client_that_uses_another_keyspace_meanwhile(late: Late) -> None:
     """What it asked before is still about the first one."""
     ring = late.ring

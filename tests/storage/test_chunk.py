@@ -150,6 +150,7 @@ def read_chained(
         left = rest
 
 
+@pytest.mark.slow
 @given(seeds, names)
 def test_slices(seed: int, name: str) -> None:
     draw, changes, copies, oracle = world(seed, name)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.harness.mutations import START_S, TABLES, Changes, Copy, changes_of, scattered, without
@@ -143,6 +144,7 @@ def test_one_round_of_repairs_makes_replicas_equal(seed: int, name: str) -> None
     assert {digest_of(copy, everything(copy)) for copy in copies} == digests
 
 
+@pytest.mark.slow
 @given(seeds, names)
 def test_repairs_of_a_slice_make_that_slice_equal(seed: int, name: str) -> None:
     draw, changes, copies, oracle = world(seed, name)
@@ -168,6 +170,7 @@ def test_repairs_of_a_slice_make_that_slice_equal(seed: int, name: str) -> None:
     assert live(oracle) == live(expected)
 
 
+@pytest.mark.slow
 @given(seeds)
 def test_dropped_columns_mean_nothing(seed: int) -> None:
     draw = Random(seed)

@@ -76,6 +76,7 @@ def deleted_partitions(rows: TableRows) -> int:
     return sum(header.deletion is not None for header in headers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", [PLAIN, WIDE], ids=["plain", "wide"])
 def test_it_counts_what_a_read_meets(table: Table) -> None:
     for seed in range(60):
@@ -92,6 +93,7 @@ def test_it_counts_what_a_read_meets(table: Table) -> None:
             assert (found.rows, found.tombstones) == (len(live), watch.total + partitions), f"seed {seed}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("partitions", [1, 5, 2_000])
 def test_a_sample_is_like_the_whole(partitions: int) -> None:
     """A queue has its tombstones at the beginning of each partition, and what waits at the end."""

@@ -58,6 +58,7 @@ def test_a_large_table_is_sampled(keys: TableKeys) -> None:
     assert len({mean_bytes for _, mean_bytes in found}) == 1
 
 
+@pytest.mark.slow
 def test_partitions_with_many_rows_are_not_taken_for_small_ones(keys: TableKeys) -> None:
     """Only the first of their rows are looked at; the engine knows how many there are."""
     partitions, rows = 8, limits.ESTIMATE_KEYS_MAX
@@ -68,6 +69,7 @@ def test_partitions_with_many_rows_are_not_taken_for_small_ones(keys: TableKeys)
         assert mean_bytes == pytest.approx(rows * (len(VALUE) + 5), rel=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("partitions", "rows"), [(1000, 10), (limits.ESTIMATE_KEYS_MAX * 3, 1), (8, 20_000)])
 def test_an_ordered_table_is_spread_evenly(partitions: int, rows: int) -> None:
     """Connectors part it by tokens, too; this node has half of it."""

@@ -7,6 +7,7 @@ live one.
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.gossip.network import Draw
@@ -102,6 +103,7 @@ class World:
         }
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_all_end_at_the_same_and_nothing_goes_back(steps: list[tuple[str, NodeId, int]]) -> None:
     world = World()

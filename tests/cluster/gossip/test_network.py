@@ -66,6 +66,7 @@ def test_lost_messages_take_nobody_down(nodes: int, loss: float, rounds: int) ->
     assert not [change for change in network.changes if not change[3]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tick_first", [True, False])
 @pytest.mark.parametrize("nodes", [3, 30])
 def test_an_observer_that_was_paused_takes_nobody_down(nodes: int, tick_first: bool) -> None:

@@ -73,6 +73,7 @@ def test_a_log_is_as_it_was_stored(case: tuple[list[Entry], Log]) -> None:
     check(log, history, kept_from=log.snapshot_index)
 
 
+@pytest.mark.slow
 @given(stored(), st.integers(1, 25), st.integers(0, 5))
 def test_truncation_brings_the_voters_before_back(case: tuple[list[Entry], Log], at: int, more: int) -> None:
     history, log = case
@@ -87,6 +88,7 @@ def test_truncation_brings_the_voters_before_back(case: tuple[list[Entry], Log],
     assert log.voters_index <= log.last_index
 
 
+@pytest.mark.slow
 @given(stored(), st.integers(1, 25), st.integers(0, 6), st.integers(0, 40))
 def test_compaction_keeps_what_it_should(
     case: tuple[list[Entry], Log], index: int, entries_max: int, bytes_max: int
@@ -122,6 +124,7 @@ def test_the_hint_is_the_last_entry_of_at_most_that_term(
     assert found == wanted if wanted >= log.base_index else found < log.base_index
 
 
+@pytest.mark.slow
 @given(stored(), st.integers(1, 26), st.integers(1, 200))
 def test_a_batch_is_bounded_and_never_empty(
     case: tuple[list[Entry], Log], first: int, bytes_max: int

@@ -95,6 +95,7 @@ def test_garbage_is_refused(text: bytes) -> None:
         decode_message(text)
 
 
+@pytest.mark.slow
 @given(messages, st.data())
 def test_damaged_messages_are_refused_or_well_formed(message: Message, data: st.DataObject) -> None:
     text = bytearray(encode_message(message))

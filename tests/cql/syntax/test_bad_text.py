@@ -94,6 +94,7 @@ BOMBS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bomb", BOMBS.values(), ids=BOMBS)
 def test_depth_is_bounded(bomb: tuple[str, str, str]) -> None:
     start, opening, closing = bomb
@@ -113,6 +114,7 @@ def test_depth_up_to_the_bound_is_read_and_written() -> None:
     assert f"{wide}, {wide}" in str(statement.values[3])  # type: ignore[union-attr]
 
 
+@pytest.mark.slow
 def test_long_texts_are_read() -> None:
     """Nothing in the parser depends on the length of a statement, only on its depth."""
     rows = "INSERT INTO t (a, b) VALUES (1, 'x');" * 5_000

@@ -18,6 +18,7 @@ from ourodb.cql.types.base import quote_string
 from ourodb.cql.types.identifiers import quote_identifier
 
 
+@pytest.mark.slow
 @given(trees.terms)
 def test_terms(term: Any) -> None:
     statement = parse(f"INSERT INTO t (a) VALUES ({term})")
@@ -25,6 +26,7 @@ def test_terms(term: Any) -> None:
     assert statement.values == (trees.renumbered(term),)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:Generating overly large repr")
 @given(st.lists(st.builds(ast.Selector, trees.selectables, st.none() | trees.names), min_size=1, max_size=3))
 def test_selectors(selectors: list[ast.Selector]) -> None:
@@ -33,6 +35,7 @@ def test_selectors(selectors: list[ast.Selector]) -> None:
     assert statement.selectors == trees.renumbered(tuple(selectors))
 
 
+@pytest.mark.slow
 @given(st.lists(trees.relations, min_size=1, max_size=3))
 def test_relations(relations: list[Any]) -> None:
     statement = parse(f"SELECT * FROM t WHERE {' AND '.join(map(str, relations))}")

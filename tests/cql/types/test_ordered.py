@@ -253,6 +253,7 @@ def test_order_of_what_clients_send() -> None:
     assert nested.decode(nested.in_type_order(value)) == ([["a", "b"]],)
 
 
+@pytest.mark.slow
 def test_very_many_elements_are_ordered_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     """While one piece is sorted, or joined, no other thread can run."""
     most = 0

@@ -315,6 +315,7 @@ def test_decimals_read_back_what_they_print(unscaled: int, scale: int) -> None:
     assert DECIMAL.compare(DECIMAL.parse(DECIMAL.literal(value)), value) == 0
 
 
+@pytest.mark.slow
 def test_numbers_too_long_for_pythons_own_conversion() -> None:
     for digits in (4_301, 20_000, 100_001):
         text = "-" + ("1234567890" * (digits // 10 + 1))[:digits]

@@ -5,6 +5,7 @@ If this fails, a scan misses a write that was acknowledged before it began.
 
 from __future__ import annotations
 
+import pytest
 from tests.ranges.client.test_follower_reads import Spread
 
 from ourodb.admin.ranges import split
@@ -16,6 +17,7 @@ from ourodb.sim.run import SimStage
 from ourodb.sim.workloads.stage import KEYSPACE, insist
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_a_split_asks_both_halves() -> None:
     spread = Spread()
     world, node = spread.world, spread.node(spread.asked)

@@ -163,6 +163,7 @@ def test_every_copy_is_read_at_one_without_a_majority_also_after_a_stop_in_order
     assert isinstance(reply.error, Unavailable)
 
 
+@pytest.mark.slow
 def test_a_copy_that_lacks_what_its_node_acknowledged_is_not_read() -> None:
     bank = Bank()
     key, (survivor,), dead = bank.cast()
@@ -327,6 +328,7 @@ def test_both_halves_go_on_of_a_split_that_the_survivor_has_not_applied() -> Non
     bank.check_copies({each: each for each in KEYS})
 
 
+@pytest.mark.slow
 def test_a_range_without_any_copy_begins_empty() -> None:
     bank = Bank(4, 1)
     key, _, dead = bank.cast(1)
@@ -343,6 +345,7 @@ def test_a_range_without_any_copy_begins_empty() -> None:
     bank.check_copies({**left, key: 100})
 
 
+@pytest.mark.slow
 def test_force_is_not_advised_where_too_few_nodes_would_remain() -> None:
     bank = Bank(4)
     gone = bank.lose(2, 3)

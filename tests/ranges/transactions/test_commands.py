@@ -226,6 +226,7 @@ def test_a_table_that_is_truncated_before_the_commit(bank: Ring) -> None:
     assert len(bank.done(first, f"SELECT k FROM {rows}").rows) == 2
 
 
+@pytest.mark.slow
 def test_a_gateway_that_has_missed_a_new_column(bank: Ring) -> None:
     """The leader's rows would have more columns than the gateway tells its client of."""
     rows = table(bank, "k int PRIMARY KEY, v int", "bank")
@@ -307,6 +308,7 @@ def test_rows_expire_by_the_time_that_the_client_sends(ring: Ring) -> None:
         assert Connection(ring, 0, 5).ask(QUERY, encode_query(5, text, parameters)).rows[0][0] == applied
 
 
+@pytest.mark.slow
 def test_an_unlogged_batch_with_list_indexes_is_limited_by_partition(ring: Ring) -> None:
     t = table(ring, "k int PRIMARY KEY, l list<blob>")
     connection = Connection(ring)

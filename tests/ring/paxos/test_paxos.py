@@ -186,6 +186,7 @@ def test_whoever_was_finished_by_others_is_told_applied_once(ring: Ring) -> None
     assert [read(ring, index) for index in range(3)] == [8, 8, 8]
 
 
+@pytest.mark.slow
 def test_a_statement_that_others_finished_is_not_carried_out_again() -> None:
     """It lost two ballots; what it proposed under the first is finished by others after it proposed again.
 
@@ -507,6 +508,7 @@ def test_an_error_of_the_second_try_is_told_only_when_the_first_is_dead(ring: Ri
     assert isinstance(ring.run(2, "UPDATE ks.t SET l[1] = 9 WHERE k = 1 IF v = 1").error, InvalidRequest)
 
 
+@pytest.mark.slow
 def test_conditions_about_more_rows_than_a_chunk_holds(ring: Ring) -> None:
     """Each row is large; what lies beyond a chunk isn't taken for absent."""
     elements = ", ".join(map(str, range(900)))
@@ -537,6 +539,7 @@ def test_statements_of_one_coordinator_don_t_contend(ring: Ring) -> None:
     assert ring.node(0).paxos.contentions == 0
 
 
+@pytest.mark.slow
 def test_coordinators_that_are_far_apart_let_each_other_finish() -> None:
     """A ballot takes longer there than they waited for, so that each took the other's from him, again and again."""
     ring = Ring(seed=5)

@@ -187,6 +187,7 @@ def test_nothing_is_handed_over_that_was_copied() -> None:
     assert sum(ring.here(index, "t", key) is not None for index in range(5) for key in KEYS) == 3 * len(KEYS)
 
 
+@pytest.mark.slow
 def test_rows_stay_that_are_all_that_is_left_of_a_range(monkeypatch: pytest.MonkeyPatch) -> None:
     ring = Ring(3)
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")

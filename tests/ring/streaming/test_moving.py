@@ -170,6 +170,7 @@ def test_a_node_that_gains_a_range_takes_no_writes_of_it_before_it_knows(ring: R
     assert answers == [None]
 
 
+@pytest.mark.slow
 def test_a_coordinator_that_has_missed_the_move_is_refused_and_learns(ring: Ring) -> None:
     """It writes at ONE through a replica that loses the range; the write is there when all is over."""
     staying, gaining, key = move_a_key(ring)
@@ -185,6 +186,7 @@ def test_a_coordinator_that_has_missed_the_move_is_refused_and_learns(ring: Ring
     assert values == {8}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "statement", ["INSERT INTO ks.t (k, v) VALUES ({}, 8)", "SELECT v FROM ks.t WHERE k = {}"]
 )
@@ -205,6 +207,7 @@ def test_who_learns_of_the_move_before_it_is_refused_waits_for_nothing_more(
     assert ring.reply(promise).error is None
 
 
+@pytest.mark.slow
 def test_what_one_replica_has_is_not_called_undone_when_it_can_t_be_sent_again(ring: Ring) -> None:
     """The coordinator has written it itself, the others refuse: the range has moved; then they are gone."""
     staying, gaining, key = move_a_key(ring)
@@ -445,6 +448,7 @@ def test_a_counter_that_waited_over_a_whole_move_is_added_where_it_is_now(ring: 
         assert as_int(reply.cell("n")) == 9
 
 
+@pytest.mark.slow
 def test_a_scan_whose_ranges_move_on_is_divided_anew(ring: Ring) -> None:
     staying, gaining, _ = move_a_key(ring)
     stale = next(index for index in staying if index != gaining)
@@ -583,6 +587,7 @@ def test_what_somebody_still_reads_is_not_cleaned_away() -> None:
     until(ring, lambda: not any(ring.here(0, "w", key) for key in lost))
 
 
+@pytest.mark.slow
 def test_what_is_mended_while_a_range_changes_hands_is_on_enough_of_those_who_will_hold_it(
     ring: Ring,
 ) -> None:
@@ -613,6 +618,7 @@ def test_another_one_votes_before_a_voter_leaves(ring: Ring) -> None:
     assert list(view(ring, witness).voters) == staying
 
 
+@pytest.mark.slow
 def test_who_leaves_must_leave_enough_behind(ring: Ring) -> None:
     ring.machines[3].may_be_refused = True
     ring.node(0).send_away(ring.id(3), is_dead=False)
