@@ -323,9 +323,10 @@ class ReplicatedRows:
             if scan.high is not None and scan.low >= scan.high:
                 scan.is_over = True
                 return count
+            yield from self._take_place()
+            # After the wait: a local fetch has no fence that would refuse an old route.
             if self._routes().epoch != scan.route.epoch:
                 return count
-            yield from self._take_place()
             rows_max = self._next_rows_max(rows_max, scan.copying)
             scan.fetch = self._start(self._range(scan.low, scan.high, slices, now_s, rows_max), scan.route)
 

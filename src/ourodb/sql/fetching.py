@@ -517,8 +517,9 @@ class Fetching:
                 pages.put(error)
 
         def pages_of(client: NodeClient, text: str, parameters: QueryParameters) -> None:
-            # Totals come only after the last row. This node's silence is no failure; the statement's time limits it.
-            is_patient = query.source.is_totals and client.is_own
+            # Totals, and rare rows that keys or an index name, come only after a long scan. This node's silence is no
+            # failure; the statement's time limits it.
+            is_patient = (query.source.is_totals or bool(query.conditions)) and client.is_own
             for page in client.pages(client.prepare(text), parameters, is_patient=is_patient):
                 room.acquire()
                 if is_over:

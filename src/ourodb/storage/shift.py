@@ -54,7 +54,8 @@ def taking_place(mutation: Mutation, at_us: int) -> Mutation:
         CorruptRecord: a record is malformed.
     """
     suffix, record = mutation.writes[0]
-    if len(mutation.writes) == 1 and record[0] == ROW_FORMAT and record[1] & (UNIFORM | DELETION) == UNIFORM:
+    is_one_row = len(mutation.writes) == 1 and record[0] == ROW_FORMAT and len(record) >= 2 + _TIMES.size
+    if is_one_row and record[1] & (UNIFORM | DELETION) == UNIFORM:
         # The common case: one UNIFORM row, whose least and greatest timestamp are the same.
         record = b"%b%b%b" % (record[:2], _pack_times(at_us, at_us), record[18:])
         return Mutation(mutation.incarnation, mutation.position, [(suffix, record)], mutation.stamped_at)

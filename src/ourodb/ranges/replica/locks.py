@@ -97,7 +97,7 @@ class Locks:
             self._grants.clear()
 
     def first_held(self, positions: frozenset[bytes], transaction: bytes) -> bytes:
-        """The first of these partitions that another transaction holds; empty: none."""
+        """The first of these partitions that another transaction holds; empty: none. Drops the expired locks of all."""
         first = b""
         for position in positions:
             if self._is_locked(position, transaction) or self._intents.blocks(position, transaction):

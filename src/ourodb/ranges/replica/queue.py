@@ -36,7 +36,7 @@ class Change:
         holder: the command that it belongs to; None: it commits whatever the rows contain.
         least_us: its earliest commit timestamp.
         at_us: its commit timestamp; set by the leader.
-        waited_for: the partition that it had to wait for, if any, because a transaction held it.
+        waited_for: the partition that it had to wait for, if any, behind a transaction or an entry in flight.
         until_ms: the leader refuses it if its turn comes later; 0: it may wait for ever.
         make: returns ``mutations`` in its turn, when no other change of the holder's partitions is in flight. For None
             there are none, and ``done`` isn't called. An ``OuroError`` that it raises is passed to ``done``.
