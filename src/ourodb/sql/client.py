@@ -7,7 +7,6 @@ the node already produces the next page while this one is cut.
 from __future__ import annotations
 
 import socket
-import struct
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -26,10 +25,6 @@ from ourodb.trust import NO_TLS, trust_of
 UNDER_WAY: Final = 64
 PREPARED_MAX: Final = 1_000
 _WARNINGS_MAX: Final = 1_000
-
-_length_at = struct.Struct(">i").unpack_from
-_HEAD: Final = struct.Struct(">iii")
-"""The start of a RESULT Rows without metadata: its kind, flags, and the number of columns."""
 
 
 class Page(NamedTuple):
@@ -149,18 +144,12 @@ class NodeClient(Client):
         if opcode != RESULT:
             error = decode_response(self.wire.version, opcode, flags, body).message
             raise error if isinstance(error, RequestError) else BenchError("an answer isn't a result")
-        at = 0
+        reader = Reader(body)
         if flags & FLAG_WARNING:
-            reader = Reader(body)
             reader.string_list(_WARNINGS_MAX)
-            at = reader.offset
-        _, shown, _ = _HEAD.unpack_from(body, at)
-        at += _HEAD.size
+        _kind, shown, _columns = reader.int32(), reader.int32(), reader.int32()
         if not shown & ROWS_NO_METADATA:
             raise BenchError("a table has changed meanwhile")
-        state = None
-        if shown & ROWS_MORE_PAGES:
-            (length,) = _length_at(body, at)
-            state = body[at + 4 : at + 4 + length]
-            at += 4 + length
-        return Page(state, _length_at(body, at)[0], body[at + 4 :])
+        state = reader.nullable_bytes() if shown & ROWS_MORE_PAGES else None
+        rows = reader.int32()
+        return Page(state, rows, body[reader.offset :])
