@@ -15,7 +15,6 @@ import struct
 import threading
 import time
 from array import array
-from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
 from io import BytesIO
@@ -50,6 +49,10 @@ class Head(msgspec.Struct, array_like=True):
     columns: Sequence[tuple[str, bytes]]
     tables: Sequence[tuple[str, str]]
     rows: int = 0
+
+    def page(self, rows: Sequence[bytes], state: bytes = b"") -> Answer:
+        """A page of this result; the last one has no paging state."""
+        return Answer(columns=self.columns, rows=rows, state=state, tables=self.tables)
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -101,7 +104,7 @@ class Results:
         self._folder = folder
         self._memory_bytes_max = memory_bytes_max
         self._lock = threading.Lock()
-        self._kept: OrderedDict[bytes, tuple[float, int]] = OrderedDict()
+        self._kept: dict[bytes, tuple[float, int]] = {}
         """By name, oldest first: when it was made, and its bytes."""
         self._unwritten: dict[bytes, bytes] = {}
         if self._folder is not None:
@@ -124,17 +127,12 @@ class Results:
             Overloaded: neither the disk nor the memory has room for it.
         """
         if not 0 < page_rows <= len(rows):
-            return Answer(columns=head.columns, rows=rows.between(0, len(rows)), tables=head.tables)
+            return head.page(rows.between(0, len(rows)))
         head.rows = len(rows)
         body = _encode(head)
         name = secrets.token_bytes(NAME_BYTES)
         self._keep(name, (_LENGTH.pack(len(body)), body, memoryview(rows.ends).cast("B"), rows.data))
-        return Answer(
-            columns=head.columns,
-            rows=rows.between(0, page_rows),
-            state=_state(name, page_rows),
-            tables=head.tables,
-        )
+        return head.page(rows.between(0, page_rows), _state(name, page_rows))
 
     def page(self, state: bytes, page_rows: int, role: str) -> Answer:
         """Return a later page; ``page_rows`` of 0 means all remaining rows.
@@ -158,12 +156,7 @@ class Results:
             raise InvalidRequest(
                 "The rest of this result isn't kept any more: run the statement again"
             ) from None
-        return Answer(
-            columns=head.columns,
-            rows=rows,
-            state=_state(name, end) if 0 < page_rows == len(rows) else b"",
-            tables=head.tables,
-        )
+        return head.page(rows, _state(name, end) if 0 < page_rows == len(rows) else b"")
 
     def _open(self, name: bytes) -> BinaryIO:
         kept = self._unwritten.get(name)
