@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from itertools import chain
 
 from ourodb.cql.types import CqlType, UserType, parse_type
 
@@ -98,8 +97,7 @@ def read_catalog(ask: Ask) -> Catalog:
             found_in.analysed.add(column)
         elif not found_in.columns[column].parts:
             found_in.indexed.add(column)
-    for each in chain.from_iterable(tables.values() for tables in catalog.values()):
-        each.indexed -= each.analysed
+        found_in.indexed -= found_in.analysed
     return catalog
 
 
@@ -108,12 +106,5 @@ def _text(cell: bytes | None) -> str:
 
 
 def _type(text: str, keyspace: str, types: dict[tuple[str, str], UserType]) -> CqlType:
-    """
-    Raises:
-        LookupError: it has a type that isn't known yet.
-    """
-
-    def find(_: str | None, name: str) -> UserType:
-        return types[keyspace, name]
-
-    return parse_type(text, find)
+    """Raises LookupError if it has a type that isn't known yet."""
+    return parse_type(text, lambda _, name: types[keyspace, name])

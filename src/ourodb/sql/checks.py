@@ -66,7 +66,8 @@ def check_harmless(tree: exp.Expression) -> None:
         if isinstance(node, exp.Table) and not isinstance(
             node.this, exp.Identifier | exp.ExplodingGenerateSeries
         ):
-            raise InvalidRequest(f"Rows can only come from tables, not from {_name(node.this)}")
+            name = node.this.name if isinstance(node.this, exp.Anonymous) else node.this.key.lower()
+            raise InvalidRequest(f"Rows can only come from tables, not from {name}")
         if isinstance(node, exp.Join) and (
             node.kind in ("SEMI", "ANTI") or node.method not in ("", "NATURAL")
         ):
@@ -80,10 +81,6 @@ def check_harmless(tree: exp.Expression) -> None:
                 raise InvalidRequest(f"Unknown function '{node.name.lower()}'")
         elif isinstance(node, exp.Func) and type(node).sql_names()[0] not in KNOWN:
             raise InvalidRequest(f"Function '{type(node).sql_names()[0].lower()}' can't be called by queries")
-
-
-def _name(node: exp.Expression) -> str:
-    return str(node.name if isinstance(node, exp.Anonymous) else node.key.lower())
 
 
 def check_types(tree: exp.Expression) -> None:
