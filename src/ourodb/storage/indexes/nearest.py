@@ -8,14 +8,14 @@ by one, and the result is exact. If the merged rows of all replicas rule out a c
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
 from ourodb import limits
 from ourodb.cql.types.vector import VectorType
-from ourodb.schema.model import Column, Index
+from ourodb.schema.model import Index
 from ourodb.storage.chunk import Chunk
 from ourodb.storage.frozen import FIRST_READING
 from ourodb.storage.indexes.finding import Names, Probe, finding, named_by, names_of
@@ -59,9 +59,8 @@ def nearing(
     indexes = rows.use.indexes
     assert indexes is not None
     index = next(each for each in indexes.all if each.incarnation == nearest.index)
-    column = rows.table.columns[index.column]
     graph = indexes.graph(nearest.index)
-    best = _Best(rows, _near(column, index, nearest), nearest.count)
+    best = _Best(rows, index, nearest)
     if probes:
         yield from _of_named(rows, best, probes, start, end, slices, now_s)
     elif (
@@ -100,10 +99,13 @@ class _Best:
         is_full: it has as many as are wanted.
     """
 
-    def __init__(self, rows: TableRows, near: Callable[[LiveRow], float | None], count: int) -> None:
+    def __init__(self, rows: TableRows, index: Index, nearest: Nearest) -> None:
+        column = rows.table.columns[index.column]
+        assert isinstance(column.type, VectorType)
         self._rows = rows
-        self._near = near
-        self._count = count
+        self._column_id = column.id
+        self._compare = comparer(similarity_of(index), column.type.dimension, nearest.vector)
+        self._count = nearest.count
         self._found: list[tuple[float, bytes]] = []
         self._seen: set[bytes] = set()
         """The names added so far; a wider search returns them again."""
@@ -113,7 +115,8 @@ class _Best:
         return len(self._found) >= self._count
 
     def add(self, row: LiveRow) -> None:
-        near = self._near(row)
+        cell = row.cells.get(self._column_id)
+        near = None if cell is None or not cell[0] else self._compare(cell[0])
         if near is None or row.clustering_key is None:
             return
         entry = near, row.partition.position + ROW_BYTE + row.clustering_key
@@ -137,18 +140,6 @@ class _Best:
     def names(self) -> list[bytes]:
         """Return the names in the order of the rows."""
         return sorted(name for _, name in self._found)
-
-
-def _near(column: Column, index: Index, nearest: Nearest) -> Callable[[LiveRow], float | None]:
-    """Return the function that gives a row's similarity, or None for a row without a vector."""
-    assert isinstance(column.type, VectorType)
-    compare = comparer(similarity_of(index), column.type.dimension, nearest.vector)
-
-    def near(row: LiveRow) -> float | None:
-        cell = row.cells.get(column.id)
-        return None if cell is None or not cell[0] else compare(cell[0])
-
-    return near
 
 
 def _of_named(

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from ourodb.ports import Aside
 from ourodb.schema.model import Index
-from ourodb.time_slices import SlicedWork
+from ourodb.time_slices import SlicedWork, computing
 
 PACKAGE: Final = "usearch"
 LOOKED_AT: Final = 256
@@ -74,11 +74,15 @@ class VectorGraph:
     """
 
     def __init__(self, dimension: int, similarity: str, aside: Aside) -> None:
+        from usearch.index import Index as Hnsw
+
         self.is_complete = False
         self.similarity = similarity
         self.dimension = dimension
         self._aside = aside
-        self._graph: Any = _new_graph(dimension, METRICS[similarity])
+        self._graph: Any = Hnsw(
+            ndim=dimension, metric=METRICS[similarity], dtype="f32", expansion_search=LOOKED_AT
+        )
         self._names: dict[int, bytes] = {}
         """The rows' names, by the numbers of their current vectors."""
         self._numbers: dict[bytes, int] = {}
@@ -106,17 +110,10 @@ class VectorGraph:
 
     def searching(self, wanted: bytes, count: int) -> SlicedWork[list[bytes]]:
         """Return the names of about ``count`` nearest rows, in any order."""
-        found: list[int] = []
         fresh = dict(self._fresh)
-
-        def search() -> None:
-            found.extend(self._search(wanted, count))
-            found.extend(self._nearest_of(fresh, wanted, count))
-
-        def start(go_on: Callable[[], None]) -> None:
-            self._aside(search, go_on)
-
-        yield start
+        found = yield from computing(
+            self._aside, lambda: [*self._search(wanted, count), *self._nearest_of(fresh, wanted, count)]
+        )
         names = [self._names.get(number) for number in dict.fromkeys(found)]
         return [name for name in names if name is not None]
 
@@ -174,12 +171,6 @@ class VectorGraph:
         nearest = np.argpartition(distances, count)[:count]
         numbers = list(vectors)
         return [numbers[at] for at in nearest]
-
-
-def _new_graph(dimension: int, metric: str) -> Any:
-    from usearch.index import Index as Graph
-
-    return Graph(ndim=dimension, metric=metric, dtype="f32", expansion_search=LOOKED_AT)
 
 
 def _array(vectors: Any, dimension: int) -> Any:
