@@ -65,9 +65,8 @@ class TableIndexes:
         )
         self._keys = keys
         self._graphs = graphs
-        self._types = {
-            index.incarnation: _types_of_terms(table.columns[index.column], index) for index in self.all
-        }
+        self._types: dict[int, Sequence[CqlType]] = {}
+        """By incarnation: the types of the values that make up a term."""
         self._cells: dict[ColumnKind, list[tuple[int, bytes, Terms]]] = {}
         """For single-cell columns: (column id, prefix of the entries, function for the terms)."""
         self._elements: dict[int, list[Callable[[bytes, bytes], list[bytes]]]] = {}
@@ -90,6 +89,8 @@ class TableIndexes:
             self._add(table.columns[index.column], index)
 
     def _add(self, column: Column, index: Index) -> None:
+        types = column.type.parts if index.part == "entries" else (indexed_type(column, index.part),)
+        self._types[index.incarnation] = types
         prefix = _INCARNATION.pack(index.incarnation)
         if is_of_vectors(column, index):
             if index.incarnation in self._graphs:
@@ -225,11 +226,6 @@ def is_of_vectors(column: Column, index: Index) -> bool:
 
 def _vector(cell: Cell | None) -> bytes | None:
     return cell[3] if cell is not None and cell[1] <= EXPIRING and cell[3] else None
-
-
-def _types_of_terms(column: Column, index: Index) -> Sequence[CqlType]:
-    """Return the types of the values that make up a term."""
-    return column.type.parts if index.part == "entries" else (indexed_type(column, index.part),)
 
 
 class ViewTerms:

@@ -99,12 +99,17 @@ def finding(
     if not all(is_built(store, probe.index) for probe in probes):
         return (yield from _scanning(rows, probes[0], first_of(probes[0]), end, names_max))
     ones = [probe for probe in probes if probe.is_one]
+    names = Names(rows, names_max)
     if not ones:
-        chunk = yield from _sorting(rows, probes[0], first_of(probes[0]), end, names_max)
-        return chunk or (yield from _scanning(rows, probes[0], first_of(probes[0]), end, names_max))
+        found = yield from _gathering(rows, probes[0], first_of(probes[0]), end)
+        if found is None:
+            return (yield from _scanning(rows, probes[0], first_of(probes[0]), end, names_max))
+        for rest in sorted(found):
+            if not names.add(rest):
+                break
+        return names.chunk()
     chosen = _rarest(store, ones, start, end)
     first = first_of(chosen)
-    names = Names(rows, names_max)
     prefix = chosen.index.to_bytes(_INCARNATION_BYTES, "big") + chosen.low
     stop = after_prefix(prefix) if end is None else prefix + end
     for looked, (key, _) in enumerate(store.scan(DATA, prefix + first, stop), 1):
@@ -201,20 +206,6 @@ def _rarest(store: Store, probes: Sequence[Probe], first: bytes, end: bytes | No
         return sum(1 for _ in islice(store.scan(DATA, prefix + first, stop), COMPARED_MAX))
 
     return min(probes, key=count)
-
-
-def _sorting(
-    rows: TableRows, probe: Probe, first: bytes, end: bytes | None, names_max: int
-) -> SlicedWork[Chunk | None]:
-    """Return the names for a range of values; None if there are too many to sort."""
-    found = yield from _gathering(rows, probe, first, end)
-    if found is None:
-        return None
-    names = Names(rows, names_max)
-    for rest in sorted(found):
-        if not names.add(rest):
-            break
-    return names.chunk()
 
 
 def _gathering(
