@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from ourodb.ranges.placement.split_point import bound_at
+from ourodb.ranges.placement.split_point import bound_at, halving
 from ourodb.schema.model import Keyspace
 
 ENOUGH: Final = 512
@@ -58,14 +58,8 @@ def bound_between(keyspace: Keyspace, start: bytes, positions: list[bytes]) -> b
     """
     bounds = [max(bound_at(keyspace, position), start) for position in positions]
     half = len(bounds) // 2
-    counts = Counter(bounds[:half])
-    before, found = 0, []
-    for bound in sorted(counts):
-        if bound > start:
-            found.append((abs(2 * before - half), bound))
-        before += counts[bound]
-    if not found:
+    at = halving(Counter(bounds[:half]), after=start)
+    if at is None:
         return None
-    at = min(found)[1]
     later = sum(bound < at for bound in bounds[half:])
     return at if PART_LEAST <= later / (len(bounds) - half) <= 1 - PART_LEAST else None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Sequence
 from typing import Final
 
 from ourodb import limits
@@ -29,15 +28,16 @@ def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[
     The position is None if the range can't be split: all rows are of one partition, or, in a keyspace that is sharded
     by key, of partitions whose keys begin with the same value.
     """
-    marks: list[tuple[bytes, int]] = []
+    sizes: Counter[bytes] = Counter()
     for table in keyspace.tables.values():
         if not table.virtual:
             keys = TableKeys(table)
-            last = keys.end if range_.end is None else keys.incarnation + range_.end
-            marks += yield from _marks(
-                store, keyspace, keys.incarnation, (keys.incarnation + range_.start, last)
-            )
-    return _half(marks), sum(size for _, size in marks)
+            last = keys.end if range_.end is None else keys.prefix(range_.end)
+            marks = yield from _marks(store, keyspace, keys.incarnation, (keys.prefix(range_.start), last))
+            for bound, size in marks:
+                sizes[bound] += size
+    # Both halves have to have rows.
+    return halving(sizes, after=min(sizes, default=b"")), sizes.total()
 
 
 def _marks(
@@ -65,17 +65,14 @@ def _marks(
     return marks
 
 
-def _half(marks: Sequence[tuple[bytes, int]]) -> bytes | None:
-    """The bound nearest to the middle, among those with rows on both sides."""
-    sizes: Counter[bytes] = Counter()
-    for bound, size in marks:
-        sizes[bound] += size
-    total, before = sizes.total(), 0
+def halving(weights: Counter[bytes], after: bytes) -> bytes | None:
+    """Of the bounds above ``after``, the one that comes nearest to having half of the weight before it."""
+    total, before = weights.total(), 0
     found: list[tuple[int, bytes]] = []
-    for bound in sorted(sizes):
-        if before:
+    for bound in sorted(weights):
+        if bound > after:
             found.append((abs(2 * before - total), bound))
-        before += sizes[bound]
+        before += weights[bound]
     return min(found)[1] if found else None
 
 
