@@ -117,15 +117,6 @@ class _Other:
     vouched: dict[int, Position] = field(default_factory=dict)
     followed: dict[int, Position] = field(default_factory=dict)
 
-    def meet(self, session: int) -> None:
-        """Note the node's session. In a new one it has forgotten all, and vouches for nothing yet."""
-        if session != self.session:
-            self.session = session
-            self.said = self.clock_ms = 0
-            self.as_of_ms = -1
-            self.vouched.clear()
-            self.unsaid = dict.fromkeys((*self.led, *self.unsaid), 0)
-
 
 class QuiescenceHeartbeat:
     """One node's side of these heartbeats.
@@ -243,9 +234,14 @@ class QuiescenceHeartbeat:
         return list(other.led)
 
     def _meet(self, now_ms: int, sender: NodeId, session: int) -> _Other:
+        """Note a node's session. In a new one it has forgotten all, and vouches for nothing yet."""
         other = self._others.setdefault(sender, _Other())
         if session != other.session:
-            other.meet(session)
+            other.session = session
+            other.said = other.clock_ms = 0
+            other.as_of_ms = -1
+            other.vouched.clear()
+            other.unsaid = dict.fromkeys((*other.led, *other.unsaid), 0)
             for group in other.followed:
                 self._doubted.setdefault(group, now_ms)
         return other

@@ -127,10 +127,8 @@ class OlderWrites:
         if isinstance(item, Asking):
             verb, body = Verb.TRANSACT, encode(msgspec.structs.replace(item.step, range=number))
         elif isinstance(item, Status):
-            verb, body = (
-                Verb.TRANSACT,
-                encode(Step(number, Intent.GIVE_UP, item.transaction, 0, item.positions)),
-            )
+            step = Step(number, Intent.GIVE_UP, item.transaction, 0, item.positions)
+            verb, body = Verb.TRANSACT, encode(step)
         elif isinstance(item, Restore):
             body = _LEAD.pack(number, _KEEPS_TIMES) + item.mutations
         else:

@@ -12,11 +12,10 @@ from __future__ import annotations
 
 import struct
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import OuroError, RequestError
+from ourodb.errors import OuroError
 from ourodb.ranges.client.read_requests import MomentRequest
 from ourodb.ranges.client.requests import RangeClient
 from ourodb.ranges.routes import RangeRoute
@@ -84,9 +83,7 @@ class Baselines:
         route = client.fetches.routing.find(replica.range.keyspace, replica.range.start)
         assert isinstance(route, RangeRoute)
         self._asked.add(number)
-        told = partial(self._told, number)
-        MomentRequest(client, route, (), Consistency.QUORUM, RequestClass.PAXOS, told).start()
-
-    def _told(self, number: int, result: int | RequestError) -> None:
-        """The request has noted the leader's position; without one the next look asks again."""
-        self._asked.discard(number)
+        # The request notes the leader's position; without one the next look asks again.
+        MomentRequest(
+            client, route, (), Consistency.QUORUM, RequestClass.PAXOS, lambda _: self._asked.discard(number)
+        ).start()

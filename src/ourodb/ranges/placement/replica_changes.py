@@ -63,16 +63,14 @@ class ReplicaChanges:
         going = [node for node in voters if node not in wanted]
         me = self._me()
         if lacking:
-            ready = [node for node in lacking if self._up.get(node) and self._has_caught_up(replica, node)]
+            ready = [node for node in lacking if self._is_ready(replica, node)]
             if ready:
                 replica.change_voters((*voters, ready[0]))
         elif not going:
             if replica.range.target_replicas:
                 self._tell(replica)
         elif going == [me]:
-            heir = next(
-                (node for node in wanted if self._up.get(node) and self._has_caught_up(replica, node)), None
-            )
+            heir = next((node for node in wanted if self._is_ready(replica, node)), None)
             if heir is not None:
                 replica.hand_over(heir)
         else:
@@ -83,8 +81,8 @@ class ReplicaChanges:
             if live >= majority(left) or not self._up.get(gone):
                 replica.change_voters(left)
 
-    def _has_caught_up(self, replica: RangeReplica, node: NodeId) -> bool:
-        lag = replica.lag(node)
+    def _is_ready(self, replica: RangeReplica, node: NodeId) -> bool:
+        lag = replica.lag(node) if self._up.get(node) else None
         return lag is not None and lag <= ENTRIES_BEHIND_MAX and replica.has_begun(node)
 
     def _tell(self, replica: RangeReplica) -> None:

@@ -63,23 +63,14 @@ class RangeSizes:
 
     def measure(self, view: ClusterView, numbers: Sequence[int], done: OnSizes) -> None:
         """Call ``done``, later, with (keys, bytes) of this node's rows in each of these ranges."""
+        self._slicer.add(self._measuring(view, numbers, done), lambda error: done({}))
+
+    def _measuring(self, view: ClusterView, numbers: Sequence[int], done: OnSizes) -> SlicedWork[None]:
         found: dict[int, tuple[int, int]] = {}
-
-        def measuring() -> SlicedWork[None]:
-            yield from self._measure(view, numbers, found)
-            done(found)
-
-        self._slicer.add(measuring(), lambda error: done({}))
-
-    def _measure(
-        self, view: ClusterView, numbers: Sequence[int], found: dict[int, tuple[int, int]]
-    ) -> SlicedWork[None]:
         keyspaces = view.schema.keyspaces
         starts: dict[str, list[bytes]] = {}
-        for other in view.ranges.values():
+        for other in sorted(view.ranges.values(), key=lambda each: each.start):
             starts.setdefault(other.keyspace, []).append(other.start)
-        for of_keyspace in starts.values():
-            of_keyspace.sort()
         bounds = Bounds(
             {
                 table.incarnation: starts.get(keyspace.name, [b""])
@@ -106,3 +97,4 @@ class RangeSizes:
                 )
                 keys, size = keys + part[0], size + part[1]
             found[one.id] = keys, size
+        done(found)
