@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from ourodb.sim.checkers.counters import check_counters
 from ourodb.sim.ouro import inspect
 from ourodb.sim.tasks import Promise
+from ourodb.sim.workloads.counter import CounterWorkload
 from ourodb.sim.workloads.stage import Stage, Workload
 from ourodb.sim.world import World
 
@@ -20,3 +22,13 @@ def assert_all_was_right(
     world.carry_out(workload.finish(), 60)
     assert workload.problems() == []
     assert world.carry_out(inspect(world, stage), 60) == []
+
+
+class KeptCounters(CounterWorkload):
+    """Judges only the final totals, at ALL.
+
+    Under periodic durability only its leader syncs an increment, so after a blackout the others may lack it.
+    """
+
+    def problems(self) -> list[str]:
+        return check_counters(self._stage.history, self.totals)

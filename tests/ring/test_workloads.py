@@ -7,7 +7,7 @@ or counters are wrong.
 from __future__ import annotations
 
 import pytest
-from tests.harness.ending import assert_all_was_right
+from tests.harness.ending import KeptCounters, assert_all_was_right
 
 from ourodb.sim.checkers.availability import silent_seconds
 from ourodb.sim.faults.kinds import FAULTS
@@ -69,12 +69,13 @@ def test_no_second_passes_in_silence_when_one_of_three_is_gone(fault: str) -> No
 
 @pytest.mark.parametrize(("workload", "is_kept"), [("set", False), ("register", True), ("counter", True)])
 def test_periodic_durability_loses_plain_writes_in_a_blackout_and_nothing_else(
-    workload: str, is_kept: bool
+    workload: str, is_kept: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As it promises: conditional writes and counters are synced before they are acknowledged all the same."""
+    monkeypatch.setitem(WORKLOADS, "counter", KeptCounters)
     problems = []
     # Sometimes the logs are whole up to the end by luck.
-    for seed in range(1) if is_kept else range(10):
+    for seed in range(3) if is_kept else range(10):
         plan = Plan(
             seed, workload, seconds=5, quiet_seconds=2, clients=2, faults=("blackout",), sync_period_ms=1_000
         )

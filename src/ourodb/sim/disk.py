@@ -201,6 +201,11 @@ class Disk:
         one_in = self.conditions.later_one_in
         return self._chance.one_in(one_in if is_there else one_in * ABSENT_LATER)
 
+    def is_slow_at(self, now_ns: int) -> bool:
+        """Whether a scan holds up its pass. It draws nothing, so that a checker's scans don't change the run."""
+        one_in = self.conditions.later_one_in * ABSENT_LATER
+        return one_in > 0 and now_ns // 1000 % one_in == 0
+
     def refuses_settle(self) -> bool:
         return self._chance.one_in(self.conditions.refuses_settle_one_in)
 
@@ -291,7 +296,7 @@ class SimStore:
     def scan(
         self, family: int, start: bytes, end: bytes, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
-        self.is_held_up |= family == DATA and self._disk.is_late(is_there=False)
+        self.is_held_up |= family == DATA and self._disk.is_slow_at(self._loop.now_ns)
         return self._written().scan(family, start, end, reverse=reverse)
 
     def frozen(self) -> FrozenStore:

@@ -6,6 +6,7 @@ that gains it, or a coordinator that has missed the change reads where nothing i
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -565,12 +566,12 @@ def test_what_somebody_still_reads_is_not_cleaned_away() -> None:
         for row in range(SKIP_KEYS_MAX + 2):
             ring.done(0, f"INSERT INTO ks.w (k, c) VALUES ({key}, {row})", Consistency.ONE)
     reads = ring.node(0).reads
-    scheduler, waiting = reads._scheduler, []  # type: ignore[var-annotated]
-    paused = SimpleNamespace(soon=waiting.append)
-    reads._scheduler = paused  # type: ignore[assignment]
+    ports, waiting = reads._ports, []
+    scheduler, paused = ports.scheduler, SimpleNamespace(soon=waiting.append)
+    reads._ports = dataclasses.replace(ports, scheduler=paused)
     promise = ring.ask(0, "SELECT k, c FROM ks.w PER PARTITION LIMIT 1", Consistency.ONE)
     ring.run_for(0.1)
-    reads._scheduler, paused.soon = scheduler, scheduler.soon
+    reads._ports, paused.soon = ports, scheduler.soon
     (go_on,) = waiting
     (newcomer,) = ring.world.add_machines(1, ring.machines[0].build)
     newcomer.start()

@@ -11,6 +11,7 @@ from itertools import chain, count
 from typing import Any
 
 import pytest
+from tests.harness.ending import KeptCounters
 from tests.sim.planted.circumstances import on_slow_disks, with_late_repairs, with_stalling_stores
 from tests.sim.planted.convergence import UnreadSetWorkload, look_before_reading
 from tests.sim.planted.hunt import hunt
@@ -259,7 +260,7 @@ def shard_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_counters_shard_that_is_not_synced() -> None:
-    hunt(shard_not_synced, OF_COUNTERS, "counter", ("blackout",), sync_period_ms=1_000)
+    hunt(shard_not_synced, OF_COUNTERS, KeptCounters, ("blackout",), sync_period_ms=1_000)
 
 
 def counter_retried_inside(patch: pytest.MonkeyPatch) -> None:
