@@ -77,6 +77,8 @@ APART := $(addprefix tests/,hostile ring/test_clocks.py ring/test_faults.py ring
   ranges/test_faults.py ranges/test_killed_leader.py)
 # It takes the usual ports, where commands look first, so it has a network of its own, or runs last.
 DEMO := tests/demo
+# Which of these; `make thorough` runs the others.
+WHICH := not thorough
 
 # Runs a command in a network of its own, with nothing but loopback; empty where there are no such namespaces.
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
@@ -100,10 +102,10 @@ tests-together: $(VENV)/.stamp-bytecode
 	nice $(PYTEST) --numprocesses $(WORKERS) --dist worksteal -m "not thorough" $(addprefix --ignore=,$(APART) $(DEMO))
 
 tests-apart: $(VENV)/.stamp-dev
-	$(PYTEST) $(APART)
+	$(PYTEST) -m "$(WHICH)" $(APART)
 
 tests-demo: $(VENV)/.stamp-dev
-	$(OWN_NETWORK) $(PYTEST) $(DEMO)
+	$(OWN_NETWORK) $(PYTEST) -m "$(WHICH)" $(DEMO)
 
 # What Cassandra answered, in all variants, and whatever compiled code might do otherwise.
 tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
@@ -114,7 +116,8 @@ tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 # changes something else.
 thorough: $(VENV)/.stamp-dev $(SCYLLA)/.stamp
 	$(MAKE) wheel-tried tests-compiled
-	$(PYTEST) --numprocesses 3 --dist worksteal --exitfirst -m thorough --ignore tests/goldens
+	$(PYTEST) --numprocesses 3 --dist worksteal --exitfirst -m thorough $(addprefix --ignore=,$(APART) $(DEMO) tests/goldens)
+	$(MAKE) tests-apart tests-demo WHICH=thorough
 	$(MAKE) sweep
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
 	@echo "make thorough: all is well"

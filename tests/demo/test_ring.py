@@ -22,6 +22,7 @@ DEMO = Path(__file__).resolve().parents[2] / "demo" / "flights.py"
 SECONDS_MAX = 600
 
 
+@pytest.mark.thorough
 @pytest.mark.timeout(SECONDS_MAX + 20)
 def test_the_demo_tells_its_whole_story(tmp_path: Path) -> None:
     folder = tmp_path / "ring"

@@ -85,6 +85,7 @@ def attacks(attacker: int) -> list[Attack]:
     return found
 
 
+@pytest.mark.thorough
 def test_all_at_once(address: Address, neighbour: Neighbour) -> None:
     """Four at a time, each with the whole list in an order of its own, beside idle, slow and deaf clients."""
     wrong: list[str] = []

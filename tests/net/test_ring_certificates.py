@@ -92,6 +92,7 @@ def get(node: RingNode, path: str, context: ssl.SSLContext | None) -> tuple[int,
         return answer.status, answer.read()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "make",
     [

@@ -135,6 +135,7 @@ def wrong_clock(ring: Ring, clocks: Clocks, ahead_s: int) -> Fault:
     return Fault(f"clock {ahead_s:+} s", step_to(ahead_s), step_to(0))
 
 
+@pytest.mark.thorough
 def test_killed_stopped_told_another_time_split_and_led_by_others(
     make_ring: Callable[..., Ring], tmp_path: Path
 ) -> None:

@@ -138,6 +138,7 @@ def test_each_data_centre_keeps_its_promises(workload: str) -> None:
     assert verdict.calm[1] > 100
 
 
+@pytest.mark.thorough
 def test_data_centres_that_do_not_hear_each_other_go_on() -> None:
     world = World(1)
     world.start(world.add_machines(6, build_node, data_centers=2))

@@ -62,6 +62,7 @@ def shown(verdict: Verdict) -> str:
 # --- One seed, one run -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_a_seed_gives_one_run_and_another_seed_another() -> None:
     first, again, other = (run(short(seed, story=True), build_toy(3)) for seed in (1, 1, 2))
     assert first.is_ok, shown(first)
@@ -92,6 +93,7 @@ def test_a_run_of_the_database_is_the_same_whatever_pythons_hash_seed() -> None:
     assert lines[0].startswith("verdict: ok")
 
 
+@pytest.mark.thorough
 def test_a_seed_gives_one_run_whatever_pythons_hash_seed() -> None:
     program = (
         "from tests.sim.test_runs import *\n"

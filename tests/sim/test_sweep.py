@@ -95,6 +95,7 @@ def test_a_sweep_may_go_on_after_a_failure() -> None:
     assert sorted(verdict.plan.seed for verdict in swept.failures) == [2, 7]
 
 
+@pytest.mark.thorough
 def test_a_mistake_is_found_by_workers_too() -> None:
     swept = sweep(
         (Plan(seed, seconds=3, quiet_seconds=1, clients=3) for seed in count()),

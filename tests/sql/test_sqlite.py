@@ -70,6 +70,7 @@ def difference(session: Any, sqlite: sqlite3.Connection, text: str) -> str:
 
 
 # Leaders change only how rows are fetched, and test_joins holds that.
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "shop", ["eventual", pytest.param("global", marks=pytest.mark.thorough)], indirect=True
 )

@@ -79,6 +79,7 @@ def run_pytest(folder: Path, *arguments: str) -> str:
     return process.stdout
 
 
+@pytest.mark.thorough
 def test_the_test_in_the_manual_runs_as_it_stands_there(tmp_path: Path) -> None:
     blocks = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)
     (text,) = [block for block in blocks if block.startswith("def test_")]

@@ -60,6 +60,7 @@ def _everything(
     yield from run.decommission(nodes[0])
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("number", range(5 if IS_FULL else 1))
 def test_operations_that_are_disturbed(make_ring: Callable[..., Ring], number: int) -> None:
     """A node that joins, one that it copies from, the metadata's leader, or a coordinator that misses what is decided
