@@ -116,7 +116,7 @@ tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 # changes something else.
 thorough: $(VENV)/.stamp-dev $(SCYLLA)/.stamp
 	$(MAKE) wheel-tried tests-compiled
-	$(PYTEST) --numprocesses 3 --dist worksteal --exitfirst -m thorough $(addprefix --ignore=,$(APART) $(DEMO) tests/goldens)
+	$(PYTEST) --numprocesses 2 --dist worksteal --exitfirst -m thorough $(addprefix --ignore=,$(APART) $(DEMO) tests/goldens)
 	$(MAKE) tests-apart tests-demo WHICH=thorough
 	$(MAKE) sweep
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
