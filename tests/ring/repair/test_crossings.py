@@ -21,6 +21,7 @@ from ourodb.sim.workloads.stage import KEYSPACE, Script
 from ourodb.storage.keys import HEADER_BYTE, ROW_BYTE, TableKeys
 from ourodb.storage.mutation import Mutation
 from ourodb.storage.record import LIVE, Header, Row, encode_header, encode_row
+from ourodb.storage.row import Wait
 
 pytestmark = pytest.mark.slow
 
@@ -52,7 +53,13 @@ def dead(ring: Ring, timestamp: int) -> Row:
 def has_row(ring: Ring) -> list[bool]:
     keys = TableKeys(ring.table(TABLE))
     place = keys.position((ONE,)), keys.clustering((ONE,))
-    return [node.rows.of(ring.table(TABLE)).get_row(*place, ring.now_s()) is not None for node in ring.nodes]
+    found = []
+    for node in ring.nodes:
+        # The simulated disk is late by chance, and a wait is no row.
+        while isinstance(row := node.rows.of(ring.table(TABLE)).get_row(*place, ring.now_s()), Wait):
+            pass
+        found.append(row is not None)
+    return found
 
 
 def test_a_late_hint_brings_nothing_back_however_short_gc_grace_is(monkeypatch: pytest.MonkeyPatch) -> None:
