@@ -29,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
 	@echo "make quick   within two minutes: did a change break something?"
-	@echo "make test    within twenty minutes: set everything up, check the code, run the tests"
+	@echo "make test    set everything up, check the code, run the tests"
 	@echo "make thorough what takes longer: compiled code, costly variants, mistakes planted for the simulator, long sweeps"
 	@echo "make sweep   clusters in the simulator, by a fixed set of seeds, as sources and compiled"
 	@echo "make soak    clusters in the simulator, by seeds that nobody had before, until stopped or one fails"

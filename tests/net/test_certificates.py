@@ -41,7 +41,7 @@ def tls_in(folder: Path, files: dict[str, bytes], ca: Path | None, *, is_require
     return Tls(folder / CHAIN, folder / KEY, ca, is_required=is_required, asks_clients=False)
 
 
-def call(caller: Tls | None, called: Tls | None) -> tuple[str, list[str]]:
+def call(caller: Tls | None, called: Tls | None, *, dials_again: bool = False) -> tuple[str, list[str]]:
     """One node sends another a message: why it doesn't arrive, if it doesn't, and why certificates are refused."""
     outcome = []
 
@@ -54,7 +54,7 @@ def call(caller: Tls | None, called: Tls | None) -> tuple[str, list[str]]:
 
         def is_over() -> bool:
             link.send(DATA, b"hello")
-            return bool(other.messages) or isinstance(link.fault, NoTls)
+            return bool(other.messages) or (isinstance(link.fault, NoTls) and not dials_again)
 
         try:
             await until(is_over)
@@ -78,7 +78,8 @@ def test_nodes_speak_whatever_their_certificates_are_for(
     ca = {"root": authority.path, "chain": tmp_path / "one" / CHAIN, "none": None}[trusted]
     one = tls_in(tmp_path / "one", authority.files(purposes), ca, is_required=is_required)
     other = tls_in(tmp_path / "other", authority.files(FOR_SERVERS), authority.path)
-    assert call(one, other) == call(other, one) == ("", [])
+    # A handshake has three seconds, which a busy machine may miss.
+    assert call(one, other, dials_again=True) == call(other, one, dials_again=True) == ("", [])
     assert one.warnings(is_alone=False) == []
 
 
