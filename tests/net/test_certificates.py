@@ -6,6 +6,7 @@ If this fails, nodes stay alone without a word, a renewal ends all new connectio
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from itertools import permutations
 from pathlib import Path
@@ -17,8 +18,11 @@ from structlog.testing import capture_logs
 from tests.net.issued import CHAIN, FOR_SERVERS, KEY, Authority, put
 from tests.net.ring import Node, run, until
 
+from ourodb import limits
 from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES
 from ourodb.errors import ConfigurationProblem
+from ourodb.net import peer_links
+from ourodb.net.callers import Proof
 from ourodb.net.certificates import WILL_PROVE
 from ourodb.net.refusing_seeds import TLS_TRIES, TurnedAway
 from ourodb.net.tls import UNUSED, Tls
@@ -41,7 +45,7 @@ def tls_in(folder: Path, files: dict[str, bytes], ca: Path | None, *, is_require
     return Tls(folder / CHAIN, folder / KEY, ca, is_required=is_required, asks_clients=False)
 
 
-def call(caller: Tls | None, called: Tls | None, *, dials_again: bool = False) -> tuple[str, list[str]]:
+def call(caller: Tls | None, called: Tls | None) -> tuple[str, list[str]]:
     """One node sends another a message: why it doesn't arrive, if it doesn't, and why certificates are refused."""
     outcome = []
 
@@ -54,7 +58,7 @@ def call(caller: Tls | None, called: Tls | None, *, dials_again: bool = False) -
 
         def is_over() -> bool:
             link.send(DATA, b"hello")
-            return bool(other.messages) or (isinstance(link.fault, NoTls) and not dials_again)
+            return bool(other.messages) or isinstance(link.fault, NoTls)
 
         try:
             await until(is_over)
@@ -78,9 +82,33 @@ def test_nodes_speak_whatever_their_certificates_are_for(
     ca = {"root": authority.path, "chain": tmp_path / "one" / CHAIN, "none": None}[trusted]
     one = tls_in(tmp_path / "one", authority.files(purposes), ca, is_required=is_required)
     other = tls_in(tmp_path / "other", authority.files(FOR_SERVERS), authority.path)
-    # A handshake has three seconds, which a busy machine may miss.
-    assert call(one, other, dials_again=True) == call(other, one, dials_again=True) == ("", [])
+    assert call(one, other) == call(other, one) == ("", [])
     assert one.warnings(is_alone=False) == []
+
+
+@KINDS
+@pytest.mark.parametrize("misses_deadline", [False, True])
+def test_a_slow_handshake_is_no_refusal(
+    authority: Authority,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    purposes: Purposes,
+    misses_deadline: bool,
+) -> None:
+    """The loop stands still during the first handshake for longer than a TCP connect may take."""
+    one, other = (tls_in(tmp_path / name, authority.files(purposes), authority.path) for name in "ab")
+    stalls_s = [limits.PEER_CONNECT_MS_MAX / 1000 + 0.05]
+    if misses_deadline:
+        monkeypatch.setattr(peer_links, "HANDSHAKE_S", limits.PEER_CONNECT_MS_MAX / 1000)
+    begin = Proof.connection_made
+
+    def begin_late(proof: Proof, transport: asyncio.BaseTransport) -> None:
+        begin(proof, transport)
+        time.sleep(stalls_s.pop() if stalls_s else 0)
+
+    monkeypatch.setattr(Proof, "connection_made", begin_late)
+    assert call(one, other) == ("", [])
+    assert not stalls_s
 
 
 @KINDS

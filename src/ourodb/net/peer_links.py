@@ -29,7 +29,7 @@ from ourodb import limits
 from ourodb.net.certificates import reason_of
 from ourodb.net.keepalive import keep_alive
 from ourodb.net.loop import LoopScheduler, Passes
-from ourodb.net.tls import HANDSHAKE_SECONDS_MAX, Tls
+from ourodb.net.tls import Tls
 from ourodb.peer.connection import PeerConnection, State
 from ourodb.peer.faults import NoTls, PeerFault
 from ourodb.peer.frames import frame_end
@@ -46,6 +46,7 @@ ANY_LANE: Final = LANES[-1]
 
 MESSAGE_BYTES: Final = limits.PEER_QUEUED_MESSAGE_BYTES
 FRAME_BYTES: Final = limits.PEER_FRAME_BYTES
+HANDSHAKE_S: Final = limits.PEER_HANDSHAKE_MS_MAX / 1000
 IP_BIND_ADDRESS_NO_PORT: Final = 24
 """Linux: choose the port when connecting, so that connections to different peers may share it."""
 
@@ -88,7 +89,7 @@ class OutgoingProtocol(asyncio.Protocol):
             high=limits.PEER_UNSENT_BYTES_HIGH, low=limits.PEER_UNSENT_BYTES_LOW
         )
         loop = self._lane.link.owner.loop
-        self._deadline = loop.call_later(limits.PEER_HANDSHAKE_MS_MAX / 1000, self._expire)
+        self._deadline = loop.call_later(HANDSHAKE_S, self._expire)
         self._lane.reached(self)
         self.write(self.connection.take_outgoing())
 
@@ -254,12 +255,15 @@ class Lane(BaseLane):
         """The connection ended, in its handshake or later."""
         if protocol is not self._protocol:
             return
-        was_steady = self.state is LaneState.READY and self.link.owner.loop.time() - self._since > STEADY_S
+        lasted_s = self.link.owner.loop.time() - self._since
+        was_steady = self.state is LaneState.READY and lasted_s > STEADY_S
         self._reset()
         if was_steady:
             self.link.lost(self.number)
         else:
-            self.link.failed_with(self.number, False, fault)
+            # A peer refuses a certificate at once; a late hang-up is a deadline's.
+            is_late = isinstance(fault, NoTls) and lasted_s > HANDSHAKE_S / 2
+            self.link.failed_with(self.number, False, None if is_late else fault)
 
     def pause(self) -> None:
         if self._protocol is not None:
@@ -312,7 +316,8 @@ class Lane(BaseLane):
                 if link.address in owner.cut:
                     await asyncio.get_running_loop().create_future()
                 reached = await _reach(owner.loop, link.address, owner.bind_address)
-                if owner.tls is not None:
+            if owner.tls is not None:
+                async with asyncio.timeout(HANDSHAKE_S):
                     if await self._secure(owner.tls, reached):
                         return
                     # The peer has no TLS yet.
@@ -338,13 +343,8 @@ class Lane(BaseLane):
             return tls.between_nodes(protocol, is_caller=True)
 
         try:
-            await owner.loop.create_connection(
-                begin,
-                sock=reached,
-                ssl=tls.certificates.calling,
-                server_hostname="",
-                ssl_handshake_timeout=HANDSHAKE_SECONDS_MAX,
-            )
+            context = tls.certificates.calling
+            await owner.loop.create_connection(begin, sock=reached, ssl=context, server_hostname="")
         except OSError as error:
             if self._protocol is protocol:
                 self._protocol = None
