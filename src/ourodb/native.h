@@ -1,4 +1,4 @@
-/* What the modules in C share: big-endian numbers at any alignment, and imports.
+/* What the modules in C share: big-endian numbers at any alignment, the steps of a scan, and imports.
  *
  * Each of these modules has a twin in Python of the same name, which documents it and is its oracle in the tests.
  */
@@ -45,6 +45,48 @@ static inline uint8_t *put_bytes(uint8_t *at, const uint8_t *from, Py_ssize_t si
 }
 
 static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
+
+/* What `forward` of storage/pairs.c returns. The copier steps it without pairs, and asks only for the keys that it needs. */
+#define FORWARD_NAME "ourodb.storage.pairs.Forward"
+
+/* What a Forward refers to. All are NULL once it has ended, and START is as soon as it has begun. */
+enum { KEY_OF, VALUE_OF, STEP, ITERATOR, START, END, SEEK, ENDED, PAIR, HELD };
+
+typedef struct {
+    PyObject_HEAD
+    PyObject *held[HELD];
+} Forward;
+
+static inline int forward_clear(PyObject *object) {
+    for (int index = 0; index < HELD; index++) Py_CLEAR(((Forward *)object)->held[index]);
+    return 0;
+}
+
+/* The engine's methods are functions in C without arguments, which need none of the interpreter's checks. */
+static inline PyObject *call_engine(PyObject *method) {
+    if (!PyCFunction_CheckExact(method) || PyCFunction_GET_FLAGS(method) != METH_NOARGS) return PyObject_CallNoArgs(method);
+    return PyCFunction_GET_FUNCTION(method)(PyCFunction_GET_SELF(method), NULL);
+}
+
+/* Moves to the next pair, and returns its value. NULL at the end, or with an exception. */
+static inline PyObject *forward_value(Forward *self) {
+    PyObject **held = self->held;
+    if (!held[ITERATOR]) return NULL;
+    PyObject *moved = held[START] ? PyObject_CallFunctionObjArgs(held[SEEK], held[ITERATOR], held[START], NULL) : call_engine(held[STEP]);
+    Py_CLEAR(held[START]);
+    PyObject *value = moved ? call_engine(held[VALUE_OF]) : NULL;
+    Py_XDECREF(moved);
+    if (value && value != Py_None) return value;
+    if (value) Py_XDECREF(PyObject_CallFunctionObjArgs(held[ENDED], held[ITERATOR], held[END], NULL));
+    Py_XDECREF(value);
+    forward_clear((PyObject *)self);
+    return NULL;
+}
+
+/* The key of the value that was returned last. NULL with an exception. */
+static inline PyObject *forward_key(Forward *self) {
+    return self->held[KEY_OF] ? call_engine(self->held[KEY_OF]) : PyErr_Format(PyExc_ValueError, "the scan has ended");
+}
 
 /* A name of a module in Python; NULL with an exception, also if there was one before. */
 static inline PyObject *imported(const char *module_name, const char *name) {

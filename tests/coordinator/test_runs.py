@@ -17,6 +17,7 @@ from tests.cql.plan.random_rows import (
     random_writes,
 )
 from tests.cql.plan.selecting import NOW_S, Bench, int_bytes, ints, options, read_of, rows_of_page
+from tests.harness.native import twins
 from tests.harness.read_path import Net
 from tests.storage.chunks import read_range
 from tests.storage.tables import PLAIN
@@ -24,6 +25,7 @@ from tests.storage.test_chunk_room import CountingStore
 
 from ourodb import limits
 from ourodb.coordinator.read import RowSource, rows_wanted
+from ourodb.cql.plan import row_encoding
 from ourodb.cql.plan.select import SelectPlan
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure
@@ -41,11 +43,14 @@ def pages(
     size: int,
     choose: Callable[..., RowSource],
     paused: Callable[[], object],
+    is_sql: bool = False,
 ) -> list[object]:
     found: list[object] = []
     state = None
     while True:
-        read = read_of(plan, values, options(size, state), choose)
+        asked = options(size, state)
+        asked.counts_rows_read = is_sql
+        read = read_of(plan, values, asked, choose)
         pauses = 0
         try:
             while read.step() is not None:
@@ -166,6 +171,74 @@ def test_rows_that_fail_the_filter_fill_the_pages_of_sql(selection: str, is_repl
     assert found == [[7, 8, 9], [10, 11], [], []]
     with pytest.raises(ReadFailure, match="11 tombstones"):
         bench.page(plan, [], 10)
+
+
+@pytest.mark.parametrize("selection", ["c", "c + 0"])
+def test_a_long_page_of_sql_ends_early_among_tombstones(
+    selection: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ourodb.coordinator.read.ROWS_AMONG_TOMBSTONES", 10)
+    monkeypatch.setattr(limits, "ROWS_PER_STEP", 1)
+    bench, _ = with_null_cells(35, TombstoneBounds(10, 10))
+    found = pages(bench.plan(f"SELECT {selection} FROM t"), [], 99, lambda _: bench.rows, list, is_sql=True)
+    assert [page[1] for page in found] == [10, 10, 10, 5]
+
+
+@pytest.mark.slow
+def test_c_gives_the_same_pages_without_the_keys_that_it_needs_not_ask_for(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """If this fails, a page of a compiled node ends at the wrong key, and the next one repeats rows."""
+    asked_keys = [0, 0]
+
+    class Iterator:
+        """As the engine's."""
+
+        def __init__(self, pairs, twin: int) -> None:
+            self._pairs, self._twin = pairs, twin
+
+        def next(self) -> None:
+            self._pair = next(self._pairs, (None, None))
+
+        def key(self) -> bytes | None:
+            asked_keys[self._twin] += 1
+            return self._pair[0]
+
+        def value(self) -> bytes | None:
+            return self._pair[1]
+
+    monkeypatch.setattr("ourodb.coordinator.read.ROWS_AMONG_TOMBSTONES", 4)
+    for seed in range(60):
+        draw = Random(seed)
+        table = random_table(draw)
+        bench = Bench(table)
+        partitions = [random_partition(draw, table) for _ in range(5 if table.clustering else 20)]
+        for partition in partitions:
+            for mutation in random_writes(draw, bench.rows.keys, partition, draw.choice([1, 2, 12])):
+                assert bench.rows.apply(mutation, NOW_S) is None
+        store = bench.rows.store
+        stored = type(store).scan
+        for _ in range(5):
+            text, values = random_select(draw, table, partitions)
+            if draw.random() < 0.5:
+                text = f"SELECT u FROM {text.partition(' FROM ')[2]}"
+            size, is_sql, found = draw.choice([0, 3, 10]), draw.random() < 0.5, []
+            with monkeypatch.context() as patch:
+                patch.setattr(limits, "ROWS_PER_STEP", draw.choice([1, 5, 256]))
+                patch.setattr(limits, "PAGE_BYTES_MAX", draw.choice([30, 1 << 20]))
+                for twin in (0, 1):
+
+                    def scan(store, family, start, end, *, reverse=False, twin=twin, stored=stored):
+                        iterator = Iterator(stored(store, family, start, end, reverse=reverse), twin)
+                        forward = twins("ourodb.storage.pairs")[twin].forward
+                        return forward(iterator, start, end, lambda at, _: at.next(), lambda *_: None)
+
+                    patch.setattr(type(store), "scan", scan)
+                    patch.setattr(row_encoding, "RowCopier", twins("ourodb.cql.plan.copying")[twin].RowCopier)
+                    plan = bench.plan(text)
+                    found.append(pages(plan, values, size, lambda _, at=bench: at.rows, list, is_sql=is_sql))
+            assert found[0] == found[1], (seed, text)
+    assert asked_keys[1] < 0.95 * asked_keys[0]
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ import pytest
 from tests.cql.wire.test_cells import some_rows
 
 from ourodb.cql.types import parse_type
+from ourodb.cql.wire.cells import transposed
 from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest
 from ourodb.sql import arrow, batches
@@ -30,7 +31,9 @@ def test_pages_keep_their_cells(monkeypatch: pytest.MonkeyPatch) -> None:
     chance = Random(1)
     for _ in range(100):
         parts = [some_rows(chance, 3) for _ in range(chance.randrange(5))]
-        pages = [Page(None, len(rows), b"".join(map(encode_row, rows))) for rows in parts]
+        pages = [
+            Page(None, len(rows), transposed(b"".join(map(encode_row, rows)), len(rows), 3)) for rows in parts
+        ]
         found = list(batches.batches_of(pages, "abc"))
         assert sum(batch.wire_bytes for batch in found) == sum(len(page.body) for page in pages)
         for place, name in enumerate("abc"):

@@ -13,10 +13,12 @@ import pytest
 from tests.harness.nodes import NodeProcess
 
 from ourodb.bench.client import Client
+from ourodb.cql.wire import codes
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.sql import fetching
+from ourodb.sql.batches import Batch
 from ourodb.sql.client import NodeClient
 from ourodb.sql.engine import Engine, Task
 from ourodb.sql.messages import Ask, NotUnderstood, Question
@@ -71,6 +73,7 @@ def watched(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> Iterator[Watched
 
     monkeypatch.setattr(NodeClient, "_send", noting)
     monkeypatch.setattr(fetching, "PAGE_ROWS", 70)
+    monkeypatch.setattr(fetching, "PAGE_CELLS", 0)
     yield found
     engine._connections.renew()
 
@@ -118,6 +121,28 @@ def test_a_page_ends_after_the_rows_read_however_few_pass(engine: Engine, node: 
     with closing(NodeClient((node.host, node.port))) as client:
         pages = client.pages(client.prepare(text), QueryParameters(Consistency.ONE, True, [], page_size=70))
         assert sorted(page.rows for page in pages) == [0, 0, 0, 0, 1]
+
+
+@pytest.mark.parametrize("rest", ["", "WHERE k = 2", "WHERE k = 2 AND c = 1", "WHERE k = -1"])
+def test_the_engine_gets_in_columns_what_others_get_in_rows(
+    engine: Engine, node: NodeProcess, rest: str
+) -> None:
+    text = f"SELECT big, c, price FROM scans.t {rest}"
+    with closing(NodeClient((node.host, node.port))) as client:
+        pages = client.pages(client.prepare(text), QueryParameters(Consistency.ONE, True, [], page_size=70))
+        columns = [cells.listed() for cells in Batch.of(list(pages), "abc").columns.values()]
+        assert list(map(list, zip(*columns, strict=True))) == client.query(text)
+
+
+def test_the_own_node_reads_the_share_of_one_that_sends_rows(
+    watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(codes, "IN_COLUMNS", "UNKNOWN_TO_THE_NODE")
+        older = NodeClient((node.host, node.port))
+    monkeypatch.setattr(watched.engine._connections, "others", lambda role: [older])
+    assert watched.number("SELECT sum(v + c) FROM t WHERE true") == sum(n + n % 3 for n in range(ROWS))
+    assert older.socket.fileno() < 0
 
 
 def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(

@@ -18,6 +18,10 @@ from ourodb.storage.keys import TableKeys
 pytestmark = pytest.mark.slow
 
 
+def seek(iterator, key: bytes) -> None:
+    iterator.seek(key)
+
+
 def test_a_scan_seeks_late_keeps_its_pairs_apart_and_reports_its_end_once(tmp_path) -> None:
     engine = Rdict(str(tmp_path), Options(raw_mode=True))
     stored = [(bytes([number]), bytes(number)) for number in range(9)]
@@ -29,10 +33,10 @@ def test_a_scan_seeks_late_keeps_its_pairs_apart_and_reports_its_end_once(tmp_pa
 
     for module in twins("ourodb.storage.pairs"):
         iterator, ends = engine.iter(), []
-        pairs = module.forward(iterator, b"\x02", b"z", lambda *given, ends=ends: ends.append(given))
+        pairs = module.forward(iterator, b"\x02", b"z", seek, lambda *given, ends=ends: ends.append(given))
         assert not iterator.valid()
         assert (list(pairs), list(pairs), ends) == (stored[2:], [], [(iterator, b"z")])
-        pairs = module.forward(iterator, b"\x07", b"z", damaged)
+        pairs = module.forward(iterator, b"\x07", b"z", seek, damaged)
         assert [next(pairs)[0], next(pairs)[1]] == [b"\x07", bytes(8)]
         with pytest.raises(StoreDamaged, match="z"):
             module.take((b"", b""), pairs, b"", 9, 99, [])

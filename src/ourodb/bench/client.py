@@ -8,6 +8,7 @@ from __future__ import annotations
 import itertools
 import socket
 from collections.abc import Mapping
+from contextlib import suppress
 
 from ourodb.bench.options import BenchError, LoginWanted, Options
 from ourodb.cql.wire.client import ClientConnection
@@ -141,19 +142,24 @@ class Client:
             )
 
     def _answer(self, stream: int) -> tuple[int, Response]:
+        while True:
+            for answered, opcode, flags, body, _ in self._receive():
+                if answered == stream:
+                    return opcode, decode_response(self.wire.version, opcode, flags, body)
+
+    def _receive(self, *, is_patient: bool = False) -> list[Envelope]:
+        """Send what is queued, and wait for at least one response; if ``is_patient``, beyond the timeout."""
         wire = self.wire
         try:
             self.socket.sendall(wire.take_outgoing())
-            while True:
-                data = self.socket.recv(RECEIVE_BYTES)
-                envelopes: list[Envelope] = wire.receive(data) if data else []
-                for answered, opcode, flags, body, _ in envelopes:
-                    if answered == stream:
-                        return opcode, decode_response(wire.version, opcode, flags, body)
-                if wire.error is not None:
-                    raise BenchError(f"{self._named()} broke the protocol: {wire.error.message}")
-                if not data:
-                    raise BenchError(f"{self._named()} closed the connection")
+            while wire.error is None:
+                with suppress(*[TimeoutError] if is_patient else []):
+                    data = self.socket.recv(RECEIVE_BYTES)
+                    if not data:
+                        raise BenchError(f"{self._named()} closed the connection")
+                    if envelopes := wire.receive(data):
+                        return envelopes
+            raise BenchError(f"{self._named()} broke the protocol: {wire.error.message}")
         except TimeoutError as error:
             raise BenchError(f"{self._named()} doesn't answer") from error
         except OSError as error:

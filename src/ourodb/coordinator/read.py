@@ -57,6 +57,10 @@ READ_SIZE: Final = 0x0005
 
 PARTITIONS_PER_STEP: Final = 64
 """How many partitions a read opens before it pauses."""
+COPIED_PER_KEY: Final = 4
+"""The SQL engine's reads take so many times more rows in a step where they are copied, which costs that much less."""
+ROWS_AMONG_TOMBSTONES: Final = 5_000
+"""The SQL engine's page ends after so many rows read if it has met a tombstone, since their limit is for a page."""
 
 
 RowSource: TypeAlias = TableRows | ReplicatedRows | FoundRows | ViewRows
@@ -197,12 +201,13 @@ class Read:
             self._replicas.is_page_long = wanted > limits.CHUNK_KEYS_PER_PASS
         if in_runs and takes_all and found_in is rows and rows.keys.table is plan.table:
             copier = plan.copier_with(command.tests)
+            per_key = COPIED_PER_KEY if options.counts_rows_read else 1
             if copier is not None and command.groups is None:
-                self._copying = Copying(copier.run, wanted, self._bytes_left)
+                self._copying = Copying(copier.run, wanted, self._bytes_left, per_key)
                 if self._counts_rows_read:
                     self._copying.live = self._page_left
             elif copier is not None and command.groups is not None:
-                self._copying = Copying(copier.run, UNLIMITED)
+                self._copying = Copying(copier.run, UNLIMITED, per_key=per_key)
                 self._whole = WholeGroup(plan, command.groups)
                 self._group = self._whole.states
                 if isinstance(rows, ReplicatedRows) and not command.tests:
@@ -394,8 +399,9 @@ class Read:
             self._took(row, count, len(encoded))
             if self._counts_rows_read:
                 self._page_left -= rows_in(row) - count
-                if copying is not None:
-                    copying.live = self._page_left
+                if self._watch.position:
+                    # Not with this item: only a run that reaches a bound knows its last key.
+                    self._page_left = min(self._page_left, max(ROWS_AMONG_TOMBSTONES - self._live_rows, 1))
             if command.one_per_partition or self._in_partition <= 0:
                 partition.done = True
             if self._limit_left <= 0 and sort is None:
@@ -406,6 +412,7 @@ class Read:
                 return None
             if copying is not None:
                 copying.wanted, copying.room = min(self._page_left, self._limit_left), self._bytes_left
+                copying.live = self._page_left if self._counts_rows_read else copying.live
         self._sort_out(command.limit)
         return None
 

@@ -173,12 +173,15 @@ class Answer:
         self, metadata: RowsMetadata, rows: Sequence[bytes], paging_state: bytes | None = None, count: int = 0
     ) -> None:
         """Send a page of encoded rows; ``count`` is their number if an item may have several."""
-        skips, is_new = self.skips_metadata, self.has_new_metadata
-        self.result(
-            metadata.rows_page(
-                count or len(rows), rows, skip_metadata=skips, paging_state=paging_state, changed=is_new
-            )
+        body = metadata.rows_page(
+            count or len(rows),
+            rows,
+            skip_metadata=self.skips_metadata,
+            paging_state=paging_state,
+            changed=self.has_new_metadata,
+            in_columns=codes.IN_COLUMNS in self._session.connection.options,
         )
+        self.result(body)
 
     def prepared(self, statement: PreparedStatement[Any]) -> None:
         """Answer PREPARE."""

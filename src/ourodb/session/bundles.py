@@ -554,6 +554,7 @@ class Bundles:
         """As ``_answer``, from this node's rows."""
         connection, peers = bundle.session.connection, self._coordinator.peers
         metadata = plan.metadata(connection.version)
+        skips, in_columns = bundle.skips_metadata, codes.IN_COLUMNS in connection.options
         options = ExecuteOptions(self._clock, self._random, 0, bundle.now_s, version=connection.version)
         answered: list[Request] = []
         left: list[Request] = []
@@ -577,7 +578,8 @@ class Bundles:
             if found is None:
                 bundle.decline([request])
             else:
-                connection.send_result(request[0], metadata.rows(found[0], found[1], bundle.skips_metadata))
+                body = metadata.rows_page(found[0], found[1], skip_metadata=skips, in_columns=in_columns)
+                connection.send_result(request[0], body)
                 answered.append(request)
         bundle.count(answered)
         return left

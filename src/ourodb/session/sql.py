@@ -348,12 +348,8 @@ def _read(body: bytes | OuroError, refusal: RequestError | None = None) -> Given
 
 
 def _set(values: Sequence[Value]) -> list[bytes | None]:
-    """Raises:
-    InvalidRequest: a value is unset.
-    """
-    found: list[bytes | None] = []
-    for value in values:
-        if isinstance(value, UnsetType):
-            raise InvalidRequest("Invalid unset value: a query needs all of them")
-        found.append(value)
+    """Raises InvalidRequest if a value is unset."""
+    found = [value for value in values if not isinstance(value, UnsetType)]
+    if len(found) < len(values):
+        raise InvalidRequest("Invalid unset value: a query needs all of them")
     return found

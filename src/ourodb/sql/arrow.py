@@ -1,4 +1,4 @@
-"""Converts rows from a node's wire format into the Arrow columns that DuckDB reads.
+"""Converts the columns that nodes send, whose cells are in CQL's encoding, into the Arrow columns that DuckDB reads.
 
 The Arrow type of some columns (their *form*) depends on all their values: in DuckDB a decimal column has one scale, and
 durations have no nanoseconds. So their cells are buffered until all rows have arrived.
@@ -307,46 +307,36 @@ class Relation:
 
     def __init__(self, columns: dict[str, CqlType]) -> None:
         self._columns = columns
-        self._pages: list[list[Any]] = []
-        """Each page's columns: an Arrow array, or the raw cells if the form isn't known yet."""
-        self._has_form = [has_form(type_) for type_ in columns.values()]
+        self._pieces: dict[str, list[Any]] = {name: [] for name in columns}
+        """Each column, page by page: an Arrow array, or the raw cells if the form isn't known yet."""
         self._made: tuple[Any, list[Any]] | None = None
         self._forms: dict[str, Form] = {}
         self.rows = 0
 
     def add(self, cells: Sequence[Cells]) -> None:
         """Take in the cells of each column of a page. Raises as ``column``."""
-        count = len(cells[0])
-        if not count:
-            return
-        self._pages.append(
-            [
-                found if has_form else column(type_, found, name)
-                for (name, type_), found, has_form in zip(
-                    self._columns.items(), cells, self._has_form, strict=True
-                )
-            ]
-        )
-        self.rows += count
+        if len(cells[0]):
+            for (name, type_), found in zip(self._columns.items(), cells, strict=True):
+                self._pieces[name].append(found if has_form(type_) else column(type_, found, name))
+            self.rows += len(cells[0])
 
     def forms(self) -> dict[str, Form]:
         """Finish the columns once all rows have arrived, and return their forms. Raises as ``column``."""
+        forms = self._forms
         if self._made is not None:
-            return self._forms
-        forms = self._forms = {
-            name: form_of(type_, [page[place] for page in self._pages], name)
-            for place, (name, type_) in enumerate(self._columns.items())
-            if self._has_form[place]
-        }
+            return forms
+        for name, type_ in self._columns.items():
+            if has_form(type_):
+                pieces = self._pieces[name]
+                forms[name] = form_of(type_, pieces, name)
+                for place, cells in enumerate(pieces):
+                    pieces[place] = column(type_, cells, name, forms[name])
         made = {name: arrow_type(type_, forms.get(name, _UNKNOWN)) for name, type_ in self._columns.items()}
         schema = nanoarrow.c_schema(nanoarrow.struct(made))
-        batches = []
-        for page in self._pages:
-            for place, (name, type_) in enumerate(self._columns.items()):
-                if self._has_form[place]:
-                    page[place] = column(type_, page[place], name, forms[name])
-            batches.append(nanoarrow.c_array_from_buffers(schema, len(page[0]), [None], children=page))
-        self._pages = []
+        pages = map(list, zip(*self._pieces.values(), strict=True))
+        batches = [
+            nanoarrow.c_array_from_buffers(schema, len(page[0]), [None], children=page) for page in pages
+        ]
         self._made = schema, batches
         return forms
 

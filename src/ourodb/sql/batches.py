@@ -17,7 +17,7 @@ import numpy as np
 
 from ourodb.cql.types import CqlType
 from ourodb.cql.types.collection import join_collection
-from ourodb.cql.wire.cells import cut
+from ourodb.cql.wire.cells import gathered
 from ourodb.sql.cells import WHOLE, Cells, Flags
 from ourodb.sql.client import Page
 
@@ -54,8 +54,8 @@ class Batch(NamedTuple):
 
     @staticmethod
     def of(pages: Sequence[Page], names: Sequence[str]) -> Batch:
-        """Cut pages into columns."""
-        found = cut(b"".join([page.body for page in pages]), sum([page.rows for page in pages]), len(names))
+        """Join the columns of pages."""
+        found = gathered([(page.rows, page.body) for page in pages], len(names))
         return Batch({name: Cells(*buffers) for name, buffers in zip(names, found, strict=True)})
 
     @property
@@ -83,16 +83,16 @@ class Batch(NamedTuple):
 
 def batches_of(pages: Iterable[Page], names: Sequence[str]) -> Iterator[Batch]:
     """Yield the rows of pages as they arrive, several pages at a time."""
-    gathered: list[Page] = []
+    waiting: list[Page] = []
     size = 0
     for page in pages:
-        gathered.append(page)
+        waiting.append(page)
         size += len(page.body)
         if size >= BATCH_BYTES:
-            yield Batch.of(gathered, names)
-            gathered, size = [], 0
-    if gathered:
-        yield Batch.of(gathered, names)
+            yield Batch.of(waiting, names)
+            waiting, size = [], 0
+    if waiting:
+        yield Batch.of(waiting, names)
 
 
 def _meeting(cells: Cells, type_: CqlType, condition: Condition) -> Flags:

@@ -55,7 +55,7 @@ class Cells:
     __slots__ = ("data", "lengths")
 
     def __init__(self, lengths: bytes, data: bytes) -> None:
-        """Take a column as ``cut`` returns it."""
+        """Take a column as ``gathered`` returns it."""
         self.lengths = np.frombuffer(lengths, np.int32)
         self.data = data
 

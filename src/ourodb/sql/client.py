@@ -1,7 +1,7 @@
 """The SQL process's CQL connection to a node, with many requests in flight.
 
-It leaves the rows of a page as they came, for ``batches`` to cut into columns. The paging state precedes the rows, so
-the node already produces the next page while this one is cut.
+The node sends each page in columns (``cql.wire.cells``), which ``batches`` joins. The next page is asked for before
+this one is passed on.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from ourodb.bench.client import RECEIVE_BYTES, Client
+from ourodb.bench.client import Client
 from ourodb.bench.options import BenchError
+from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import Prepared, decode_response, encode_execute
-from ourodb.cql.wire.codes import EXECUTE, FLAG_WARNING, RESULT, ROWS_MORE_PAGES, ROWS_NO_METADATA
 from ourodb.cql.wire.primitives import Reader
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import RequestError
@@ -33,7 +33,7 @@ class Page(NamedTuple):
     Attributes:
         state: the paging state for the next page, or None.
         rows: their number.
-        body: their cells, as on the wire.
+        body: their cells, in columns.
     """
 
     state: bytes | None
@@ -59,6 +59,7 @@ class NodeClient(Client):
             address,
             credentials=(NODE, password),
             driver_name=DRIVER_NAME,
+            startup={codes.IN_COLUMNS: ""},
             role=role,
             trust=trust_of() if connection is None else NO_TLS,
             connection=connection,
@@ -100,56 +101,38 @@ class NodeClient(Client):
         self, prepared: Prepared, requests: Sequence[QueryParameters]
     ) -> Iterator[tuple[int, Page]]:
         """The first page of each, in whatever order they come: (number, page). Raises as ``query``."""
-        left = iter(range(len(requests)))
-        under_way = 0
-        while True:
-            while under_way < UNDER_WAY and (number := next(left, None)) is not None:
-                self._send(number, prepared, requests[number])
-                under_way += 1
-            if not under_way:
-                return
+        sent = answered = 0
+        while answered < len(requests):
+            while sent < min(answered + UNDER_WAY, len(requests)):
+                self._send(sent, prepared, requests[sent])
+                sent += 1
             for answer in self._answers():
-                under_way -= 1
+                answered += 1
                 yield answer
 
     def _send(self, stream: int, prepared: Prepared, parameters: QueryParameters) -> None:
         body = encode_execute(
             self.wire.version, prepared.statement_id, prepared.result_metadata_id, parameters
         )
-        self.wire.send(stream, EXECUTE, body)
+        self.wire.send(stream, codes.EXECUTE, body)
 
     def _answers(self, *, is_patient: bool = False) -> list[tuple[int, Page]]:
         """Wait for at least one response, and return each with its stream."""
-        found: list[tuple[int, Page]] = []
-        try:
-            self.socket.sendall(self.wire.take_outgoing())
-            while not found:
-                try:
-                    data = self.socket.recv(RECEIVE_BYTES)
-                except TimeoutError:
-                    if is_patient:
-                        continue
-                    raise
-                if not data or self.wire.error is not None:
-                    raise BenchError(f"the connection to {self._named()} is lost")
-                for stream, opcode, flags, body, _ in self.wire.receive(data):
-                    found.append((stream, self._look(opcode, flags, body)))
-        except TimeoutError as error:
-            raise BenchError(f"{self._named()} doesn't answer") from error
-        except OSError as error:
-            raise BenchError(f"the connection to {self._named()} is lost: {error}") from error
-        return found
+        envelopes = self._receive(is_patient=is_patient)
+        return [(stream, self._look(opcode, flags, body)) for stream, opcode, flags, body, _ in envelopes]
 
     def _look(self, opcode: int, flags: int, body: bytes) -> Page:
-        if opcode != RESULT:
+        if opcode != codes.RESULT:
             error = decode_response(self.wire.version, opcode, flags, body).message
             raise error if isinstance(error, RequestError) else BenchError("an answer isn't a result")
         reader = Reader(body)
-        if flags & FLAG_WARNING:
+        if flags & codes.FLAG_WARNING:
             reader.string_list(_WARNINGS_MAX)
         _kind, shown, _columns = reader.int32(), reader.int32(), reader.int32()
-        if not shown & ROWS_NO_METADATA:
+        if not shown & codes.ROWS_NO_METADATA:
             raise BenchError("a table has changed meanwhile")
-        state = reader.nullable_bytes() if shown & ROWS_MORE_PAGES else None
+        state = reader.nullable_bytes() if shown & codes.ROWS_MORE_PAGES else None
         rows = reader.int32()
+        if rows > 1 and not shown & codes.ROWS_IN_COLUMNS:
+            raise BenchError(f"{self._named()} runs an older release, which sends no columns")
         return Page(state, rows, body[reader.offset :])

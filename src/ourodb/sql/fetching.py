@@ -50,6 +50,8 @@ from ourodb.sql.needs import Equality, Filter, Source
 from ourodb.sql.reading import Statement
 
 PAGE_ROWS: Final = 5_000
+PAGE_CELLS: Final = 50_000
+"""A scan's page has more rows if they have few columns: a page costs as much as a thousand of them."""
 PAGES_AHEAD: Final = 2
 """Pages per node that may be fetched ahead of their use."""
 SAMPLE_ROWS: Final = 100
@@ -433,9 +435,8 @@ class Fetching:
         if keys and self._question.consistency in (SERIAL, LOCAL_SERIAL):
             # Only a read by key goes through Paxos.
             return None
-        for each in self._kept:
-            if each.serves(query):
-                return each
+        if found := next((each for each in self._kept if each.serves(query)), None):
+            return found
         slices = math.prod([len(each.values) for each in query.conditions])
         rows_left = len(keys) * (KEY_ROWS + slices - 1)
         if rows_left < TRIED_ROWS_MIN:
@@ -501,14 +502,15 @@ class Fetching:
 
         def read(client: NodeClient, slice_: Sequence[str]) -> None:
             text, parameters = self._text(query, slice_), self._parameters(query)
+            parameters.page_size = max(PAGE_ROWS, PAGE_CELLS // len(query.source.columns))
             try:
                 try:
                     pages_of(client, text, parameters)
                 except (BenchError, InvalidRequest, ReadFailure):
                     if client is self.client or is_over:
                         raise
-                    # This node can go on where the other was. An older release may lack the query's functions,
-                    # and its filtered pages are longer, so they meet more tombstones.
+                    # This node can go on where the other was. An older release sends no columns, may lack the
+                    # query's functions, and meets more tombstones, since its filtered pages are longer.
                     client.close()
                     with closing(self._connections.own(self._question.role)) as own:
                         pages_of(own, text, parameters)
@@ -517,10 +519,8 @@ class Fetching:
                 pages.put(error)
 
         def pages_of(client: NodeClient, text: str, parameters: QueryParameters) -> None:
-            # Totals, and rare rows that keys or an index name, come only after a long scan. This node's silence is no
-            # failure; the statement's time limits it.
-            is_patient = (query.source.is_totals or bool(query.conditions)) and client.is_own
-            for page in client.pages(client.prepare(text), parameters, is_patient=is_patient):
+            # A page may come only after a long scan. This node's silence is no failure; the statement's time limits it.
+            for page in client.pages(client.prepare(text), parameters, is_patient=client.is_own):
                 room.acquire()
                 if is_over:
                     return

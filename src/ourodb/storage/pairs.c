@@ -5,19 +5,6 @@
 /* storage/record.py and storage/keys.py */
 enum { ROW_FORMAT = 1, UNIFORM = 1, MARKER = 2, HEAD_BYTES = 18, ROW = 0x40 };
 
-/* What a Forward refers to. All are NULL once it has ended, and START is as soon as it has begun. */
-enum { KEY_OF, VALUE_OF, STEP, ITERATOR, START, END, ENDED, PAIR, HELD };
-
-typedef struct {
-    PyObject_HEAD
-    PyObject *held[HELD];
-} Forward;
-
-static int forward_clear(PyObject *object) {
-    for (int index = 0; index < HELD; index++) Py_CLEAR(((Forward *)object)->held[index]);
-    return 0;
-}
-
 static int forward_traverse(PyObject *object, visitproc visit, void *arg) {
     for (int index = 0; index < HELD; index++) Py_VISIT(((Forward *)object)->held[index]);
     return 0;
@@ -27,12 +14,6 @@ static void forward_dealloc(PyObject *object) {
     PyObject_GC_UnTrack(object);
     forward_clear(object);
     Py_TYPE(object)->tp_free(object);
-}
-
-/* The engine's methods are functions in C without arguments, which need none of the interpreter's checks. */
-static inline PyObject *call(PyObject *method) {
-    if (!PyCFunction_CheckExact(method) || PyCFunction_GET_FLAGS(method) != METH_NOARGS) return PyObject_CallNoArgs(method);
-    return PyCFunction_GET_FUNCTION(method)(PyCFunction_GET_SELF(method), NULL);
 }
 
 /* Takes the references of the key and the value. As `zip` does, it fills the last pair again if nobody has kept that. */
@@ -53,23 +34,17 @@ static PyObject *pair_of(PyObject **last, PyObject *key, PyObject *value) {
 }
 
 static PyObject *forward_next(PyObject *object) {
-    PyObject **held = ((Forward *)object)->held;
-    if (!held[ITERATOR]) return NULL;
-    PyObject *moved = held[START] ? PyObject_CallMethod(held[ITERATOR], "seek", "(O)", held[START]) : call(held[STEP]);
-    Py_CLEAR(held[START]);
-    PyObject *key = moved ? call(held[KEY_OF]) : NULL;
-    PyObject *value = key && key != Py_None ? call(held[VALUE_OF]) : NULL;
-    Py_XDECREF(moved);
-    if (value) return pair_of(&held[PAIR], key, value);
-    if (key == Py_None) Py_XDECREF(PyObject_CallFunctionObjArgs(held[ENDED], held[ITERATOR], held[END], NULL));
-    Py_XDECREF(key);
+    Forward *self = (Forward *)object;
+    PyObject *value = forward_value(self), *key = value ? forward_key(self) : NULL;
+    if (key) return pair_of(&self->held[PAIR], key, value);
+    Py_XDECREF(value);
     forward_clear(object);
     return NULL;
 }
 
 static PyTypeObject ForwardType = {
     PyVarObject_HEAD_INIT(NULL, 0)
-    .tp_name = "ourodb.storage.pairs.Forward",
+    .tp_name = FORWARD_NAME,
     .tp_basicsize = sizeof(Forward),
     .tp_flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC,
     .tp_dealloc = forward_dealloc,
@@ -82,7 +57,7 @@ static PyTypeObject ForwardType = {
 static PyObject *method_names[ITERATOR];
 
 static PyObject *forward(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    if (count != 4) return PyErr_Format(PyExc_TypeError, "forward takes iterator, start, end and ended");
+    if (count != 5) return PyErr_Format(PyExc_TypeError, "forward takes iterator, start, end, seek and ended");
     Forward *self = (Forward *)ForwardType.tp_alloc(&ForwardType, 0);
     for (int index = 0; self && index < PAIR; index++) {
         self->held[index] = index < ITERATOR ? PyObject_GetAttr(args[0], method_names[index]) : Py_NewRef(args[index - ITERATOR]);

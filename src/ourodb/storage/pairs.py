@@ -12,12 +12,13 @@ from ourodb.storage.mutation import KeyedRecord
 from ourodb.storage.record import is_plain
 
 _pack_lengths: Final = struct.Struct(">II").pack
+AtKey = Callable[[Any, bytes], None]
 
 
-def forward(iterator: Any, start: bytes, end: bytes, ended: Callable[[Any, bytes], None], /) -> Pairs:
-    """Yield the pairs of the engine's iterator from ``start`` on; then pass it and its bound ``end`` to ``ended``."""
+def forward(iterator: Any, start: bytes, end: bytes, seek: AtKey, ended: AtKey, /) -> Pairs:
+    """Yield the pairs of the engine's iterator, which ``seek`` takes to ``start``; then tell ``ended`` its bound."""
     key_of, value_of, step = iterator.key, iterator.value, iterator.next
-    iterator.seek(start)
+    seek(iterator, start)
     while (key := key_of()) is not None:
         yield key, value_of()
         step()

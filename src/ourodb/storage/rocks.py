@@ -37,7 +37,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakSet
@@ -353,27 +353,22 @@ class RocksStore:
         return True
 
     def _pairs(self, iterator: Any, start: bytes, end: bytes, reverse: bool) -> Pairs:
-        check = self._check_status
-        pairs = self._backward(iterator, start, end) if reverse else forward(iterator, start, end, check)
-        return chain.from_iterable(self._timed(pairs))
+        if reverse:
+            return self._backward(iterator, start, end)
+        return forward(iterator, start, end, self._seek, self._check_status)
 
-    def _timed(self, pairs: Pairs) -> Iterator[Pairs]:
-        """Yield the first pair, which takes the seek, and then the others, which so cost nothing more."""
+    def _seek(self, iterator: Any, key: bytes, reverse: bool = False) -> None:
         started_ns: int = time.perf_counter_ns()
-        first = list(islice(pairs, 1))
+        (iterator.seek_for_prev if reverse else iterator.seek)(key)
         self._sought_ns += max(time.perf_counter_ns() - started_ns - limits.DIRECT_GET_NS, 0)
         self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
-        yield iter(first)
-        yield pairs
 
     def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         key_of, value_of, step = iterator.key, iterator.value, iterator.prev
-        iterator.seek_for_prev(end)
+        self._seek(iterator, end, True)
         if key_of() == end:
             step()
-        while (key := key_of()) is not None:
-            if key < start:
-                return
+        while (key := key_of()) is not None and key >= start:
             yield key, value_of()
             step()
         self._check_status(iterator, end)

@@ -39,11 +39,13 @@ class Copying:
     Attributes:
         live, wanted, room: a run ends with the row that reaches so many live rows, result rows, or bytes; the reader
             keeps them up to date.
+        per_key: so many copied rows count as one key until the next pause.
     """
 
-    __slots__ = ("live", "room", "run", "wanted")
+    __slots__ = ("live", "per_key", "room", "run", "wanted")
 
-    def __init__(self, run: Run, wanted: int, room: int = RUN_BYTES_MAX) -> None:
+    def __init__(self, run: Run, wanted: int, room: int = RUN_BYTES_MAX, per_key: int = 1) -> None:
+        self.per_key = per_key
         self.run = run
         self.live = limits.CHUNK_ROWS_MAX
         self.wanted = wanted
@@ -51,7 +53,8 @@ class Copying:
 
 
 class CopiedRows(LiveRow):
-    """Several live rows in a stream. As a ``LiveRow`` it is the place of the last one, without cells.
+    """Several live rows in a stream. As a ``LiveRow`` it has no cells; if the run reached a bound
+    of its ``Copying``, it is the place of the last one, and else of any.
 
     Attributes:
         live: their number.
@@ -69,9 +72,7 @@ class CopiedRows(LiveRow):
 
 def rows_in(row: LiveRow | Pause) -> int:
     """Return how many live rows an item of a stream stands for."""
-    if isinstance(row, CopiedRows):
-        return row.live
-    return 0 if row is PAUSE else 1
+    return row.live if isinstance(row, CopiedRows) else int(row is not PAUSE)
 
 
 def copied_rows(
@@ -98,13 +99,14 @@ def copied_rows(
         left: Pair | None = pair
         if headed is None:
             met: list[tuple[bytes, int]] = []
-            most = min(pause_in, copying.live) if pause_every else copying.live, copying.wanted, copying.room
+            live_max = min(pause_in * copying.per_key, copying.live) if pause_every else copying.live
+            most = live_max, copying.wanted, copying.room
             body, count, live, last, left = copying.run(pair, pairs, view.now_s, deleted, most, met)
             for key, tombstones in met:
                 (only or _partition_of(view, key)).met(tombstones)
             if live:
                 yield CopiedRows(only or _partition_of(view, last), last, live, body, count)
-            pause_in -= live
+            pause_in -= (live + copying.per_key - 1) // copying.per_key
         if left is not None:
             key, record = left
             if headed is None:

@@ -1,4 +1,4 @@
-"""The module in C cuts, lists and sums cells as its twin in Python does.
+"""The module in C transposes, gathers, lists and sums cells as its twin in Python does.
 
 If this fails, a compiled node's sums and joins differ from those of a node that isn't compiled.
 """
@@ -35,7 +35,7 @@ def of_both(name: str, *arguments: Any) -> Any:
     return outcomes[0]
 
 
-def test_c_cuts_as_python_does_and_refuses_the_same() -> None:
+def test_c_transposes_and_gathers_as_python_does_and_refuses_the_same() -> None:
     chance, refused = Random(2), 0
     for _ in range(1_000):
         width = chance.randint(1, 4)
@@ -50,15 +50,34 @@ def test_c_cuts_as_python_does_and_refuses_the_same() -> None:
                 count = chance.choice((-1, count - 1, count + 1, sys.maxsize))
             case 3:
                 width = chance.choice((-1, 0, width + 1))
-        refused += isinstance(of_both("cut", bytes(body), count, width), str)
+        page = of_both("transposed", bytes(body), count, width)
+        refused += isinstance(page, str)
+        # Rows that weren't transposed are a damaged page.
+        of_both("gathered", [(0, b""), (count, bytes(body))], width)
+        if not isinstance(page, str):
+            assert len(of_both("gathered", [(count, page)] * 2, width)[0][0]) == 8 * count
+            assert isinstance(of_both("gathered", [(count, page + b"x")], width), str)
     assert 100 < refused < 500
+
+
+def test_pages_in_columns_keep_their_cells_and_one_row_stays_as_it_is() -> None:
+    chance = Random(5)
+    for _ in range(200):
+        parts, pages = [some_rows(chance, 3) for _ in range(chance.randrange(4))], []
+        for rows in parts:
+            body = b"".join(map(encode_row, rows))
+            pages.append((len(rows), of_both("transposed", body, len(rows), 3)))
+            assert len(rows) > 1 or pages[-1][1] == body
+        columns = [of_both("listed", *column) for column in of_both("gathered", pages, 3)]
+        assert columns == [[row[place] for rows in parts for row in rows] for place in range(3)]
 
 
 def test_a_column_lists_its_cells_unless_its_lengths_are_wrong() -> None:
     chance = Random(3)
     for _ in range(200):
         rows = some_rows(chance, 1)
-        ((lengths, data),) = of_both("cut", b"".join(map(encode_row, rows)), len(rows), 1)
+        page = of_both("transposed", b"".join(map(encode_row, rows)), len(rows), 1)
+        ((lengths, data),) = of_both("gathered", [(len(rows), page)], 1)
         assert of_both("listed", lengths, data) == [cell for (cell,) in rows]
         assert isinstance(of_both("listed", lengths, data + b"x"), str)
         too_long = array("i", [chance.choice((1, 2**31 - 1))]).tobytes()

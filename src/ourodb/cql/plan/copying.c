@@ -51,9 +51,71 @@ typedef struct {
     Py_ssize_t room_size;
     int64_t now_s, floor;
     PyObject *met;
+    Py_ssize_t ids_size;
+    uint8_t ids[128]; /* the last column ids that were found to ascend: most records have the same */
 } Reading;
 
-static int read_record(const Copier *self, PyObject *record, int64_t now_s, int64_t floor, Cell *cells, Py_ssize_t *dead) {
+/* A row, and where the following ones come from. */
+typedef struct {
+    PyObject *key, *record; /* the key is NULL until `forward` is asked for it */
+    PyObject *pairs;
+    Forward *forward; /* the pairs, if they come straight from the engine */
+} Cursor;
+
+/* Returns a borrowed reference, or NULL with an exception. */
+static inline PyObject *key_at(Cursor *cursor) {
+    if (!cursor->key && (cursor->key = forward_key(cursor->forward)) && !PyBytes_Check(cursor->key)) {
+        Py_CLEAR(cursor->key);
+        PyErr_SetString(PyExc_TypeError, "keys are bytes");
+    }
+    return cursor->key;
+}
+
+/* Takes the reference of the pair, which may be NULL. Returns whether the cursor is at a row. */
+static int move_to(Cursor *cursor, PyObject *pair) {
+    if (pair && is_pair(pair)) {
+        cursor->key = Py_NewRef(PyTuple_GET_ITEM(pair, 0));
+        cursor->record = Py_NewRef(PyTuple_GET_ITEM(pair, 1));
+    }
+    Py_XDECREF(pair);
+    return cursor->record != NULL;
+}
+
+/* Returns 0 at the end, or with an exception. */
+static inline int move_on(Cursor *cursor) {
+    Py_CLEAR(cursor->key);
+    Py_CLEAR(cursor->record);
+    if (!cursor->forward) return move_to(cursor, PyIter_Next(cursor->pairs));
+    if (!(cursor->record = forward_value(cursor->forward))) return 0;
+    return PyBytes_Check(cursor->record) ? 1 : (PyErr_SetString(PyExc_TypeError, "records are bytes"), 0);
+}
+
+static inline int do_ascend(Reading *reading, const uint8_t *ids, Py_ssize_t size) {
+    if (size == reading->ids_size && !memcmp(ids, reading->ids, (size_t)size)) return 1;
+    for (Py_ssize_t at = 2; at < size; at += 2) {
+        if (get16(ids + at) <= get16(ids + at - 2)) return 0;
+    }
+    if (size <= (Py_ssize_t)sizeof reading->ids) memcpy(reading->ids, ids, (size_t)(reading->ids_size = size));
+    return 1;
+}
+
+/* Finds the wanted cells among values that are all live. It doesn't look beyond the last of them. */
+static inline int read_uniform(const Copier *self, const uint8_t *ids, const uint8_t *at, const uint8_t *end, Cell *cells) {
+    const uint8_t *ids_end = at;
+    for (const uint16_t *wanted = self->ids, *all = wanted + self->regular; wanted < all; wanted++, cells++) {
+        cells->at = NULL;
+        for (; ids < ids_end && get16(ids) <= *wanted; ids += 2) {
+            if (end - at < 4 || get32(at) > (size_t)(end - at - 4)) return LEFT;
+            Py_ssize_t size = get32(at);
+            if (get16(ids) == *wanted) *cells = (Cell){at + 4, size};
+            at += 4 + size;
+        }
+    }
+    return ids < ids_end || at == end ? TAKEN : LEFT;
+}
+
+static inline int read_record(const Copier *self, Reading *reading, PyObject *record, Cell *cells, Py_ssize_t *dead) {
+    int64_t now_s = reading->now_s, floor = reading->floor;
     const uint8_t *at = bytes_of(record), *end = at + PyBytes_GET_SIZE(record);
     if (end - at < 20 || at[0] != ROW_FORMAT || at[1] & RAW_CLUSTERING) return LEFT;
     int flags = at[1], is_marked = flags & MARKER;
@@ -80,19 +142,12 @@ static int read_record(const Copier *self, PyObject *record, int64_t now_s, int6
     if (end - at - 2 < each * count) return LEFT;
     const uint8_t *ids = at + 2, *meta = ids + 2 * count;
     at = ids + each * count;
-    for (Py_ssize_t index = 1; index < count; index++) {
-        if (get16(ids + 2 * index) <= get16(ids + 2 * index - 2)) return LEFT;
-    }
-    for (Py_ssize_t index = 0; index < count; index++) {
-        /* The further cells aren't wanted, and none is dead. */
-        if (flags & UNIFORM && wanted == self->regular) return TAKEN;
-        int is_dead = 0;
-        if (!(flags & UNIFORM)) {
-            if ((int64_t)get64(meta + 1) <= floor || meta[0] > TOMBSTONE) return LEFT;
-            is_dead = meta[0] == TOMBSTONE || (meta[0] == EXPIRING && (int64_t)get64(meta + 13) <= now_s);
-            *dead += is_dead;
-            meta += META_BYTES;
-        }
+    if (!do_ascend(reading, ids, 2 * count)) return LEFT;
+    if (flags & UNIFORM) return read_uniform(self, ids, at, end, cells);
+    for (Py_ssize_t index = 0; index < count; index++, meta += META_BYTES) {
+        if ((int64_t)get64(meta + 1) <= floor || meta[0] > TOMBSTONE) return LEFT;
+        int is_dead = meta[0] == TOMBSTONE || (meta[0] == EXPIRING && (int64_t)get64(meta + 13) <= now_s);
+        *dead += is_dead;
         Py_ssize_t id = get16(ids + 2 * index);
         if (end - at < 4) return LEFT;
         Py_ssize_t size = (int32_t)get32(at);
@@ -105,7 +160,7 @@ static int read_record(const Copier *self, PyObject *record, int64_t now_s, int6
     }
     while (wanted < self->regular) cells[wanted++].at = NULL;
     if (at != end || (*dead && self->has_dropped)) return LEFT;
-    return flags & UNIFORM || is_marked || *dead < count ? TAKEN : LEFT;
+    return is_marked || *dead < count ? TAKEN : LEFT;
 }
 
 static int call_decoder(const Form *form, PyObject *key, Py_ssize_t *offset, Cell *cell) {
@@ -205,19 +260,21 @@ static void end_reading(const Copier *self, Reading *reading) {
 }
 
 /* Points the cells at the row's values. They last as long as the key and the record, and until the next row is read. */
-static int read_row(const Copier *self, Reading *reading, PyObject *key, PyObject *record) {
+static inline int read_row(const Copier *self, Reading *reading, Cursor *cursor) {
     Py_ssize_t of_key = self->partition_columns + self->clustering, count = of_key + self->regular, dead = 0;
-    if (PyBytes_GET_SIZE(key) > reading->room_size) {
+    if (self->reads_key && !key_at(cursor)) return FAILED;
+    PyObject *key = cursor->key;
+    if (self->reads_key && PyBytes_GET_SIZE(key) > reading->room_size) {
         Cell *larger = PyMem_Realloc(reading->cells, (size_t)count * sizeof(Cell) + (size_t)PyBytes_GET_SIZE(key));
         if (!larger) return PyErr_NoMemory(), FAILED;
         reading->cells = larger;
         reading->room_size = PyBytes_GET_SIZE(key);
     }
-    int found = read_record(self, record, reading->now_s, reading->floor, reading->cells + of_key, &dead);
+    int found = read_record(self, reading, cursor->record, reading->cells + of_key, &dead);
     if (dead && reading->met == Py_None) return LEFT;
     if (found == TAKEN && self->reads_key) found = read_key(self, key, (uint8_t *)(reading->cells + count), reading->cells);
     if (found == TAKEN && dead) {
-        PyObject *pair = Py_BuildValue("On", key, dead);
+        PyObject *pair = key_at(cursor) ? Py_BuildValue("On", cursor->key, dead) : NULL;
         if (!pair || PyList_Append(reading->met, pair) < 0) found = FAILED;
         Py_XDECREF(pair);
     }
@@ -270,7 +327,7 @@ static PyObject *copy_one(const Copier *self, Reading *reading, PyObject *key, P
     if (!PyBytes_Check(key) || (record != Py_None && !PyBytes_Check(record))) {
         return PyErr_Format(PyExc_TypeError, "keys and records are bytes");
     }
-    int found = record == Py_None ? LEFT : read_row(self, reading, key, record);
+    int found = record == Py_None ? LEFT : read_row(self, reading, &(Cursor){key, record});
     if (found != TAKEN) return found == LEFT ? Py_NewRef(Py_None) : NULL;
     PyObject *row = PyBytes_FromStringAndSize(NULL, row_size(self, reading->cells));
     if (row) put_row(self, reading->cells, bytes_of(row));
@@ -324,20 +381,19 @@ static int add_row(const Copier *self, const Cell *cells, Run *run) {
     return TAKEN;
 }
 
-/* Takes the reference of the first pair. Returns the pair that is left, None, or NULL. */
-static PyObject *fill_run(const Copier *self, Reading *reading, Run *run, PyObject *pair, PyObject *pairs) {
-    for (; pair; pair = PyIter_Next(pairs)) {
-        int found = is_pair(pair) ? read_row(self, reading, PyTuple_GET_ITEM(pair, 0), PyTuple_GET_ITEM(pair, 1)) : FAILED;
-        if (found == LEFT) return pair;
-        if (found == TAKEN) {
-            run->live++;
-            Py_SETREF(run->last, Py_NewRef(PyTuple_GET_ITEM(pair, 0)));
-            if ((found = passes_all(self, reading->cells)) == 1) found = add_row(self, reading->cells, run);
-        }
-        Py_DECREF(pair);
+/* Returns the pair that is left, None, or NULL. */
+static PyObject *fill_run(const Copier *self, Reading *reading, Run *run, Cursor *cursor) {
+    do {
+        int found = read_row(self, reading, cursor);
+        if (found == LEFT) return key_at(cursor) ? PyTuple_Pack(2, cursor->key, cursor->record) : NULL;
         if (found == FAILED) return NULL;
-        if (run->live >= run->live_max || (found == TAKEN && (run->rows >= run->rows_max || run->size >= run->bytes_max))) break;
-    }
+        run->live++;
+        if ((found = passes_all(self, reading->cells)) == 1) found = add_row(self, reading->cells, run);
+        int is_full = run->live >= run->live_max || (found == TAKEN && (run->rows >= run->rows_max || run->size >= run->bytes_max));
+        if (found == FAILED || (is_full && !key_at(cursor))) return NULL;
+        if (cursor->key) Py_SETREF(run->last, Py_NewRef(cursor->key));
+        if (is_full) break;
+    } while (move_on(cursor));
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
@@ -358,7 +414,10 @@ static PyObject *copy_run(PyObject *object, PyObject *arguments) {
     if (!begin_reading(self, &reading)) return NULL;
     run.body = PyBytes_FromStringAndSize(NULL, 0);
     run.last = Py_XNewRef(run.body);
-    PyObject *left = run.body ? fill_run(self, &reading, &run, Py_NewRef(first), pairs) : NULL;
+    Cursor cursor = {.pairs = pairs, .forward = strcmp(Py_TYPE(pairs)->tp_name, FORWARD_NAME) ? NULL : (Forward *)pairs};
+    PyObject *left = run.body && move_to(&cursor, Py_NewRef(first)) ? fill_run(self, &reading, &run, &cursor) : NULL;
+    Py_XDECREF(cursor.key);
+    Py_XDECREF(cursor.record);
     end_reading(self, &reading);
     int is_filled = left && _PyBytes_Resize(&run.body, run.size) == 0;
     PyObject *result = is_filled ? Py_BuildValue("OnnOO", run.body, run.rows, run.live, run.last, left) : NULL;

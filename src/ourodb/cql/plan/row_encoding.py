@@ -19,7 +19,7 @@ from ourodb.cql.plan.copying import RowCopier
 from ourodb.cql.types.fixed import FixedIntegerType
 from ourodb.cql.types.text import BytesOrderedType
 from ourodb.cql.types.uuids import TimeUuidType, UuidType
-from ourodb.cql.wire.cells import cut, listed
+from ourodb.cql.wire.cells import gathered, listed, transposed
 from ourodb.cql.wire.primitives import NULL
 from ourodb.schema.model import Column, ColumnKind
 from ourodb.storage.key_types import Decoder
@@ -81,7 +81,8 @@ REPEATS_MAX: Final = 8
 
 def split_columns(body: bytes, rows: int, width: int) -> list[list[bytes | None]]:
     """Return the values of each of the ``width`` columns of result rows."""
-    return [listed(*column) for column in cut(body, rows, width)] if width else []
+    columns = gathered([(rows, transposed(body, rows, width))], width) if width else []
+    return [listed(*column) for column in columns]
 
 
 def compile_values(functions: Sequence[Callable[[LiveRow], bytes | None]]) -> EncodeRow:

@@ -1,4 +1,4 @@
-/* Cuts the rows of a CQL result into columns, and sums cells; see cells.py. */
+/* Turns the rows of a CQL result into columns, and sums cells; see cells.py. */
 
 #include "native.h"
 
@@ -29,6 +29,67 @@ static int measure(const uint8_t *at, const uint8_t *end, Py_ssize_t rows, Py_ss
     return at == end;
 }
 
+/* Copies rows that ``measure`` has checked. */
+static void transpose(const uint8_t *at, Py_ssize_t rows, Py_ssize_t width, Column *columns, uint8_t *to) {
+    for (Column *column = columns; column < columns + width; column++) {
+        column->lengths = to;
+        column->cells = to + 4 * rows;
+        to = column->cells + column->size;
+    }
+    for (Py_ssize_t row = 0; row < rows; row++) {
+        for (Column *column = columns; column < columns + width; column++) {
+            int32_t length = (int32_t)get32(at);
+            column->lengths = put_bytes(column->lengths, at, 4);
+            at += 4;
+            if (length <= 0) continue;
+            column->cells = put_bytes(column->cells, at, length);
+            at += length;
+        }
+    }
+}
+
+static PyObject *transposed(PyObject *module, PyObject *arguments) {
+    PyObject *body;
+    Py_ssize_t rows, width;
+    if (!PyArg_ParseTuple(arguments, "Snn", &body, &rows, &width)) return NULL;
+    const uint8_t *start = bytes_of(body);
+    Py_ssize_t size = PyBytes_GET_SIZE(body);
+    if (rows < 0 || width < 1 || rows > size / 4 / width) return misfit();
+    Column *columns = PyMem_Calloc((size_t)width, sizeof(Column));
+    if (columns == NULL) return PyErr_NoMemory();
+    PyObject *result = measure(start, start + size, rows, width, columns) ? PyBytes_FromStringAndSize(NULL, size) : misfit();
+    if (result != NULL) transpose(start, rows, width, columns, bytes_of(result));
+    PyMem_Free(columns);
+    return result;
+}
+
+/* Adds a page in columns to the sizes, or else copies it. Returns its rows, or -1 with an exception. */
+static Py_ssize_t take_page(PyObject *page, Py_ssize_t width, Column *columns, int copies) {
+    int is_page = PyTuple_Check(page) && PyTuple_GET_SIZE(page) == 2 && PyLong_Check(PyTuple_GET_ITEM(page, 0)) &&
+                  PyBytes_Check(PyTuple_GET_ITEM(page, 1));
+    if (!is_page) return PyErr_Format(PyExc_TypeError, "a page is a number of rows and bytes"), -1;
+    Py_ssize_t rows = PyLong_AsSsize_t(PyTuple_GET_ITEM(page, 0));
+    if (rows < 0) return misfit(), -1;
+    const uint8_t *at = bytes_of(PyTuple_GET_ITEM(page, 1)), *end = at + PyBytes_GET_SIZE(PyTuple_GET_ITEM(page, 1));
+    for (Column *column = columns; column < columns + width; column++) {
+        if (rows > (end - at) / 4) return misfit(), -1;
+        const uint8_t *values = at + 4 * rows;
+        uint8_t *lengths = column->lengths;
+        int64_t size = 0;
+        for (; at < values; at += 4) {
+            int32_t length = (int32_t)get32(at);
+            size += Py_MAX(length, 0);
+            if (copies) lengths = put_bytes(lengths, (const uint8_t *)&length, 4);
+        }
+        if (size > end - at) return misfit(), -1;
+        column->lengths = lengths;
+        if (copies) column->cells = put_bytes(column->cells, at, (Py_ssize_t)size);
+        else column->size += (Py_ssize_t)size;
+        at += size;
+    }
+    return at == end ? rows : (misfit(), -1);
+}
+
 /* Makes the list of buffers, still unwritten, and points the columns at them. */
 static PyObject *allot(Py_ssize_t rows, Py_ssize_t width, Column *columns) {
     PyObject *result = PyList_New(width);
@@ -49,31 +110,29 @@ static PyObject *allot(Py_ssize_t rows, Py_ssize_t width, Column *columns) {
     return result;
 }
 
-/* Copies rows that ``measure`` has checked. */
-static void fill(const uint8_t *at, Py_ssize_t rows, Py_ssize_t width, Column *columns) {
-    for (Py_ssize_t row = 0; row < rows; row++) {
-        for (Column *column = columns; column < columns + width; column++) {
-            int32_t length = (int32_t)get32(at);
-            at += 4;
-            column->lengths = put_bytes(column->lengths, (const uint8_t *)&length, 4);
-            if (length <= 0) continue;
-            column->cells = put_bytes(column->cells, at, length);
-            at += length;
-        }
+static PyObject *gather(PyObject *pages, Py_ssize_t width, Column *columns) {
+    Py_ssize_t rows = 0;
+    for (Py_ssize_t index = 0; index < PyTuple_GET_SIZE(pages); index++) {
+        Py_ssize_t own = take_page(PyTuple_GET_ITEM(pages, index), width, columns, 0);
+        if (own < 0) return NULL;
+        if (width) rows += own;
     }
+    PyObject *result = allot(rows, width, columns);
+    for (Py_ssize_t index = 0; result != NULL && index < PyTuple_GET_SIZE(pages); index++) {
+        take_page(PyTuple_GET_ITEM(pages, index), width, columns, 1);
+    }
+    return result;
 }
 
-static PyObject *cut(PyObject *module, PyObject *arguments) {
-    PyObject *body;
-    Py_ssize_t rows, width;
-    if (!PyArg_ParseTuple(arguments, "Snn", &body, &rows, &width)) return NULL;
-    const uint8_t *start = bytes_of(body);
-    Py_ssize_t size = PyBytes_GET_SIZE(body);
-    if (rows < 0 || width < 1 || rows > size / 4 / width) return misfit();
+static PyObject *gathered(PyObject *module, PyObject *arguments) {
+    PyObject *given;
+    Py_ssize_t width;
+    if (!PyArg_ParseTuple(arguments, "On", &given, &width)) return NULL;
+    width = Py_MAX(width, 0);
     Column *columns = PyMem_Calloc((size_t)width, sizeof(Column));
-    if (columns == NULL) return PyErr_NoMemory();
-    PyObject *result = measure(start, start + size, rows, width, columns) ? allot(rows, width, columns) : misfit();
-    if (result != NULL) fill(start, rows, width, columns);
+    PyObject *pages = columns == NULL ? PyErr_NoMemory() : PySequence_Tuple(given);
+    PyObject *result = pages == NULL ? NULL : gather(pages, width, columns);
+    Py_XDECREF(pages);
     PyMem_Free(columns);
     return result;
 }
@@ -151,7 +210,8 @@ static PyObject *sums(PyObject *module, PyObject *arguments) {
 }
 
 static PyMethodDef functions[] = {
-    {"cut", cut, METH_VARARGS, NULL},
+    {"transposed", transposed, METH_VARARGS, NULL},
+    {"gathered", gathered, METH_VARARGS, NULL},
     {"listed", listed, METH_VARARGS, NULL},
     {"sums", sums, METH_VARARGS, NULL},
     {NULL},

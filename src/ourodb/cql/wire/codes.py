@@ -117,6 +117,9 @@ ROWS_GLOBAL_SPEC: Final = 0x01
 ROWS_MORE_PAGES: Final = 0x02
 ROWS_NO_METADATA: Final = 0x04
 ROWS_METADATA_CHANGED: Final = 0x08
+ROWS_IN_COLUMNS: Final = 0x4000_0000
+IN_COLUMNS: Final = "OURODB_IN_COLUMNS"
+"""The SQL engine's option of STARTUP: pages without metadata come in columns (``cells``), and have that flag."""
 
 # Kinds of BATCH.
 BATCH_LOGGED: Final = 0

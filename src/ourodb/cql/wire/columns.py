@@ -18,9 +18,11 @@ import struct
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from ourodb.cql.wire.cells import transposed
 from ourodb.cql.wire.codes import (
     RESULT_ROWS,
     ROWS_GLOBAL_SPEC,
+    ROWS_IN_COLUMNS,
     ROWS_METADATA_CHANGED,
     ROWS_MORE_PAGES,
     ROWS_NO_METADATA,
@@ -108,6 +110,7 @@ class RowsMetadata:
         skip_metadata: bool = False,
         paging_state: bytes | None = None,
         changed: bool = False,
+        in_columns: bool = False,
     ) -> bytes:
         """As ``rows``, with a paging state when there are more pages.
 
@@ -126,6 +129,9 @@ class RowsMetadata:
         elif skip_metadata:
             flags |= ROWS_NO_METADATA
             specs = b""
+            if in_columns:
+                flags |= ROWS_IN_COLUMNS
+                rows = (transposed(b"".join(rows), row_count, len(self.columns)),)
         head = _three_ints(RESULT_ROWS, flags, len(self.columns))
         return b"".join((head, paging, new_id, specs, pack_int(row_count), *rows))
 
