@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 import pytest
+from tests.harness.connections import Connection
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, Message, Ring, as_int
 
-from ourodb.cql.wire.codes import Consistency
+from ourodb.cql.wire.client_messages import encode_query
+from ourodb.cql.wire.codes import QUERY, Consistency
+from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, Overloaded, Unavailable, WriteTimeout
 from ourodb.peer.messages import Verb
 
@@ -332,3 +335,13 @@ def leader_of(ring: Ring, coordinator: int) -> int:
     """Whom this coordinator asks to lead increments of key 1."""
     route = ring.node(coordinator).coordinator.route_of("ks", ring.position("c", 1))
     return ring.index(route.remote[0][0])
+
+
+@pytest.mark.slow
+def test_a_counter_goes_on_after_an_increment_with_the_last_timestamp(ring: Ring) -> None:
+    parameters = QueryParameters(Consistency.ALL, False, [], timestamp_us=2**63 - 1)
+    connection = Connection(ring, ring.replicas("c", 1)[0])
+    for text in (ADD, ADD, "UPDATE ks.c SET n = n - 5 WHERE k = 1"):
+        assert not isinstance(connection.ask(QUERY, encode_query(4, text, parameters)), Exception)
+    assert not isinstance(connection.query(ADD), Exception)
+    assert total(ring) == -2

@@ -49,7 +49,7 @@ def stored_row(draw: Random) -> bytes | None:
 
 
 def amounts_of(draw: Random, columns: list[int]) -> bytes:
-    at = time_of(draw)
+    at = time_of(draw) if draw.random() < 0.95 else 2**63 - draw.randrange(1, 3)
     cells = {each: (at, LIVE, 0, count_of(draw).to_bytes(8, "big", signed=True), 0) for each in columns}
     if draw.random() < 0.05:
         cells[columns[0]] = draw.choice([(at, TOMBSTONE, 9, b"", 0), (at, LIVE, 0, draw.choice(WRONG), 0)])

@@ -297,25 +297,19 @@ class Counters:
         addition = _Addition(increments.keyspace, deltas, increments.level, increments.timestamp)
         try:
             route = self._routing.find(increments.keyspace, increments.position)
-            if not route.reads_here:
-                self._not_read_here(epoch, again, done)
-                return
-            self._lead(addition, route, done, again)
+            if route.reads_here:
+                self._lead(addition, route, done, again)
+            elif epoch > peers.epoch:
+                # The range is moving, and one of the two nodes is behind.
+                self._replica.park(epoch, again, done)
+            elif epoch < peers.epoch:
+                done(CoordinatorBehind("the coordinator has missed that reads go elsewhere"))
+            else:
+                done(OuroError("the leader of a counter must be one of its replicas"))
         except Unavailable as error:
             done(LeaderAlone(str(error)))
         except OuroError as error:
             done(as_request_error(error))
-
-    def _not_read_here(
-        self, epoch: int, again: Callable[[], None], done: Callable[[Exception | None], None]
-    ) -> None:
-        """Handle increments for a range that isn't read here: it is moving, and one of the two nodes is behind."""
-        if epoch > self._context.peers.epoch:
-            self._replica.park(epoch, again, done)
-        elif epoch < self._context.peers.epoch:
-            done(CoordinatorBehind("the coordinator has missed that reads go elsewhere"))
-        else:
-            done(OuroError("the leader of a counter must be one of its replicas"))
 
 
 def _leaders(route: Route) -> list[tuple[NodeId, Link]]:

@@ -6,7 +6,7 @@ their shards. The counter is the sum of the counts.
 
 A deletion removes each shard whose last increment came before it. It has to work per shard: several nodes may have
 incremented a cell, some before and some after the deletion, and a replica that gets the deletion late must end with the
-same value as the others. So a shard's clock is never below its mutation's timestamp.
+same value as the others. So a shard's clock is at least its mutation's timestamp, up to ``_CLOCK_SET_MAX``.
 
 After an unclean stop a node takes a new incarnation: it may not know its last increments, and a shard that goes back in
 time would lose them everywhere.
@@ -25,10 +25,11 @@ from typing import Final
 SHARD_BYTES: Final = 36
 
 _OWNER_BYTES: Final = 20
+_CLOCK_SET_MAX: Final = 0x7F << 56
+"""No timestamp sets a clock further than this: it has to grow with each later increment."""
 
 _SHARD: Final = struct.Struct(">16sIqq")
-_CLOCK: Final = struct.Struct(">q")
-_TOTAL: Final = struct.Struct(">q")
+_LONG: Final = struct.Struct(">q")
 _clock_and_count: Final = struct.Struct(">20xqq").unpack
 _COUNT_MASK: Final = (1 << 64) - 1
 _COUNT_SIGN: Final = 1 << 63
@@ -38,7 +39,7 @@ def total(value: bytes) -> bytes:
     """The counter as clients see it: 8 bytes; wraps around like Cassandra's."""
     if len(value) == SHARD_BYTES:
         return value[28:]
-    return _TOTAL.pack(_wrap(sum(count for _, _, _, count in _SHARD.iter_unpack(value))))
+    return _LONG.pack(_wrap(sum(count for _, _, _, count in _SHARD.iter_unpack(value))))
 
 
 def increment(value: bytes | None, node: bytes, incarnation: int, clock: int, delta: int) -> bytes:
@@ -46,10 +47,9 @@ def increment(value: bytes | None, node: bytes, incarnation: int, clock: int, de
 
     Args:
         value: all shards as stored, None when there is no counter yet.
-        clock: microseconds, the timestamp of the mutation at least; a shard's clock never falls behind it, and always
-            grows.
+        clock: microseconds, the timestamp of the mutation at least; the shard's clock goes on to it, and always grows.
     """
-    count = 0
+    clock, count = min(clock, _CLOCK_SET_MAX), 0
     if value is not None:
         for shard_node, shard_incarnation, shard_clock, shard_count in _SHARD.iter_unpack(value):
             if shard_node == node and shard_incarnation == incarnation:
@@ -60,7 +60,7 @@ def increment(value: bytes | None, node: bytes, incarnation: int, clock: int, de
 
 def counted_at(value: bytes, clock: int) -> bytes:
     """The shard that a mutation carries, with another clock."""
-    return b"%b%b%b" % (value[:20], _CLOCK.pack(clock), value[28:])
+    return b"%b%b%b" % (value[:20], _LONG.pack(clock), value[28:])
 
 
 def merge_shards(left: bytes, right: bytes) -> bytes:
@@ -85,7 +85,7 @@ def surviving(value: bytes, deleted: int) -> bytes:
     kept = [
         value[at : at + SHARD_BYTES]
         for at in range(0, len(value), SHARD_BYTES)
-        if _CLOCK.unpack_from(value, at + 20)[0] > deleted
+        if _LONG.unpack_from(value, at + 20)[0] > deleted
     ]
     return value if len(kept) * SHARD_BYTES == len(value) else b"".join(kept)
 

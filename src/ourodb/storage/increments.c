@@ -7,6 +7,7 @@ enum { ROW_FORMAT = 1, UNIFORM = 0x01, MARKER = 0x02, DELETION = 0x08, COUNTER =
 enum { LEAST_AT = 2, GREATEST_AT = 10, HEAD_BYTES = 18, DELETION_BYTES = 16, CELL_BYTES = 21 };
 enum { NODE_BYTES = 16, OWNER_BYTES = 20, COUNT_AT = 28, SHARD_BYTES = 36, AMOUNT_BYTES = 8 };
 #define NEVER INT64_MIN
+#define CLOCK_SET_MAX (INT64_C(0x7F) << 56)
 
 static PyObject *merge, *CorruptRecord;
 
@@ -121,6 +122,7 @@ static PyObject *add_one(
     bytes_of(added)[1] = 0;
     for (Py_ssize_t i = 0; i < count; i++) {
         int64_t clock = later(adding->wall_us, timestamp);
+        if (clock > CLOCK_SET_MAX) clock = CLOCK_SET_MAX;
         uint16_t column_id = get16(ids + 2 * i);
         int64_t sign = number_at(adding->signs, column_id, 0);
         if (!sign && !PyErr_Occurred()) PyErr_SetString(PyExc_KeyError, "an amount has no sign");
