@@ -96,6 +96,8 @@ class _Answers:
         self._range_replica = range_replica
         self._question = question
         self._epoch = epoch
+        self._term = range_replica.term if epoch > client.peers.epoch else 0
+        """Of reads that may be parked: it has to last, or the rows may be deleted or half fetched when they go on."""
         self._send = send
         self._asked_ms = 0
         self._will_send = False
@@ -188,6 +190,9 @@ class _Answers:
             self.give(number, fetch.chunk.encode())
 
     def give(self, number: int, reply: bytes) -> None:
+        if self._term and not (self._range_replica.leads and self._range_replica.term == self._term):
+            self.fail(number, NotLeading(0))
+            return
         if self._bytes + len(reply) > ANSWER_BYTES:
             self._send_results()
         self._bytes += len(reply)

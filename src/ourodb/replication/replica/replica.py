@@ -111,7 +111,6 @@ class Replica:
         fence: refuses coordinators with stale metadata; None on a node outside of a cluster.
         holds: whether this node is a replica of (keyspace, position), as far as it knows.
         slicer: runs large requests in time slices.
-        parked: how many requests wait for the metadata log.
     """
 
     def __init__(self, rows: Rows, store: Store, writes: Writes, peers: Peers, clock: Clock) -> None:
