@@ -17,7 +17,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -62,7 +62,7 @@ class Step(msgspec.Struct, array_like=True):
     """
 
     range: int
-    intent: int
+    intent: Annotated[int, msgspec.Meta(ge=0, le=_LAST)]
     transaction: bytes
     grant: int = 0
     positions: Sequence[bytes] = ()
