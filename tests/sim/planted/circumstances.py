@@ -9,8 +9,9 @@ import pytest
 
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.submissions import Submissions
+from ourodb.node import Node
 from ourodb.peer.messages import Verb
-from ourodb.ports import Link, NodeId, Ports
+from ourodb.ports import MICROS, Link, NodeId, Ports
 from ourodb.replication.replica.replica import Replica
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
@@ -20,9 +21,11 @@ from ourodb.sim.network import Impairment, Latency
 from ourodb.sim.ouro import build_node
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import S, sleep
+from ourodb.storage.mutation import Mutation
 
 LATE_MS = 300
 LATE_NODE = NodeId(3)
+WRITES_AGAIN = 16
 
 
 def on_slow_disks(machine: Machine, ports: Ports) -> Program:
@@ -150,3 +153,24 @@ def with_late_repairs(patch: pytest.MonkeyPatch) -> None:
         self._peers._scheduler.after(LATE_MS, lambda: on_repair(self, link, node, request, epoch, body))
 
     patch.setattr(Replica, "on_repair", later)
+
+
+def with_writes_that_come_again(patch: pytest.MonkeyPatch) -> None:
+    """After each restart a replica first gets its earliest writes again, as from the hints of a node that was away."""
+    write, begin = Replica._write, Node._become_member
+    earliest: dict[NodeId, list[Mutation]] = {}
+
+    def remembering(self: Replica, mutation: Mutation, *others: Any) -> None:
+        kept = earliest.setdefault(self._peers.me, [])
+        if len(kept) < WRITES_AGAIN:
+            kept.append(mutation)
+        write(self, mutation, *others)
+
+    def again(self: Node, *arguments: Any) -> None:
+        begin(self, *arguments)
+        now_s = self.ports.clock.wall_us() // MICROS
+        for mutation in earliest.get(self.peers.me, ()):
+            self.writes.write(mutation, now_s, lambda error: None, lambda: None)
+
+    patch.setattr(Replica, "_write", remembering)
+    patch.setattr(Node, "_become_member", again)
