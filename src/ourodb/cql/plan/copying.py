@@ -139,8 +139,8 @@ class RowCopier:
             most: live rows, result rows, and their bytes. The run ends with the row that reaches one of them.
         Returns:
             The result rows, their number, the number of live rows, the key of the last of these, and the pair that
-            must be resolved, if any. Unless ``most`` ends the run, C may return the key of an earlier one: a call
-            of the engine for each key is a fifth of a scan, so it asks only for those that it needs.
+            must be resolved, if any. Unless ``most`` ends the run, C may return the key of an earlier one: each
+            key costs a call of the engine, so it asks only for those that it needs.
         """
         live_max, rows_max, room = most
         rows: list[bytes] = []
