@@ -9,6 +9,7 @@ import pytest
 from tests.harness.variants import variants
 from tests.harness.virtual_ring import Ring
 
+from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
 from ourodb.storage.indexes import finding
 
@@ -85,6 +86,28 @@ def test_it_is_there_after_a_restart_and_gone_after_its_time(ring: Ring) -> None
     error = ring.run(1, "SELECT * FROM bank.notes AS OF '-100s'").error
     assert isinstance(error, InvalidRequest)
     assert "keeps that for 60 seconds (history_seconds)" in str(error)
+
+
+@pytest.mark.slow
+def test_a_node_that_slept_through_a_truncation_has_the_same_past(ring: Ring) -> None:
+    """It learns of the truncation before it applies the writes that preceded it."""
+    sleeper = ring.machines[2]
+    sleeper.kill()
+    ring.world.run_for(6)
+    ring.done(0, "INSERT INTO bank.notes (id, at, v) VALUES (7, 7, 7)")
+    ring.world.run_for(1)
+    query = "SELECT * FROM bank.notes"
+    before, before_ms = rows(ring, query), ring.node(0).ports.clock.wall_us() // 1000
+    ring.world.run_for(1)
+    ring.run(0, "TRUNCATE bank.notes")
+    ring.world.run_for(1)
+    after_ms = ring.node(0).ports.clock.wall_us() // 1000
+    ring.world.run_for(1)
+    sleeper.start()
+    assert ring.world.run_until(lambda: sleeper.is_ready, 30)
+    ring.world.run_for(5)
+    assert ring.run(2, f"{query} AS OF {before_ms}", Consistency.ONE).rows == before
+    assert ring.done(2, f"{query} AS OF {after_ms}").rows == []
 
 
 @pytest.mark.parametrize(

@@ -210,7 +210,8 @@ class Rows:
             keeps_past: see ``apply_all``.
         """
         self.check_open(mutations)
-        changes = [(self.known(mutation.incarnation).use, mutation) for mutation in mutations]
+        kept = self._kept if keeps_past else {}
+        changes = [((kept.get(one.incarnation) or self.known(one.incarnation)).use, one) for one in mutations]
         return apply_all(self.store, changes, now_s, keeps_past=keeps_past)
 
     def gathering(
@@ -263,14 +264,13 @@ class Rows:
         return True
 
     def keep(self, table: Table) -> None:
-        """Keep a truncated table's rows, read-only, for reads as of an earlier time."""
-        rows = self._tables.pop(table.incarnation, None)
-        if rows is None:
-            rows = TableRows(self.store, table, self._new_use(table), self.tombstones)
-        self._kept[table.incarnation] = rows
+        """Keep a truncated table's rows for reads as of an earlier time; only ranges' logs still write to it."""
+        rows = self._kept[table.incarnation] = self._tables.pop(table.incarnation, None) or self.of(table)
+        rows.use.indexes = None
 
     def apply_keeping_past(self, mutations: Sequence[Mutation], now_s: int) -> Wait | None:
-        """As ``apply_many``, and record the old values in tables that keep them."""
+        """As ``apply_many``, and record the old values. Dropped tables are skipped; truncated ones get their past."""
+        mutations = [one for one in mutations if one.incarnation in self._kept or self.has(one.incarnation)]
         for run in apart_where_ranges_meet(mutations) if mutations else ():
             wait = self.apply_many(run, now_s, keeps_past=True)
             if wait is not None:

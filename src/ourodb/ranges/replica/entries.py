@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 
 from ourodb.cluster.raft.messages import Entry
 from ourodb.storage.mutation import Mutation, decode_mutations
-from ourodb.storage.rows import Rows
 
 FORMAT: Final = 1
 _HEAD: Final = struct.Struct(">BQQI")
@@ -71,8 +70,3 @@ def head_of(entry: Entry) -> Head:
 def changes_of(entry: Entry) -> list[Mutation]:
     """The mutations of a command entry."""
     return decode_mutations(entry.payload, _HEAD.size)
-
-
-def still_there(mutations: Iterable[Mutation], rows: Rows) -> list[Mutation]:
-    """The mutations whose tables haven't been dropped."""
-    return [mutation for mutation in mutations if rows.has(mutation.incarnation)]

@@ -44,7 +44,7 @@ from ourodb.errors import OuroError
 from ourodb.ports import MICROS, NodeId, Ports
 from ourodb.ranges.replica.amnesia import Amnesia
 from ourodb.ranges.replica.census import UNBORN
-from ourodb.ranges.replica.entries import Head, State, changes_of, head_of, still_there
+from ourodb.ranges.replica.entries import Head, State, changes_of, head_of
 from ourodb.ranges.replica.forcing import forced_log
 from ourodb.ranges.replica.intents import Intents
 from ourodb.ranges.replica.lifecycle import ReplicaState, moved
@@ -781,7 +781,7 @@ class RangeReplica:
             mutations = [each for each in mutations if self._may_write(each.position)]
         merged = self.intents.others(mutations)
         if not self._rows.apply_plain_keeping_past(merged):
-            wait = self._rows.apply_keeping_past(still_there(merged, self._rows), head.stamp // MICROS)
+            wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
             if wait is not None:
                 self._ports.store.fetch(DATA, wait.key, self._driver.pause())
                 return False

@@ -34,7 +34,7 @@ from ourodb.errors import OuroError, RequestError
 from ourodb.ports import MICROS, Clock, NodeId, Scheduler, Store, value_of
 from ourodb.ranges.replica.amnesia import Memory
 from ourodb.ranges.replica.census import NOT_WHOLE
-from ourodb.ranges.replica.entries import State, changes_of, head_of, still_there
+from ourodb.ranges.replica.entries import State, changes_of, head_of
 from ourodb.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, ask_source, decode_given
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
@@ -297,7 +297,8 @@ class SnapshotFetch:
                 if not entry.kind:
                     # A range that was split off since isn't fetched, and may have its own replica here.
                     here = [each for each in changes_of(entry) if self._range.has(each.position)]
-                    left.append((still_there(here, rows), head_of(entry).stamp // MICROS))
+                    here = [each for each in here if rows.has(each.incarnation)]
+                    left.append((here, head_of(entry).stamp // MICROS))
             if wanted.incarnation:
                 chunk = decode_chunk(given.rows)
                 end = chunk.end

@@ -1,8 +1,8 @@
 """Keeps the rows of truncated tables for reads as of a moment before the truncation.
 
-TRUNCATE gives a table a new incarnation, and nothing more is written to the old one. In keyspaces with leaders its rows
-stay as long as other history does (``history_seconds``). No other read finds them. They go with their table, since a
-new table may take its name.
+TRUNCATE gives a table a new incarnation. In keyspaces with leaders the old one's rows stay as long as other history
+does (``history_seconds``), and a replica that lags still applies its writes. No other read finds them. They go with
+their table, since a new table may take its name.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class _Note(msgspec.Struct, array_like=True, frozen=True):
     """The stored record of a truncation.
 
     Attributes:
-        at_us: when the table was truncated, by this node's clock.
+        at_us: when the table was truncated, the same on a node that learns of it late.
         until_us: the rows are kept until then.
     """
 
@@ -78,7 +78,8 @@ class Truncated:
         if not keyspace.has_leaders:
             return False
         now_us = self._clock.wall_us()
-        note = _Note(table.keyspace, table.name, now_us, now_us + keyspace.history_seconds * MICROS)
+        at_us = present.truncated_at_us or now_us
+        note = _Note(table.keyspace, table.name, at_us, now_us + keyspace.history_seconds * MICROS)
         self._store.apply(((METADATA, NOTE + table.incarnation.to_bytes(4, "big"), _encode(note)),))
         self._notes[table.incarnation] = note
         self._rows.keep(table)
