@@ -91,6 +91,8 @@ def test_it_is_there_after_a_restart_and_gone_after_its_time(ring: Ring) -> None
 @pytest.mark.slow
 def test_a_node_that_slept_through_a_truncation_has_the_same_past(ring: Ring) -> None:
     """It learns of the truncation before it applies the writes that preceded it."""
+    ring.done(0, "CREATE INDEX ON bank.notes (v)")
+    ring.world.run_for(1)
     sleeper = ring.machines[2]
     sleeper.kill()
     ring.world.run_for(6)

@@ -369,7 +369,7 @@ class Merged:
         """
         writes = self._before + _marks(changes)
         for use, mutation in changes:
-            if use.indexes is not None:
+            if use.indexes is not None and not use.indexes.are_dropped:
                 writes.extend(self._indexed(use, use.indexes, mutation))
         for base, fragments in self._ranges.items():
             changed, before = _refragment(self._store, base, fragments)

@@ -266,7 +266,8 @@ class Rows:
     def keep(self, table: Table) -> None:
         """Keep a truncated table's rows for reads as of an earlier time; only ranges' logs still write to it."""
         rows = self._kept[table.incarnation] = self._tables.pop(table.incarnation, None) or self.of(table)
-        rows.use.indexes = None
+        if rows.use.indexes is not None:
+            rows.use.indexes.are_dropped = True
 
     def apply_keeping_past(self, mutations: Sequence[Mutation], now_s: int) -> Wait | None:
         """As ``apply_many``, and record the old values. Dropped tables are skipped; truncated ones get their past."""

@@ -49,6 +49,7 @@ class TableIndexes:
         all: the indexes.
         numbers: their incarnations, and those of the views.
         of_partitions: incarnations of those whose entries name whole partitions.
+        are_dropped: the table was truncated, so its late writes get no entries.
     """
 
     def __init__(self, table: Table, keys: TableKeys, graphs: Mapping[int, VectorGraph]) -> None:
@@ -63,6 +64,7 @@ class TableIndexes:
             for index in self.all
             if table.columns[index.column].kind in (ColumnKind.PARTITION_KEY, ColumnKind.STATIC)
         )
+        self.are_dropped = False
         self._keys = keys
         self._graphs = graphs
         self._types: dict[int, Sequence[CqlType]] = {}
