@@ -13,6 +13,8 @@ from __future__ import annotations
 import gc
 import sys
 
+from ourodb.cli.huge_pages import use_huge_pages
+
 
 def main() -> None:
     """Entry point of ``ouro``."""
@@ -20,6 +22,8 @@ def main() -> None:
     gc.set_threshold(500_000)
     arguments = sys.argv[1:]
     if arguments[:1] == ["serve"]:
+        # Before the imports: most requests touch the classes and constants that these make.
+        use_huge_pages()
         from ourodb.cli.serve import serve
 
         sys.exit(serve(arguments[1:]))
