@@ -63,9 +63,8 @@ class TransactionStatements:
 
 def _shares_partitions(brief: BriefPlan, named: Sequence[NamedRow]) -> bool:
     """Whether two updates are about one partition of one table."""
-    return len({(named[number].keys, named[number].position) for number, _ in brief.updates}) < len(
-        brief.updates
-    )
+    partitions = {(named[number].keys, named[number].position) for number, _ in brief.updates}
+    return len(partitions) < len(brief.updates)
 
 
 class _Changed:

@@ -86,7 +86,7 @@ class TableUse:
         watched: the partition that the purge is working on; a write to it resets this to None.
         gathered: for each large write in progress (``storage.gather``), by partition: the suffixes of the keys that
             other writes have changed meanwhile.
-        past: keeps the old values of rows, for reads as of a time.
+        past: keeps the old values of rows, for reads as of a time; so every write reads. It stays once it is set.
         indexes: the table's current indexes; None if it has none.
         is_written: the table has changed since repair last reset this.
         cleared: will list the ranges that are deleted from now on.
@@ -138,6 +138,8 @@ class TableUse:
                 self.parts |= parts
                 self.marked_us = max(self.marked_us, greatest_us)
                 self._renew_mark()
+            if self.past is not None:
+                return False
             slot = crc32(key) % RECENT_SLOTS
             recent_us = self.recent[slot]
             is_whole = parts == self.parts and parts != ANY_PARTS
@@ -147,7 +149,7 @@ class TableUse:
                 self.earlier_us = max(self.earlier_us, greatest_us)
             else:
                 self.recent[slot] = max(recent_us, greatest_us)
-        return is_newest and self.indexes is None and self.past is None
+        return is_newest and self.indexes is None
 
     def _renew_mark(self) -> None:
         mark = bytes((HAS_HEADERS if self.has_headers else 0,)) + self.marked_us.to_bytes(8, "big")

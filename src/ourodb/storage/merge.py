@@ -12,19 +12,17 @@ Range tombstones span keys, and are merged in ``storage.ranges``.
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from ourodb.storage.counter import merge_shards, surviving
+from ourodb.storage.plain import overwritten
 from ourodb.storage.record import (
     COMPLEX_DELETION,
     COUNTER,
     ELEMENT_FORMAT,
-    EXPIRING_ALL,
     HEADER_FORMAT,
-    MARKER,
     ROW_FORMAT,
     TOMBSTONE,
-    UNIFORM,
     Cell,
     CorruptRecord,
     Row,
@@ -35,12 +33,9 @@ from ourodb.storage.record import (
     encode_header,
     encode_row,
     greatest_timestamp,
-    updated_row,
 )
 
 _T = TypeVar("_T", bound=tuple[int, ...])
-
-_SHAPE_MASK: Final = ~(MARKER | EXPIRING_ALL)
 
 
 def merge(stored: bytes, incoming: bytes) -> bytes:
@@ -58,25 +53,10 @@ def merge(stored: bytes, incoming: bytes) -> bytes:
 
 
 def merge_rows(stored: bytes, incoming: bytes) -> bytes:
-    stored_flags = stored[1]
-    flags = incoming[1]
-    if flags & _SHAPE_MASK == UNIFORM and stored_flags & _SHAPE_MASK == UNIFORM:
-        # Two plain rows with the same columns: the newer one says it all, unless it lacks the other's marker.
-        start = 30 if flags & EXPIRING_ALL else 18
-        stored_start = 30 if stored_flags & EXPIRING_ALL else 18
-        end = start + 2 + 2 * (incoming[start] << 8 | incoming[start + 1])
-        if incoming[start:end] == stored[stored_start : stored_start + end - start]:
-            timestamp, stored_timestamp = greatest_timestamp(incoming), greatest_timestamp(stored)
-            if timestamp > stored_timestamp:
-                if flags & MARKER >= stored_flags & MARKER:
-                    return incoming
-            elif timestamp < stored_timestamp and stored_flags & MARKER >= flags & MARKER:
-                return stored
-    if flags == UNIFORM and stored_flags | UNIFORM == UNIFORM | MARKER:
-        updated = updated_row(stored, incoming)
-        if updated is not None:
-            return updated
-    if not flags | stored_flags:
+    merged = overwritten(stored, incoming)
+    if merged is not None:
+        return merged
+    if not incoming[1] | stored[1]:
         counted = counted_row(stored, incoming)
         if counted is not None:
             return counted

@@ -14,6 +14,7 @@ from ourodb import limits
 from ourodb.schema.model import Column
 from ourodb.storage.keys import HEADER_BYTE, RANGE_TOMBSTONE_BYTE, TableKeys
 from ourodb.storage.merge import reconcile, shadow
+from ourodb.storage.plain import decoded, encoded
 from ourodb.storage.ranges import Fragment, add
 from ourodb.storage.record import (
     COMPLEX_DELETION,
@@ -37,9 +38,6 @@ from ourodb.time_slices import SlicedWork, finish
 _HEAD: Final = struct.Struct(">III")
 _HEAD_BYTES: Final = 12
 _LENGTH: Final = struct.Struct(">I")
-_pack_head: Final = _HEAD.pack
-_head_at: Final = _HEAD.unpack_from
-_pack_length: Final = _LENGTH.pack
 
 ROW_BYTES = 64
 CELL_BYTES = 16
@@ -78,10 +76,7 @@ class Mutation:
         write ``u32 length | suffix | u32 length | record``.
         """
         if len(self.writes) == 1:
-            position, (suffix, record) = self.position, self.writes[0]
-            head = _pack_head(self.incarnation, 1, len(position))
-            sizes = _pack_length(len(suffix)), _pack_length(len(record))
-            return b"%b%b%b%b%b%b" % (head, position, sizes[0], suffix, sizes[1], record)
+            return encoded(self.incarnation, self.position, self.writes[0])
         return finish(self.encoding())
 
     def encoding(self) -> SlicedWork[bytes]:
@@ -94,11 +89,6 @@ class Mutation:
             for suffix, record in writes[start : start + CODED_AT_ONCE]:
                 parts += (pack(len(suffix)), suffix, pack(len(record)), record)
         return b"".join(parts)
-
-
-def _length_at(buf: bytes, at: int) -> int:
-    """Compiled, this makes no object, where ``struct`` makes two."""
-    return buf[at] << 24 | buf[at + 1] << 16 | buf[at + 2] << 8 | buf[at + 3]
 
 
 def encoded_bytes(mutation: Mutation) -> int:
@@ -124,23 +114,11 @@ def decode_mutation(buf: bytes, offset: int = 0) -> tuple[Mutation, int]:
     Raises:
         CorruptRecord: the bytes are no mutation.
     """
-    count: int
-    length: int
-    try:
-        incarnation, count, length = _head_at(buf, offset)
-        if count == 1:
-            # The common case: one row.
-            offset += _HEAD_BYTES
-            suffix_at = offset + length + 4
-            record_at = suffix_at + _length_at(buf, suffix_at - 4) + 4
-            end = record_at + _length_at(buf, record_at - 4)
-            if end > len(buf):
-                raise CorruptRecord("a mutation ends too early")
-            write = (buf[suffix_at : record_at - 4], buf[record_at:end])
-            return Mutation(incarnation, buf[offset : suffix_at - 4], [write]), end
-    except (struct.error, IndexError) as error:
-        raise CorruptRecord("a mutation ends too early") from error
-    return finish(decoding_mutation(buf, offset))
+    found = decoded(buf, offset)
+    if found is None:
+        return finish(decoding_mutation(buf, offset))
+    incarnation, position, writes, end = found
+    return Mutation(incarnation, position, writes), end
 
 
 def decode_mutations(buf: bytes, offset: int = 0) -> list[Mutation]:

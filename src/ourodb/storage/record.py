@@ -88,9 +88,6 @@ _RANGE: Final = struct.Struct(">Bqq")
 _SHORTS = tuple(struct.Struct(f">{count}H") for count in range(64))
 
 _META_BYTES: Final = 21
-_MARKED_ROW: Final = bytes((ROW_FORMAT, MARKER))
-_LIVE: Final = bytes((LIVE,))
-_NO_TTL: Final = _TTL.pack(0, 0)
 _ONE_SHARD: Final = _LENGTH.pack(SHARD_BYTES)
 _NONE = b"\xff\xff\xff\xff"
 
@@ -256,28 +253,6 @@ def decode_row(record: bytes, offset: int = 0) -> Row:
                 offset = start + length
                 cells[column_id] = (timestamp, cell_kind, local_time, record[start:offset], cell_ttl)
     return Row(marker, deletion, cells, raw_clustering)
-
-
-def updated_row(stored: bytes, incoming: bytes) -> bytes | None:
-    """Merge fast an UPDATE that overwrites exactly the stored columns; return None if ``incoming`` is no such update.
-
-    Args:
-        stored: a record with a marker, and without deletion and raw clustering.
-        incoming: a UNIFORM record without marker and TTL.
-    """
-    # Timestamps that aren't negative compare as their bytes do.
-    timestamp, greatest = incoming[10:18], stored[10:18]
-    if (timestamp[0] | greatest[0]) & 0x80 or timestamp <= greatest:
-        return None
-    count = incoming[18] << 8 | incoming[19]
-    end = 20 + 2 * count
-    ids = incoming[18:end]
-    start = 18 if stored[1] & UNIFORM else 38
-    if stored[start : start + len(ids)] != ids:
-        return None
-    marker = greatest + _NO_TTL if start == 18 else stored[18:38]
-    cells = (_LIVE + timestamp + _NO_TTL) * count
-    return b"".join([_MARKED_ROW, marker[:8], timestamp, marker, ids, cells, incoming[end:]])
 
 
 def is_plain(record: bytes) -> bool:

@@ -8,22 +8,20 @@ get it as their clock, so that earlier deletions shadow only earlier increments.
 
 from __future__ import annotations
 
-import struct
 from typing import Final
 
 from ourodb.cql.types.timeuuid import timeuuid
 from ourodb.cql.types.uuids import TIMEUUID
 from ourodb.storage.counter import counted_at
 from ourodb.storage.mutation import KeyedRecord, Mutation
+from ourodb.storage.plain import stamped
 from ourodb.storage.record import (
     COUNTER,
-    DELETION,
     ELEMENT_FORMAT,
     HEADER_FORMAT,
     NEVER,
     RANGE_FORMAT,
     ROW_FORMAT,
-    UNIFORM,
     CorruptRecord,
     Row,
     decode_element,
@@ -34,6 +32,7 @@ from ourodb.storage.record import (
     encode_header,
     encode_range,
     encode_row,
+    greatest_timestamp,
 )
 from ourodb.storage.times import latest_of
 
@@ -43,9 +42,6 @@ PREPEND_EPOCH_TICKS: Final = 1_262_304_000_000 * 10_000
 UNNAMED_US: Final = -12_000_000_000_000_007
 """Stands for a ballot's time that isn't known yet; no list has elements of 1589."""
 
-_TIMES: Final = struct.Struct(">qq")
-_pack_times: Final = _TIMES.pack
-
 
 def taking_place(mutation: Mutation, at_us: int) -> Mutation:
     """Return the mutation with its timestamps shifted to this commit time.
@@ -54,11 +50,9 @@ def taking_place(mutation: Mutation, at_us: int) -> Mutation:
         CorruptRecord: a record is malformed.
     """
     suffix, record = mutation.writes[0]
-    is_one_row = len(mutation.writes) == 1 and record[0] == ROW_FORMAT and len(record) >= 2 + _TIMES.size
-    if is_one_row and record[1] & (UNIFORM | DELETION) == UNIFORM:
-        # The common case: one UNIFORM row, whose least and greatest timestamp are the same.
-        record = b"%b%b%b" % (record[:2], _pack_times(at_us, at_us), record[18:])
-        return Mutation(mutation.incarnation, mutation.position, [(suffix, record)], mutation.stamped_at)
+    shifted = stamped(record, at_us) if len(mutation.writes) == 1 else None
+    if shifted is not None:
+        return Mutation(mutation.incarnation, mutation.position, [(suffix, shifted)], mutation.stamped_at)
     by_us = at_us - latest_of(mutation)
     writes = [(suffix, shift_record(record, by_us)) for suffix, record in mutation.writes]
     if len(writes) > 1 or writes[0][1][0] == ELEMENT_FORMAT:
@@ -99,9 +93,8 @@ def shift_record(record: bytes, by_us: int) -> bytes:
     """
     record_format = record[0]
     if record_format == ROW_FORMAT:
-        if record[1] & (UNIFORM | DELETION) == UNIFORM:
-            return _shift_uniform(record, by_us)
-        return encode_row(_shift_row(decode_row(record), by_us))
+        shifted = stamped(record, greatest_timestamp(record) + by_us)
+        return shifted or encode_row(_shift_row(decode_row(record), by_us))
     if record_format == ELEMENT_FORMAT:
         cell, raw_path = decode_element(record)
         return encode_element((cell[0] + by_us, *cell[1:]), raw_path)
@@ -116,12 +109,6 @@ def shift_record(record: bytes, by_us: int) -> bytes:
         end, (timestamp, local_time) = decode_range(record)
         return encode_range(end, (timestamp + by_us, local_time))
     raise CorruptRecord(f"record format {record_format} is unknown")
-
-
-def _shift_uniform(record: bytes, by_us: int) -> bytes:
-    """Shift a UNIFORM row, whose only timestamps are in its head."""
-    least, greatest = _TIMES.unpack_from(record, 2)
-    return b"%b%b%b" % (record[:2], _pack_times(least + by_us, greatest + by_us), record[18:])
 
 
 def _shift_row(row: Row, by_us: int) -> Row:

@@ -1,0 +1,103 @@
+"""The fast paths for single rows: both twins against the ordinary way, on the same random rows."""
+
+import struct
+from collections import Counter
+from random import Random
+
+import pytest
+from tests.harness.native import twins
+
+from ourodb.storage.merge import merge_row_into
+from ourodb.storage.mutation import Mutation
+from ourodb.storage.record import (
+    EXPIRING,
+    LIVE,
+    NEVER,
+    TOMBSTONE,
+    Row,
+    decode_row,
+    encode_row,
+    greatest_timestamp,
+)
+from ourodb.storage.shift import _shift_row
+from ourodb.time_slices import finish
+
+pytestmark = pytest.mark.slow
+
+TIMES = (NEVER + 1, -2, -1, 0, 1, 255, 256, 1_800_000_000_000_000, (1 << 63) - 1)
+
+
+def drawn_row(draw: Random) -> bytes:
+    """Mostly as one INSERT or UPDATE makes it."""
+
+    def stamp() -> tuple[int, int, int, int]:
+        return (draw.choice(TIMES), *draw.choice([(LIVE, 0, 0), (LIVE, 0, 0), (EXPIRING, 70, 9)]))
+
+    usual, row = stamp(), Row()
+    for column_id in draw.choice([(), (1,), (1,), (1,), (1, 300), (1, 300), (2,)]):
+        at, kind, local_time, ttl = usual if draw.random() < 0.8 else stamp()
+        cell = (at, kind, local_time, draw.randbytes(draw.randrange(9)), ttl)
+        row.cells[column_id] = cell if draw.random() < 0.9 else (at, TOMBSTONE, 5, b"", 0)
+    if not row.cells or draw.random() < 0.5:
+        row.marker = usual if draw.random() < 0.7 else stamp()
+    if draw.random() < 0.05:
+        row.deletion = (NEVER, 5)
+    return encode_row(row)
+
+
+def test_rows_are_merged_as_their_cells_would_be() -> None:
+    (python, native), draw, ways = twins("ourodb.storage.plain"), Random(1), Counter[str]()
+    for _ in range(10_000):
+        stored, incoming = drawn_row(draw), drawn_row(draw)
+        merged = python.overwritten(stored, incoming)
+        assert native.overwritten(stored, incoming) == merged
+        if merged is not None:
+            row = decode_row(stored)
+            merge_row_into(row, decode_row(incoming))
+            assert merged == encode_row(row)
+            ways["stored" if merged is stored else "incoming" if merged is incoming else "joined"] += 1
+            cut = draw.randrange(20)
+            assert (
+                native.overwritten(stored[:cut], incoming)
+                is native.overwritten(stored, incoming[:cut])
+                is None
+            )
+    assert len(ways) == 3
+    assert min(ways.values()) > 50
+
+
+def test_rows_are_stamped_as_their_cells_would_be() -> None:
+    (python, native), draw, count = twins("ourodb.storage.plain"), Random(2), 0
+    for _ in range(500):
+        record, at_us = drawn_row(draw), draw.choice(TIMES)
+        stamped = python.stamped(record, at_us)
+        assert native.stamped(record, at_us) == stamped
+        if stamped is not None:
+            count += 1
+            assert stamped == encode_row(_shift_row(decode_row(record), at_us - greatest_timestamp(record)))
+            for module in (python, native):
+                assert module.stamped(record[:17], at_us) is None
+                with pytest.raises(struct.error):
+                    module.stamped(record, 1 << 63)
+    assert count > 100
+
+
+def test_mutations_are_coded_alike_also_where_they_are_damaged() -> None:
+    (python, native), draw = twins("ourodb.storage.plain"), Random(3)
+    for _ in range(2_000):
+        before, position, suffix, record = (draw.randbytes(draw.randrange(10)) for _ in range(4))
+        incarnation, write = draw.getrandbits(32), (suffix, record)
+        whole = finish(Mutation(incarnation, position, [write]).encoding())
+        at = len(before)
+        for module in (python, native):
+            assert module.encoded(incarnation, position, write) == whole
+            assert module.decoded(before + whole + before, at) == (
+                incarnation,
+                position,
+                [write],
+                at + len(whole),
+            )
+            assert module.decoded(before + whole[: draw.randrange(len(whole))], at) is None
+        damaged = bytearray(whole)
+        damaged[draw.randrange(len(whole))] = draw.choice([0, 1, 2, 255])
+        assert native.decoded(bytes(damaged), 0) == python.decoded(bytes(damaged), 0)
