@@ -134,7 +134,7 @@ def test_the_engine_gets_in_columns_what_others_get_in_rows(
         assert list(map(list, zip(*columns, strict=True))) == client.query(text)
 
 
-def test_the_own_node_reads_the_share_of_one_that_sends_rows(
+def test_an_older_node_that_sends_rows_reads_its_share(
     watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
@@ -142,7 +142,8 @@ def test_the_own_node_reads_the_share_of_one_that_sends_rows(
         older = NodeClient((node.host, node.port))
     monkeypatch.setattr(watched.engine._connections, "others", lambda role: [older])
     assert watched.number("SELECT sum(v + c) FROM t WHERE true") == sum(n + n % 3 for n in range(ROWS))
-    assert older.socket.fileno() < 0
+    assert older.socket.fileno() >= 0, "the own node has read in its place"
+    older.close()
 
 
 def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(

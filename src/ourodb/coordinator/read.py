@@ -399,7 +399,7 @@ class Read:
             self._took(row, count, len(encoded))
             if self._counts_rows_read:
                 self._page_left -= rows_in(row) - count
-                if self._watch.position:
+                if self._watch.position and self._is_paged:
                     # Not with this item: only a run that reaches a bound knows its last key.
                     self._page_left = min(self._page_left, max(ROWS_AMONG_TOMBSTONES - self._live_rows, 1))
             if command.one_per_partition or self._in_partition <= 0:

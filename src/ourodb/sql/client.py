@@ -1,7 +1,6 @@
 """The SQL process's CQL connection to a node, with many requests in flight.
 
-The node sends each page in columns (``cql.wire.cells``), which ``batches`` joins. The next page is asked for before
-this one is passed on.
+The node sends each page in columns (``cql.wire.cells``), which ``batches`` joins.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ from typing import Final, NamedTuple
 from ourodb.bench.client import Client
 from ourodb.bench.options import BenchError
 from ourodb.cql.wire import codes
+from ourodb.cql.wire.cells import transposed
 from ourodb.cql.wire.client_messages import Prepared, decode_response, encode_execute
 from ourodb.cql.wire.primitives import Reader
 from ourodb.cql.wire.requests import QueryParameters
@@ -128,11 +128,9 @@ class NodeClient(Client):
         reader = Reader(body)
         if flags & codes.FLAG_WARNING:
             reader.string_list(_WARNINGS_MAX)
-        _kind, shown, _columns = reader.int32(), reader.int32(), reader.int32()
+        _kind, shown, width = reader.int32(), reader.int32(), reader.int32()
         if not shown & codes.ROWS_NO_METADATA:
             raise BenchError("a table has changed meanwhile")
         state = reader.nullable_bytes() if shown & codes.ROWS_MORE_PAGES else None
-        rows = reader.int32()
-        if rows > 1 and not shown & codes.ROWS_IN_COLUMNS:
-            raise BenchError(f"{self._named()} runs an older release, which sends no columns")
-        return Page(state, rows, body[reader.offset :])
+        rows, cells = reader.int32(), body[reader.offset :]
+        return Page(state, rows, cells if shown & codes.ROWS_IN_COLUMNS else transposed(cells, rows, width))

@@ -10,9 +10,11 @@ from array import array
 from random import Random
 from typing import Any
 
+import pytest
 from tests.harness.native import twins
 
-from ourodb.cql.wire.columns import encode_row
+from ourodb.cql.wire.codes import ROWS_IN_COLUMNS
+from ourodb.cql.wire.columns import ColumnSpec, RowsMetadata, encode_row
 
 
 def some_rows(chance: Random, width: int) -> list[list[bytes | None]]:
@@ -98,3 +100,11 @@ def test_sums_are_exact_for_numbers_of_all_lengths() -> None:
             right[prefix] = right.get(prefix, 0) + number
         assert of_both("sums", cells, skipped) == right
     assert isinstance(of_both("sums", [bytes(5), bytes(3)], 4), str)
+
+
+@pytest.mark.parametrize(("rows", "is_transposed"), [(2, True), (100_001, False)])
+def test_a_page_that_would_hold_up_the_loop_stays_in_rows(rows: int, is_transposed: bool) -> None:
+    metadata = RowsMetadata([ColumnSpec("k", "t", name, b"\x00\x03") for name in "ab"], 5)
+    cells = encode_row([b"a", None]) * rows
+    page = metadata.rows_page(rows, [cells], skip_metadata=True, in_columns=True)
+    assert bool(int.from_bytes(page[4:8]) & ROWS_IN_COLUMNS) == is_transposed != page.endswith(cells)

@@ -18,7 +18,7 @@ import struct
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from ourodb.cql.wire.cells import transposed
+from ourodb.cql.wire import cells
 from ourodb.cql.wire.codes import (
     RESULT_ROWS,
     ROWS_GLOBAL_SPEC,
@@ -39,6 +39,8 @@ _SET: Final = 0x0022
 _UDT: Final = 0x0030
 _TUPLE: Final = 0x0031
 _TYPES_NESTED_MAX: Final = 64
+_TRANSPOSED_CELLS_MAX: Final = 200_000 if str(cells.__file__).endswith(".so") else 2_000
+"""A larger page would hold up the loop. It stays in rows, and the engine transposes it."""
 
 _REPLACED: Final = {
     0x0011: (4, "org.apache.cassandra.db.marshal.SimpleDateType"),
@@ -129,16 +131,16 @@ class RowsMetadata:
         elif skip_metadata:
             flags |= ROWS_NO_METADATA
             specs = b""
-            if in_columns:
+            if in_columns and row_count * len(self.columns) <= _TRANSPOSED_CELLS_MAX:
                 flags |= ROWS_IN_COLUMNS
-                rows = (transposed(b"".join(rows), row_count, len(self.columns)),)
+                rows = (cells.transposed(b"".join(rows), row_count, len(self.columns)),)
         head = _three_ints(RESULT_ROWS, flags, len(self.columns))
         return b"".join((head, paging, new_id, specs, pack_int(row_count), *rows))
 
 
-def encode_row(cells: Iterable[bytes | None]) -> bytes:
+def encode_row(row: Iterable[bytes | None]) -> bytes:
     """One row of a RESULT Rows: each cell as a [bytes]."""
-    return b"".join([NULL if cell is None else pack_int(len(cell)) + cell for cell in cells])
+    return b"".join([NULL if cell is None else pack_int(len(cell)) + cell for cell in row])
 
 
 def result_metadata_id(columns: Sequence[ColumnSpec]) -> bytes:
