@@ -11,6 +11,10 @@
 
 #ifdef MADV_HUGEPAGE
 
+#ifndef MADV_COLD
+#define MADV_COLD 20 /* Linux 5.4; an older kernel refuses it. */
+#endif
+
 enum { ARENA_BYTES = 1 << 20, HUGE_PAGE_BYTES = 2 * ARENA_BYTES };
 
 /* Python's own allocator, which maps and unmaps. It also gets the stacks of frames, which have other sizes. */
@@ -39,8 +43,10 @@ static void *allocate(void *context, size_t size) {
 /* Unmapping an arena breaks up its huge page. So one is kept, for a heap that shrinks and grows again and again. */
 static void release(void *context, void *address, size_t size) {
     void *none = NULL;
-    if (size != ARENA_BYTES || !atomic_compare_exchange_strong(&spare, &none, address))
-        plain.free(plain.ctx, address, size);
+    if (size == ARENA_BYTES && atomic_compare_exchange_strong(&spare, &none, address)) return;
+    /* This splits the huge page now. Else the kernel keeps all of it while the other arena lives, until memory is short. */
+    if (size == ARENA_BYTES) madvise(address, size, MADV_COLD);
+    plain.free(plain.ctx, address, size);
 }
 
 #endif
