@@ -265,7 +265,7 @@ class Rows:
 
     def keep(self, table: Table) -> None:
         """Keep a truncated table's rows for reads as of an earlier time; only ranges' logs still write to it."""
-        rows = self._kept[table.incarnation] = self._tables.pop(table.incarnation, None) or self.of(table)
+        rows = self._kept[table.incarnation] = self._tables.pop(table.incarnation, self.of(table))
         if rows.use.indexes is not None:
             rows.use.indexes.are_dropped = True
 
