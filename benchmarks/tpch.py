@@ -5,8 +5,8 @@ python benchmarks/tpch.py FOLDER              # loads 120,000 line items into th
 make compiled; PYTHONPATH=build/compiled python benchmarks/tpch.py FOLDER --queries 1 21 --explain
 
 Each query runs twice: the engine compiles a text only the first time. DuckDB over the generator's files gives the right
-answers. The last lines show how many line items one core scans in a second, node and engine together.
-These aren't official results of TPC-H.
+answers. The last lines show how many line items, and how many small rows, one core scans in a second, node and
+engine together. These aren't official results of TPC-H.
 """
 
 from __future__ import annotations
@@ -45,7 +45,13 @@ _STATEMENTS: Final = [each.strip() for each in _TEXT.split(";") if each.strip()]
 CREATES: Final = {each.split()[2]: each for each in _STATEMENTS if each.startswith("CREATE")}
 QUERIES: Final = dict(enumerate(_STATEMENTS[len(CREATES) :], 1))
 
+SMALL: Final = """CREATE TABLE small (l_orderkey int, l_partkey int, l_suppkey int, l_linenumber int,
+    PRIMARY KEY (l_orderkey, l_linenumber))"""
+"""The first four of the line items' sixteen columns."""
+
 SCANS: Final = {
+    "small rows to the engine": "SELECT max(l_orderkey + l_partkey + l_suppkey + l_linenumber) FROM small l",
+    "two numbers of small rows": "SELECT max(l_partkey + l_suppkey) FROM small l",
     "two numbers to the engine": "SELECT max(l_partkey + l_suppkey) FROM lineitem l",
     "a condition at the node": "SELECT count(*) FROM lineitem l WHERE l_partkey < 9",
     "on decimals, at the engine": "SELECT count(*) FROM lineitem l WHERE l_quantity < 2",
@@ -59,7 +65,7 @@ SCAN_RUNS: Final = 3
 
 def columns_of(table: str) -> dict[str, str]:
     """Their CQL types, in the order of the generator's files."""
-    return dict(re.findall(r"(\w+) (int|text|decimal|date),", CREATES[table]))
+    return dict(re.findall(r"(\w+) (int|text|decimal|date),", CREATES.get(table, SMALL)))
 
 
 def generate(folder: Path, scale: float) -> None:
@@ -117,6 +123,8 @@ def load(folder: Path) -> None:
         for table, create in CREATES.items():
             client.query(create)
             insert(client, table, folder / f"{table}.tbl")
+        client.query(SMALL)
+        insert(client, "small", folder / "lineitem.tbl")
 
 
 def insert(client: Client, table: str, path: Path) -> None:
