@@ -60,7 +60,8 @@ SCANS: Final = {
     "summed at the node": "SELECT sum(l_partkey), sum(l_extendedprice) FROM lineitem l",
     "the same at the engine": "SELECT sum(l_partkey), sum(l_extendedprice) FROM lineitem l WHERE true",
 }
-SCAN_RUNS: Final = 3
+SCAN_RUNS: Final = 15
+"""Of each scan, in turns, so that a slow spell of the machine meets all alike. The median counts."""
 
 
 def columns_of(table: str) -> dict[str, str]:
@@ -218,9 +219,9 @@ def measure(folder: Path, numbers: Sequence[int], *, explains: bool) -> bool:
 def measure_scans(session: Session, pids: Sequence[int], rows: int) -> None:
     """Print what a line item costs in each of the ``SCANS``: the median of some runs after the first."""
     print(f"{'ns a row':28}    node  engine   rows a second a core")
-    for name, text in SCANS.items():
-        runs = [timed(session, text, pids)[1] for _ in range(1 + SCAN_RUNS)][1:]
-        node_s, engine_s = sorted(runs, key=sum)[SCAN_RUNS // 2]
+    turns = [{name: timed(session, text, pids)[1] for name, text in SCANS.items()} for _ in range(SCAN_RUNS)]
+    for name in SCANS:
+        node_s, engine_s = sorted((turn[name] for turn in turns), key=sum)[SCAN_RUNS // 2]
         print(
             f"{name:28}{node_s / rows * 1e9:8.0f}{engine_s / rows * 1e9:8.0f}{rows / (node_s + engine_s):23,.0f}"
         )
