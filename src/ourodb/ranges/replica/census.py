@@ -45,7 +45,8 @@ class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
     bytes: int | None = None
     per_second: float = 0.0
     unequal: tuple[NodeId, ...] = ()
-    last: tuple[int, int] = NOT_WHOLE
+    # A plain default is omitted by its identity, which compiled code doesn't keep.
+    last: tuple[int, int] = msgspec.field(default_factory=lambda: NOT_WHOLE)
     voters: tuple[NodeId, ...] = ()
 
 
