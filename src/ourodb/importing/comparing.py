@@ -13,22 +13,18 @@ rejected. A comparison reads all rows, so what it finds unfit replaces the table
 from __future__ import annotations
 
 import sqlite3
-import struct
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from itertools import pairwise
 from typing import Final
-from zlib import crc32
-
-from mmh3 import hash64
 
 from ourodb import limits
 from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN
-from ourodb.cql.wire.columns import encode_row
-from ourodb.importing.cluster import Page, listed, qualified
+from ourodb.importing import checksums
+from ourodb.importing.checksums import Sums, bucket_of, page_entries, source_entries
+from ourodb.importing.cluster import listed, qualified
 from ourodb.importing.connections import Connections
 from ourodb.importing.copying import converted, origin_of, parts_of
 from ourodb.importing.job import Compared, Job, Meter
@@ -41,14 +37,8 @@ from ourodb.importing.values import Cells, Converter, split_cells
 from ourodb.importing.workers import Step
 from ourodb.importing.writer import Writer, rejection
 
-Sums = Counter[int]
-"""By bucket: its rows times ``_ROW``, plus their hashes."""
-
-_ROW: Final = 1 << 112
-_HASH_MASK: Final = (1 << 63) - 1
 _KEYS_NAMED_MAX: Final = 5
 _DUPLICATES: Final = "duplicates"
-_length_at: Final = struct.Struct(">i").unpack_from
 
 
 class Mend(IntEnum):
@@ -93,7 +83,7 @@ def written_since(job: Job) -> list[Table]:
 
         rows = sum(one.part.rows for one in job.state.parts(table.name))
         job.workers.run([_ReadCluster(table, one) for one in _ranges(rows, can_divide)], rows, take)
-        return _total(sums)[1] != job.state.seal_of(table.name)
+        return checksums.total(sums)[1] != job.state.seal_of(table.name)
 
     return [table for table in job.plan.tables if job.state.seal_of(table.name) and is_written(table)]
 
@@ -102,32 +92,6 @@ def _ranges(rows: int, can_divide: bool) -> Sequence[tuple[int, int] | None]:
     count = rows // limits.IMPORT_PART_ROWS + 1 if can_divide else 1
     bounds = [TOKEN_MIN + (TOKEN_MAX - TOKEN_MIN) * step // count for step in range(count + 1)]
     return list(pairwise(bounds)) if count > 1 else [None]
-
-
-def _entry(converter: Converter, cells: Cells) -> tuple[bytes, int]:
-    """Return a row's key and hash. The scales of clustering values don't count, since a write doesn't change them."""
-    key = converter.identity(encode_row(cells[: converter.key_length]))
-    return key, hash64(key + encode_row(cells[converter.key_length :]))[0] & _HASH_MASK
-
-
-def _entries(converter: Converter, page: Page) -> Iterator[tuple[bytes, int]]:
-    """As ``_entry`` for each row of a page."""
-    body, at = page.body, page.start
-    key_cells, other_cells = range(converter.key_length), range(page.width - converter.key_length)
-    for _ in range(page.rows):
-        start = at
-        for _ in key_cells:
-            length = _length_at(body, at)[0]
-            at += 4 + length if length > 0 else 4
-        key, start = converter.identity(body[start:at]), at
-        for _ in other_cells:
-            length = _length_at(body, at)[0]
-            at += 4 + length if length > 0 else 4
-        yield key, hash64(key + body[start:at])[0] & _HASH_MASK
-
-
-def _bucket(key: bytes) -> int:
-    return crc32(key) % limits.IMPORT_BUCKETS
 
 
 @dataclass(eq=False)
@@ -139,9 +103,7 @@ class _SumSource:
     def run(self, connections: Connections, report: Callable[[Step], None]) -> None:
         converter, sums = Converter(self.table), Sums()
         for rows, rejected in converted(connections.source, converter, self.number, self.part):
-            for _, cells in rows:
-                key, digest = _entry(converter, cells)
-                sums[_bucket(key)] += _ROW + digest
+            checksums.add(sums, source_entries(rows))
             report(Step(len(rows) + len(rejected), rejected))
         report(Step(found=sums))
 
@@ -164,10 +126,11 @@ class _ReadCluster:
         for page in connections.cluster.pages(statement):
             found = None
             if self.wanted is None:
-                for key, digest in _entries(converter, page):
-                    sums[_bucket(key)] += _ROW + digest
+                checksums.add(sums, page_entries(converter, page))
             else:
-                found = [entry for entry in _entries(converter, page) if _bucket(entry[0]) in self.wanted]
+                found = [
+                    entry for entry in page_entries(converter, page) if bucket_of(entry[0]) in self.wanted
+                ]
             report(Step(page.rows, found=found))
         if self.wanted is None:
             report(Step(found=sums))
@@ -181,15 +144,18 @@ class _Comparison:
         self._table = table
         self._meter = meter
         self._converter = Converter(table)
-        self._parts = parts_of(job, table)
+        self._is_summed = table.name in job.copied_sums
+        stored = job.state.parts(table.name)
+        self._parts = [one.part for one in stored] if self._is_summed else parts_of(job, table)
         self._rows = sum(part.rows for part in self._parts)
         self._ranges = _ranges(self._rows, can_divide)
-        self._source, self._cluster = Sums(), Sums()
+        self._source, self._cluster = job.copied_sums.pop(table.name, Sums()), Sums()
         self._result = Compared(table.name)
 
     def run(self, mend: Mend) -> Compared:
         state, result = self._job.state, self._result
-        state.forget_unfit(self._table.name)
+        if not self._is_summed:
+            state.forget_unfit(self._table.name)
         if mend >= Mend.WRITE:
             state.forget_rejected(self._table.name, BY_CLUSTER)
         self._sum()
@@ -197,14 +163,17 @@ class _Comparison:
         differing = frozenset(bucket for bucket in buckets if self._source[bucket] != self._cluster[bucket])
         if differing and mend >= Mend.NAME:
             self._job.connections.patiently(lambda: self._compare_keys(differing, mend))
-        result.source_rows, result.source_checksum = _total(self._source)
-        result.cluster_rows, result.cluster_checksum = _total(self._cluster)
+        result.source_rows, result.source_checksum = checksums.total(self._source)
+        result.cluster_rows, result.cluster_checksum = checksums.total(self._cluster)
         result.rejected = state.count_rejected(self._table.name)
         return result
 
     def _sum(self) -> None:
         tasks: list[_SumSource | _ReadCluster] = []
-        tasks += [_SumSource(self._table, number, part) for number, part in enumerate(self._parts)]
+        if self._is_summed:
+            self._meter.total -= self._rows
+        else:
+            tasks += [_SumSource(self._table, number, part) for number, part in enumerate(self._parts)]
         tasks += [_ReadCluster(self._table, tokens) for tokens in self._ranges]
 
         def take(task: _SumSource | _ReadCluster, step: Step) -> None:
@@ -253,8 +222,7 @@ class _Comparison:
 
     def _list_cluster(self, keys: sqlite3.Connection, buckets: frozenset[int]) -> None:
         def take(_: _ReadCluster, step: Step) -> None:
-            for key, digest in step.found or ():
-                self._cluster[_bucket(key)] += _ROW + digest
+            checksums.add(self._cluster, step.found or ())
             keys.executemany("REPLACE INTO keys VALUES (?, ?, 0)", step.found or ())
             self._meter.add(self._table.name, step.rows)
 
@@ -276,7 +244,7 @@ class _Comparison:
                 self._job.state.reject(rejection(self._table, row, reason, _DUPLICATES, result.duplicates))
                 continue
             keys.execute("REPLACE INTO keys VALUES (?, 0, 1)", (key,))
-            self._source[_bucket(key)] += _ROW + digest
+            checksums.add(self._source, [(key, digest)])
             if found is not None and found[0] == digest:
                 continue
             result.missing += found is None
@@ -291,18 +259,11 @@ class _Comparison:
     def _source_rows(self, buckets: frozenset[int]) -> Iterator[tuple[Row, Cells, bytes, int]]:
         for number, part in enumerate(self._parts):
             for rows, rejected in converted(self._job.source, self._converter, number, part):
-                for row, cells in rows:
-                    key, digest = _entry(self._converter, cells)
-                    if _bucket(key) in buckets:
+                for (row, cells), (key, digest) in zip(rows, source_entries(rows), strict=True):
+                    if bucket_of(key) in buckets:
                         yield row, cells, key, digest
                 self._meter.add(self._table.name, len(rows) + len(rejected))
 
     def _name(self, cells: Cells, how: str) -> None:
         if len(self._result.keys) < _KEYS_NAMED_MAX:
             self._result.keys.append(f"{self._converter.key_text(cells)}: {how}")
-
-
-def _total(sums: Sums) -> tuple[int, str]:
-    """Return the rows and the checksum."""
-    rows, hashes = divmod(sums.total(), _ROW)
-    return rows, f"{hashes % (1 << 64):016x}"

@@ -2,22 +2,27 @@
 
 A part is recorded as begun before its first write, and as done once the cluster has acknowledged its last. A part that
 was begun before is copied again as a whole. Its rows may have changed since, so then nulls are written too.
+
+A file can't change during its import. So a run that copies all its parts also makes its checksums for the comparison.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import itertools
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from ourodb import limits
+from ourodb.importing import addresses, checksums
+from ourodb.importing.checksums import Sums
 from ourodb.importing.connections import Connections
+from ourodb.importing.encoded_rows import EncodedRows, encode_rows
 from ourodb.importing.job import Job, Meter
 from ourodb.importing.plan import Table
-from ourodb.importing.problems import Unfit
 from ourodb.importing.source import Part, Row, Source, Unreadable
 from ourodb.importing.state import Rejected, shown
-from ourodb.importing.values import Cells, Converter
+from ourodb.importing.values import Converter
 from ourodb.importing.workers import Step
 from ourodb.importing.writer import rejection
 
@@ -31,6 +36,7 @@ class _Copy:
     number: int
     part: Part
     is_new: bool
+    is_summed: bool
 
     def run(self, connections: Connections, report: Callable[[Step], None]) -> None:
         writer, table = connections.shared_writer, self.table
@@ -38,13 +44,15 @@ class _Copy:
         if not is_new:
             # Counters are read before they are mended, so the increments of a try that failed have to land first.
             writer.flush()
+        sums = Sums()
         for rows, rejected in converted(connections.source, writer.converter(table), self.number, self.part):
-            for row, cells in rows:
-                writer.put_cells(table, row, cells, is_new=is_new)
+            writer.put_rows(table, rows, is_new=is_new)
             writer.send()
+            if self.is_summed:
+                checksums.add(sums, checksums.source_entries(rows))
             report(Step(len(rows) + len(rejected), [*rejected, *connections.take_rejected()]))
         writer.flush()
-        report(Step(0, connections.take_rejected()))
+        report(Step(0, connections.take_rejected(), sums))
 
 
 def copy(job: Job) -> None:
@@ -52,17 +60,22 @@ def copy(job: Job) -> None:
     state = job.state
     tasks: list[_Copy] = []
     done = 0
+    is_file = addresses.parse(job.plan.source).kind == "files"
     for table in job.plan.tables:
         if not state.parts(table.name):
             job.display.show(f"dividing {table.name} into parts")
             state.save_parts(table.name, parts_of(job, table))
         known = state.known(table.name)
         is_shared = known is not None and known.is_shared
+        is_summed = is_file and not any(stored.is_done for stored in state.parts(table.name))
+        if is_summed:
+            job.copied_sums[table.name] = Sums()
         for stored in state.parts(table.name):
             if stored.is_done:
                 done += stored.part.rows
             else:
-                tasks.append(_Copy(table, stored.number, stored.part, not (stored.is_begun or is_shared)))
+                is_new = not (stored.is_begun or is_shared)
+                tasks.append(_Copy(table, stored.number, stored.part, is_new, is_summed))
     left = sum(task.part.rows for task in tasks)
     if tasks and done:
         job.display.say(f"{done:,} rows were copied before; the copy goes on.")
@@ -81,6 +94,8 @@ def copy(job: Job) -> None:
         copied[task] += step.rows
         for rejected in step.rejected:
             state.reject(rejected)
+        if step.found:
+            job.copied_sums[task.table.name].update(step.found)
         if step.is_last:
             meter.total += copied[task] - task.part.rows
             state.end_part(task.table.name, task.number, copied.pop(task))
@@ -101,20 +116,26 @@ def origin_of(part: int) -> str:
 
 def converted(
     source: Source, converter: Converter, number: int, part: Part
-) -> Iterator[tuple[list[tuple[Row, Cells]], Sequence[Rejected]]]:
+) -> Iterator[tuple[EncodedRows, Sequence[Rejected]]]:
     """Give a part's rows with their cells, some at a time, and beside them those that are rejected."""
     table, origin, count = converter.table, origin_of(number), 0
     for batch in source.read(table, part):
         for start in range(0, len(batch), _STEP_ROWS):
-            rows, rejected = [], []
-            for row in batch[start : start + _STEP_ROWS]:
-                count += 1
-                if isinstance(row, Unreadable):
-                    text = {"text": shown(row.text)} if row.text else {}
-                    rejected.append(Rejected(table.name, row.where, row.reason, text, origin, count))
-                    continue
-                try:
-                    rows.append((row, converter.cells(row)))
-                except Unfit as unfit:
-                    rejected.append(rejection(table, row, str(unfit), origin, count))
-            yield rows, rejected
+            some = batch[start : start + _STEP_ROWS]
+            readable = [row for row in some if not isinstance(row, Unreadable)]
+            rows, reasons = encode_rows(converter, readable)
+            yield rows, list(_rejected(table, some, reasons, origin, count)) if len(rows) < len(some) else []
+            count += len(some)
+
+
+def _rejected(
+    table: Table, rows: Sequence[Row | Unreadable], reasons: Mapping[int, str], origin: str, before: int
+) -> Iterator[Rejected]:
+    """``reasons`` are by the index among the readable rows."""
+    indexes = itertools.count()
+    for number, row in enumerate(rows, before + 1):
+        if isinstance(row, Unreadable):
+            text = {"text": shown(row.text)} if row.text else {}
+            yield Rejected(table.name, row.where, row.reason, text, origin, number)
+        elif (reason := reasons.get(next(indexes))) is not None:
+            yield rejection(table, row, reason, origin, number)

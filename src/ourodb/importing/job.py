@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from ourodb import limits
+from ourodb.importing.checksums import Sums
 from ourodb.importing.connections import Connections, Setup
 from ourodb.importing.plan import Table
 from ourodb.importing.source import ROW_NUMBER, Log, Source
@@ -92,6 +93,7 @@ class Job:
     """Attributes:
     path: of the plan.
     followed: the tables that have a key in the source.
+    copied_sums: the source's side of a table's first comparison, where the copy has made it.
     """
 
     def __init__(self, path: Path, setup: Setup, state: State, display: Display) -> None:
@@ -100,6 +102,7 @@ class Job:
         self.state = state
         self.display = display
         self.followed: list[Table] = [one for one in self.plan.tables if ROW_NUMBER not in one.source_key]
+        self.copied_sums: dict[str, Sums] = {}
         self.timestamps = Timestamps(int(state.get(_BOUND) or 0), lambda bound: state.set(_BOUND, str(bound)))
         self.connections = Connections(setup, self.timestamps, display.show)
         self.cluster = self.connections.cluster

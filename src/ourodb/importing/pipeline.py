@@ -124,26 +124,28 @@ class Pipeline:
         self._fastest_s = float("inf")
         self._failing_since_s: float | None = None
 
-    def add(self, write: Write) -> None:
-        """Send a write soon; wait while too many are in flight. Raises as ``Cluster.attempt``."""
-        self._open += 1
-        self._open_bytes += len(write.body)
-        key = write.key
-        if key is None or not self._has_leaders:
-            self._route(write)
-        elif key not in self._behind:
-            self._behind[key] = None
-            self._route(write)
-        else:
-            if (replaced := self._behind[key]) is not None:
-                self._open -= 1
-                self._open_bytes -= len(replaced.body)
-            self._behind[key] = write
-        if self._open >= self.window or self._open_bytes >= limits.IMPORT_WRITE_BYTES_MAX:
-            while self._open > self.window * 3 // 4 or self._open_bytes > limits.IMPORT_WRITE_BYTES_MAX // 2:
-                self._wait()
-        elif self._unsent >= _SENT_AT_ONCE:
-            self.send()
+    def add(self, *writes: Write) -> None:
+        """Send writes soon; wait while too many are in flight. Raises as ``Cluster.attempt``."""
+        behind, bytes_max = self._behind, limits.IMPORT_WRITE_BYTES_MAX
+        for write in writes:
+            self._open += 1
+            self._open_bytes += len(write.body)
+            key = write.key
+            if key is None or not self._has_leaders:
+                self._route(write)
+            elif key not in behind:
+                behind[key] = None
+                self._route(write)
+            else:
+                if (replaced := behind[key]) is not None:
+                    self._open -= 1
+                    self._open_bytes -= len(replaced.body)
+                behind[key] = write
+            if self._open >= self.window or self._open_bytes >= bytes_max:
+                while self._open > self.window * 3 // 4 or self._open_bytes > bytes_max // 2:
+                    self._wait()
+            elif self._unsent >= _SENT_AT_ONCE:
+                self.send()
 
     def send(self) -> None:
         """Send what is queued, without waiting for answers."""

@@ -30,6 +30,13 @@ class Timestamps:
             self._store(self._bound_us)
         return stamp_us
 
+    def several(self, count: int) -> range:
+        first_us = self.next()
+        self.last_us += 2 * count
+        # This stores a bound above all of them.
+        self.next()
+        return range(first_us, first_us + 2 * count, 2)
+
     def pass_beyond(self, stamp_us: int) -> None:
         """Another process of this import has used this timestamp."""
         self.last_us = max(self.last_us, stamp_us)

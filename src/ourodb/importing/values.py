@@ -58,6 +58,8 @@ Cells = list[bytes | None]
 Encode = Callable[[Any], bytes]
 
 _KEY_BYTES_MAX: Final = 0xFFFF
+UNCHECKED_BYTES_MAX: Final = _KEY_BYTES_MAX // 2
+"""A row of no more bytes exceeds no limit of the cluster."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_DAY: Final = _EPOCH.toordinal()
 _MICROSECOND: Final = timedelta(microseconds=1)
@@ -75,7 +77,7 @@ _BYTES: Final = (bytes, bytearray, memoryview)
 _FLOAT: Final = struct.Struct(">f")
 _pack_double: Final = struct.Struct(">d").pack
 _pack_long: Final = struct.Struct(">q").pack
-_FAILURES: Final = (ValueError, TypeError, ArithmeticError, InvalidRequest, struct.error)
+FAILURES: Final = (ValueError, TypeError, ArithmeticError, InvalidRequest, struct.error)
 
 
 class Cell(bytes):
@@ -89,6 +91,8 @@ class Converter:
 
     Attributes:
         columns: in the order of the cells: the primary key first.
+        steps: for each of them, its place in a row and its encoder.
+        has_spellings: ``identity`` may change a key.
     """
 
     def __init__(self, table: Table) -> None:
@@ -99,22 +103,22 @@ class Converter:
         self.columns = [by_name[name] for name in key] + [one for one in table.columns if one.name not in key]
         self.key_length = len(key)
         places = {name: place for place, name in enumerate(table.source_columns)}
-        self._steps = [(places[column.source], _encoder(table, column)) for column in self.columns]
+        self.steps = [(places[column.source], _encoder(table, column)) for column in self.columns]
         self._key_types = [column_type(column.type) for column in self.columns[: self.key_length]]
-        self._has_spellings = any(type_.normalizes for type_ in self._key_types[len(table.partition_key) :])
+        self.has_spellings = any(type_.normalizes for type_ in self._key_types[len(table.partition_key) :])
 
     def cells(self, row: Row) -> Cells:
         """Convert a row that has the order of ``Table.source_columns``. Raises Unfit."""
-        return self._converted(row, self._steps)
+        return self._converted(row, self.steps)
 
     def key(self, row: Mapping[str, Any]) -> Cells:
         """Convert the primary key, from values by their names in the source. Raises Unfit, KeyError."""
         values = [row[column.source] for column in self.columns[: self.key_length]]
-        return self._converted(values, [(at, self._steps[at][1]) for at in range(self.key_length)])
+        return self._converted(values, [(at, self.steps[at][1]) for at in range(self.key_length)])
 
     def identity(self, key: bytes) -> bytes:
         """Spell an encoded primary key in one way: as clustering values, 1.0 and 1.00 name the same row."""
-        if not self._has_spellings:
+        if not self.has_spellings:
             return key
         cells = split_cells(key)
         for at in range(len(self.table.partition_key), self.key_length):
@@ -141,9 +145,9 @@ class Converter:
                     if value:
                         size += len(value)
                 cells.append(value)
-        except (Unfit, *_FAILURES) as error:
+        except (Unfit, *FAILURES) as error:
             raise _unfit(self.columns[len(cells)], row[steps[len(cells)][0]], error) from None
-        if size > _KEY_BYTES_MAX // 2 or not all(cells[: self.key_length]):
+        if size > UNCHECKED_BYTES_MAX or not all(cells[: self.key_length]):
             self._check(cells, size)
         return cells
 

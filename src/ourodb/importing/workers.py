@@ -7,6 +7,7 @@ ends, so no write of an earlier run begins once the next run has the lock. Only 
 from __future__ import annotations
 
 import ctypes
+import gc
 import os
 import signal
 import socket
@@ -27,6 +28,7 @@ from ourodb.importing.timestamps import Timestamps
 from ourodb.machine import usable_cores
 
 _PR_SET_PDEATHSIG: Final = 1
+_COLLECTED_AFTER: Final = 50_000
 _PROGRAM: Final = "from ourodb.importing.workers import serve; serve()"
 
 
@@ -152,6 +154,8 @@ def serve() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         return
+    # Batches are many containers without cycles, which the collector would scan again and again.
+    gc.set_threshold(_COLLECTED_AFTER)
     pipe, timestamps = Connection(descriptor), Timestamps()
     told = ""
 

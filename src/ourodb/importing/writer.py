@@ -10,6 +10,7 @@ from ourodb.cql.types import COUNTER
 from ourodb.cql.wire.columns import encode_row
 from ourodb.cql.wire.primitives import NOT_SET, NULL, pack_int, pack_long, pack_short
 from ourodb.importing.cluster import Cluster, listed, qualified
+from ourodb.importing.encoded_rows import EncodedRows
 from ourodb.importing.pipeline import Pipeline, Statement, Write
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import Unfit
@@ -123,6 +124,25 @@ class Writer:
             self._pipeline.add(
                 Write(target.insert, b"".join(values), target.partition(cells), key, target.refused)
             )
+
+    def put_rows(self, table: Table, rows: EncodedRows, *, is_new: bool) -> None:
+        """As ``put_cells`` for each row."""
+        target = self._target(table)
+        if target.counts or StampedRow in map(type, rows.rows):
+            for row, cells in rows:
+                self.put_cells(table, row, cells, is_new=is_new)
+            return
+        bodies = rows.bodies(self._timestamps.several(len(rows)), is_new=is_new)
+        partitions = rows.columns[0]
+        if len(table.partition_key) > 1:
+            partitions = [target.partition(cells) for _, cells in rows]
+        insert, prefix, refused = target.insert, target.prefix, target.refused
+        self._pipeline.add(
+            *[
+                Write(insert, body, partition or b"", prefix + key, refused)
+                for body, partition, key in zip(bodies, partitions, rows.keys, strict=True)
+            ]
+        )
 
     def delete_nulls(self, table: Table, row: Row, cells: Cells) -> None:
         """Delete the cells that a ``StampedRow`` lacks, which ``put_cells`` leaves alone: they may be newer."""

@@ -7,9 +7,9 @@ from itertools import islice
 from typing import Any
 
 from ourodb.importing.files import keys
-from ourodb.importing.files.cells import MISSING, Rows, batches, size_of
+from ourodb.importing.files.cells import MISSING, Record, Rows, batches, size_of
+from ourodb.importing.files.column_readings import ColumnReading
 from ourodb.importing.files.options import Options
-from ourodb.importing.files.readings import reading
 from ourodb.importing.files.survey import ColumnSurvey
 from ourodb.importing.files.text import START
 from ourodb.importing.problems import Unfit
@@ -93,13 +93,19 @@ class TextTable:
             if name not in names and name != ROW_NUMBER:
                 raise options.problem(f"it has no column {name!r}, but {', '.join(names)}; make a new plan")
         readers = [
-            (names.index(name), reading(cql_type, name, options, is_typed=rows.is_typed))
+            (names.index(name), ColumnReading(cql_type, name, options, is_typed=rows.is_typed))
             for name, cql_type in types.items()
             if name != ROW_NUMBER
         ]
         counter = list(types).index(ROW_NUMBER) if ROW_NUMBER in types else None
         number, count, offset, lines = span
         for batch in batches(islice(rows.rows((offset, lines)), None if count < 0 else count), size_of):
+            if (columns := _read_columns(batch, readers)) is not None:
+                if counter is not None:
+                    columns.insert(counter, range(number + 1, number + 1 + len(batch)))
+                number += len(batch)
+                yield list(map(list, zip(*columns, strict=True)))
+                continue
             read: list[Row | Unreadable] = []
             for record in batch:
                 number += 1
@@ -110,7 +116,7 @@ class TextTable:
                 values: list[Any] = []
                 try:
                     for index, reader in readers:
-                        values.append(reader(cells[index]))
+                        values.append(reader.one(cells[index]))
                 except Unfit as error:
                     where = f"{options.label}, {rows.line} {line}, column {names[readers[len(values)][0]]}"
                     read.append(Unreadable(where, str(error), " | ".join(cells)))
@@ -119,3 +125,17 @@ class TextTable:
                     values.insert(counter, number)
                 read.append(values)
             yield read
+
+
+def _read_columns(
+    batch: Sequence[Record | Unreadable], readers: Sequence[tuple[int, ColumnReading]]
+) -> list[Sequence[Any]] | None:
+    """Return the values of each reader's column, or None if a row has to be rejected."""
+    table = [record[1] for record in batch if not isinstance(record, Unreadable)]
+    if len(table) < len(batch):
+        return None
+    columns = list(zip(*table, strict=False))
+    try:
+        return [reader.all(columns[index]) for index, reader in readers]
+    except Unfit:
+        return None
