@@ -23,3 +23,7 @@ class LogLost(ImportProblem):
 
 class SchemaChanged(ImportProblem):
     """A followed table was altered, renamed or dropped. The text says what changed, and the replay adds the advice."""
+
+
+class Withheld(ImportProblem):
+    """The source doesn't show something to this user. The text names the right that would show it."""

@@ -20,10 +20,8 @@ from ourodb.importing.comparing import Mend, compare
 from ourodb.importing.job import Job
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit
-from ourodb.importing.source import Change, Log, Reached, Truncated
+from ourodb.importing.source import Change, Event, Log, Notice, Reached, Truncated
 from ourodb.importing.writer import Writer
-
-Event = Change | Truncated | Reached
 
 RETRY_S: Final = 1.0
 
@@ -59,6 +57,7 @@ class Replay:
         self._job = job
         self._log = log
         self._is_away = False
+        self._said: set[str] = set()
         self._tables: dict[str, list[Table]] = defaultdict(list)
         for table in job.followed:
             self._tables[table.source].append(table)
@@ -125,6 +124,8 @@ class Replay:
                 self.changes += 1
                 for table in self._tables[event.table]:
                     self._truncate(writer, table)
+            elif isinstance(event, Notice):
+                self._say_once(event.text)
             else:
                 writer.flush()
                 if event.stale:
@@ -134,6 +135,11 @@ class Replay:
                 if not until_now and self._job.state.is_asked_to_end():
                     break
         return None
+
+    def _say_once(self, text: str) -> None:
+        if text not in self._said:
+            self._said.add(text)
+            self._job.display.say(text)
 
     def _truncate(self, writer: Writer, table: Table) -> None:
         known = self._job.state.known(table.name)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, runtime_checkable
 
 from ourodb.importing.plan import Table
 
@@ -171,13 +171,23 @@ class Reached:
     stale: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True)
+class Notice:
+    """A sentence that the import prints at once, and once in a run. It doesn't count as a change."""
+
+    text: str
+
+
+Event = Change | Truncated | Reached | Notice
+
+
 class Log(Protocol):
     """The changes of a plan's tables, in the order in which they were committed."""
 
     def begin(self) -> str:
         """Have the source keep its changes from now on, and return that position. It comes before the copy."""
 
-    def changes(self, position: str, *, until_now: bool = False) -> Iterator[Change | Truncated | Reached]:
+    def changes(self, position: str, *, until_now: bool = False) -> Iterator[Event]:
         """Give a ``Reached`` at least once a second. With ``until_now``, end after all that was committed before.
 
         The caller confirms each ``Reached`` before it takes more. Also raises ``LogLost`` and ``SchemaChanged``.
@@ -209,3 +219,15 @@ class Source(Protocol):
         """Of the sequences, where the application has to go on after the switch."""
 
     def close(self) -> None: ...
+
+
+@runtime_checkable
+class Transactional(Protocol):
+    """A source in which a write shows only with its commit. A switch asks it, with or without a log."""
+
+    def open_transactions(self, tables: Sequence[Table]) -> list[str]:
+        """Name each transaction, running or prepared, that may have written to these tables and can still commit.
+
+        A name is a phrase by which the operator finds it: "the prepared transaction 'pay-7'". Changes nothing and
+        doesn't wait. Raises ``Withheld`` if the source doesn't show them to this user.
+        """
