@@ -7,6 +7,7 @@ command returns its exit code, or raises AdminError (``Commands.invoke``).
 Modules with commands don't postpone their annotations: typer would compile each string several times at every start.
 """
 
+import errno
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stderr
@@ -23,7 +24,7 @@ from ourodb.cli.arguments import HERE, AsJson, Commands, Data, with_port
 from ourodb.cli.backup.commands import backup_job, backup_probe, backup_scheduled
 from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.credentials import current
-from ourodb.cli.folding import folding, refuse
+from ourodb.cli.folding import folding, refuse, set_encoding_errors
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
 from ourodb.cli.healing import heal
@@ -59,8 +60,24 @@ UsageError: Any = typer.BadParameter.__base__
 
 def run(arguments: Sequence[str]) -> int:
     """Run a command, and return its exit code. A usage error is reported in one sentence."""
+    set_encoding_errors("backslashreplace")
     with redirect_stderr(folding(sys.stderr)):
-        return _run(arguments)
+        try:
+            code = _run(arguments)
+            if sys.stdout is not None:
+                sys.stdout.flush()
+        except UnicodeEncodeError as error:
+            return refuse(
+                f"ouro: the encoding {error.encoding} lacks the character {error.object[error.start]!a};"
+                " use UTF-8, as with LC_ALL=C.UTF-8"
+            )
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EPIPE):
+                raise
+            # Else Python would try the rest of the output again as it exits.
+            sys.stdout = None
+            return refuse(f"ouro: can't write {error.filename or 'all output'}: {error.strerror}")
+        return code
 
 
 def _run(arguments: Sequence[str]) -> int:

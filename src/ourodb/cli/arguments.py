@@ -39,6 +39,11 @@ class Commands(TyperGroup):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         if args and args[0] in WORDS:
             args = [WORDS[args[0]], *args[1:]]
+        for command in (self, *(command for _, command in _commands(self))):
+            for option in command.get_params(ctx):
+                if getattr(option, "is_flag", False):
+                    # Else the help shows a value for it.
+                    option.metavar = ""
         return super().parse_args(ctx, _arranged(self, args))
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:

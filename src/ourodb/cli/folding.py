@@ -6,6 +6,7 @@ start also reports through it.
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import re
@@ -79,6 +80,12 @@ def refuse(text: str, code: int = 2) -> int:
     """Print why a command fails, and return its exit code."""
     sys.stderr.write(f"{text}\n")
     return code
+
+
+def set_encoding_errors(errors: str) -> None:
+    """Choose what standard output does with a character that its encoding lacks."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors=errors)
 
 
 def nodes_are(nodes: Sequence[object]) -> str:

@@ -311,3 +311,47 @@ def test_a_person_at_a_terminal(address: str, tmp_path: Path) -> None:
     kept = (tmp_path / "history").read_text()
     assert "FROM things" in kept
     assert (tmp_path / "history").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize(
+    "begin",
+    [
+        "BEGIN;",
+        "begin work;",
+        "BEGIN TRANSACTION;",
+        "BEGIN ISOLATION LEVEL SERIALIZABLE;",
+        "BEGIN TRANSACTION",
+    ],
+)
+@pytest.mark.parametrize("end", ["COMMIT;", "rollback;"])
+def test_a_transaction_of_sql_is_refused_whole_and_the_rest_runs(address, tmp_path, begin, end):
+    script = f"{begin}\nDELETE FROM shelled.things WHERE id = 3;\n{end}\n{ALL};"
+    done = ouro("shell", address, "-e", script, cwd=tmp_path)
+    assert done.returncode == 2
+    assert "(3 rows)" in done.stdout
+
+
+@pytest.mark.parametrize("how", ["-e", "-f"])
+def test_a_full_disk_takes_one_line(address, tmp_path, how):
+    (tmp_path / "q.cql").write_text(ALL)
+    command = [*COMMAND, "shell", address, "--format", "csv", how, ALL if how == "-e" else "q.cql"]
+    with Path("/dev/full").open("w") as full:
+        done = subprocess.run(
+            command, cwd=tmp_path, stdout=full, stderr=subprocess.PIPE, text=True, check=False
+        )
+    assert (done.returncode, done.stderr) == (2, "ouro: can't write all output: No space left on device\n")
+
+
+@pytest.mark.parametrize(
+    ("form", "code", "text"), [("table", 0, "Gr\\xf6\\xdfe"), ("csv", 2, "LC_ALL=C.UTF-8")]
+)
+def test_a_narrow_locale_escapes_for_people_and_refuses_for_programs(address, form, code, text):
+    narrow = {**environment(), "LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    command = [*COMMAND, "shell", address, "--format", form, "-e", 'SELECT id AS "Größe" FROM shelled.things']
+    done = subprocess.run(command, env=narrow, capture_output=True, text=True, check=False)
+    assert done.returncode == code
+    assert text in done.stdout + done.stderr
+
+
+def test_flags_show_no_value_in_the_help(tmp_path):
+    assert "bool" not in said(ouro("shell", "--help", cwd=tmp_path)).lower()

@@ -34,7 +34,7 @@ with their line:
 
 SCREEN_ROWS: Final = 100
 _MISSING: Final = {
-    "COPY": "use --format csv to write rows as CSV, or COPY in cqlsh",
+    "COPY": "ouro import reads a file into a table, and ouro export writes one",
     "CAPTURE": "send the output to a file: ouro shell -e '...' > file",
     "LOGIN": "leave, and come back with ouro shell --user NAME",
     "HISTORY": "use the arrow keys, or Ctrl-R to search",
@@ -76,7 +76,8 @@ def run(controls: Controls, text: str) -> str:
         Exit: it was EXIT.
     """
     name, *words = text.split()
-    name = name.upper() if name[0] != "\\" else "\\"
+    name = name.upper().replace("\\COPY", "COPY")
+    name = name if name[0] != "\\" else "\\"
     if name in _MISSING:
         raise CommandError(f"{name} isn't a command here: {_MISSING[name]}")
     return _COMMANDS[name](controls, words)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Iterator
 from io import BufferedIOBase
+from pathlib import Path
 from typing import Final
 
 from ourodb.cli.shell.commands import CommandError
@@ -16,6 +17,15 @@ _BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF16_BE: "utf-16-be",
 }
 _MARK_BYTES: Final = max(map(len, _BYTE_ORDER_MARKS))
+
+
+def file_text(path: str, encoding: str) -> Iterator[str]:
+    """As ``decoded``. Raises CommandError if the file can't be read."""
+    try:
+        with Path(path).expanduser().open("rb") as file:
+            yield from decoded(file, encoding, path)
+    except OSError as error:
+        raise CommandError(f"can't read {path}: {error.strerror or error}") from error
 
 
 def decoded(file: BufferedIOBase, encoding: str, name: str) -> Iterator[str]:

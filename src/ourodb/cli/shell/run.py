@@ -6,7 +6,7 @@ import codecs
 import sys
 from collections.abc import Callable, Sequence
 
-from ourodb.cli.folding import refuse
+from ourodb.cli.folding import refuse, set_encoding_errors
 from ourodb.cli.shell.addresses import with_way_in
 from ourodb.cli.shell.commands import CommandError, Exit
 from ourodb.cli.shell.session import ConnectionLost, Session
@@ -20,6 +20,9 @@ def shell(
     """Connect, and run the texts and files ("-" is standard input) or ask for statements; returns the exit code."""
     given = [*files] or ([] if texts or sys.stdin.isatty() else ["-"])
     is_interactive = not given and not texts
+    if form != "table":
+        # A program would take an escape for the value.
+        set_encoding_errors("strict")
     try:
         codecs.lookup(encoding or "utf-8")
         running = Shell(connect(), form, encoding, is_interactive=is_interactive)
@@ -29,7 +32,8 @@ def shell(
             converse(running)
             return 0
         for text in texts:
-            running.run_text(text)
+            # Python keeps the bytes of an argument that the locale lacks as surrogates.
+            running.run_text(text.encode(errors="surrogateescape").decode(errors="surrogateescape"))
         for path in given:
             running.run_file(path)
     except Exit:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Sequence
 from io import BufferedIOBase
-from pathlib import Path
 from typing import Final, cast
 
 from ourodb import __version__
@@ -18,14 +17,17 @@ from ourodb.cli.folding import say, width
 from ourodb.cli.shell.commands import SCREEN_ROWS, CommandError, Controls
 from ourodb.cli.shell.commands import run as run_command
 from ourodb.cli.shell.output import Csv, CsvOfTexts, JsonLines, Output, Table, folded_cql, harmless
-from ourodb.cli.shell.reading import decoded
+from ourodb.cli.shell.reading import decoded, file_text
 from ourodb.cli.shell.session import Session
-from ourodb.cli.shell.statements import Splitter, Statement
+from ourodb.cli.shell.statements import SQL_ENDS, Splitter, Statement, first_words, is_sql_begin
 from ourodb.cql.wire.client_messages import Rows
 from ourodb.cql.wire.columns import ColumnSpec
 from ourodb.errors import RequestError
 
 SPREADSHEET: Final = "spreadsheet"
+_ONE_STATEMENT: Final = (
+    "write it as one statement, BEGIN TRANSACTION UPDATE ...; UPDATE ...; COMMIT TRANSACTION;"
+)
 _FOR_PROGRAMS: Final[dict[str, type[Output]]] = {"json": JsonLines, "csv": Csv, SPREADSHEET: CsvOfTexts}
 
 
@@ -51,6 +53,7 @@ class Shell:
         self._form = form
         self._encoding = encoding
         self._open_files: list[str] = []
+        self._is_after_begin = False
 
     def greeting(self) -> str:
         """Return the line that names the cluster, the node and the versions."""
@@ -64,6 +67,8 @@ class Shell:
     def run_text(self, text: str) -> None:
         """Run the statements of a text."""
         self._run_parts([text], "")
+        # At the prompt, the user has seen the refusal before typing on.
+        self._is_after_begin &= not self._controls.is_interactive
 
     def run_file(self, path: str) -> None:
         """Run the statements of a file.
@@ -79,12 +84,7 @@ class Shell:
             raise CommandError(f"{path} runs itself")
         self._open_files.append(path)
         try:
-            with Path(path).expanduser().open("rb") as file:
-                self._run_parts(decoded(file, self._encoding, path), path)
-        except BrokenPipeError:
-            raise
-        except OSError as error:
-            raise CommandError(f"can't read {path}: {error.strerror or error}") from error
+            self._run_parts(file_text(path, self._encoding), path)
         finally:
             self._open_files.pop()
 
@@ -104,6 +104,7 @@ class Shell:
                 if told:
                     say(told, sys.stdout if self._form == "table" else sys.stderr)
             else:
+                self._refuse_sql_transaction(first_words(statement.text))
                 self._ask(statement.text)
         except RequestError as error:
             self.has_failed = True
@@ -111,6 +112,17 @@ class Shell:
         except CommandError as error:
             self.has_failed = True
             self.tell(f"{place}{error}")
+
+    def _refuse_sql_transaction(self, words: list[str]) -> None:
+        """The writes between SQL's BEGIN and its end don't run: a ROLLBACK couldn't take them back."""
+        if is_sql_begin(words):
+            self._is_after_begin = True
+            raise CommandError(f"BEGIN; opens no transaction: {_ONE_STATEMENT}")
+        if words[0] in SQL_ENDS:
+            self._is_after_begin = False
+            raise CommandError(f"{words[0]}: no transaction is open")
+        if self._is_after_begin and words[0] not in ("SELECT", "DESC", "DESCRIBE", "USE"):
+            raise CommandError("not run, since it stands after BEGIN; remove that to run it on its own")
 
     def tell(self, text: str) -> None:
         """Print a message on standard error, after any pending results."""

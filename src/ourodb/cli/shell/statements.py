@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final, NamedTuple
 
 from ourodb.cql.syntax.lexer import pieces
@@ -21,7 +22,21 @@ OWN_WORDS: Final = frozenset(
 )
 """First words of what ends with its line; DESCRIBE is the server's, but people write it without a semicolon."""
 
-_BLOCK_ENDS: Final = (["APPLY", "BATCH"], ["COMMIT", "TRANSACTION"])
+SQL_ENDS: Final = ("COMMIT", "ROLLBACK", "END", "ABORT")
+_SQL_MODES: Final = frozenset(
+    """
+    , COMMITTED DEFERRABLE DEFERRED EXCLUSIVE IMMEDIATE ISOLATION LEVEL NOT ONLY READ REPEATABLE SERIALIZABLE TRAN
+    TRANSACTION UNCOMMITTED WORK WRITE
+    """.split()
+)
+"""What may follow BEGIN in SQL, where it is a statement of its own."""
+_BLOCK_ENDS: Final = (
+    ["APPLY", "BATCH"],
+    ["COMMIT", "TRANSACTION"],
+    # The node refuses a block that ends in one of these ways.
+    ["ROLLBACK", "TRANSACTION"],
+    *([before, word] for before in (";", "IF") for word in ("COMMIT", "ROLLBACK", "APPLY")),
+)
 _LINE_END: Final = re.compile(r"[\r\n]")
 
 
@@ -51,7 +66,7 @@ class Splitter:
         self._line = 1
         self._begin = -1
         self._words: list[str] = []
-        self._is_block = False
+        self._may_be_block = self._is_block = False
 
     @property
     def is_waiting(self) -> bool:
@@ -72,7 +87,7 @@ class Splitter:
     def _clear(self) -> None:
         self._begin = -1
         self._words = []
-        self._is_block = False
+        self._may_be_block = self._is_block = False
 
     def _next(self, is_last: bool) -> Statement | None:
         text = self._text
@@ -91,9 +106,11 @@ class Splitter:
                 if piece.lower() in OWN_WORDS or piece == "\\":
                     return self._own(start, is_last)
                 self._begin = start
-                self._is_block = piece.upper() == "BEGIN"
+                self._may_be_block = piece.upper() == "BEGIN"
             elif piece == ";" and (not self._is_block or self._words in _BLOCK_ENDS):
                 return self._cut(start, end)
+            elif self._may_be_block and piece.upper() not in _SQL_MODES:
+                self._is_block = True
             self._words = [*self._words[-1:], piece.upper()]
         if is_last and self._begin >= 0:
             return self._cut(len(text), len(text))
@@ -133,3 +150,13 @@ def is_whole(text: str) -> bool:
     for _ in splitter.feed(text + "\n"):
         pass
     return not splitter.is_waiting
+
+
+def first_words(text: str) -> list[str]:
+    """The first few words of a statement, in upper case."""
+    words = (text[start:end] for start, end in pieces(text, 0))
+    return list(islice((word.upper() for word in words if not word.startswith(("--", "//", "/*"))), 4))
+
+
+def is_sql_begin(words: list[str]) -> bool:
+    return words[0] == "BEGIN" and _SQL_MODES.issuperset(words[1:])
