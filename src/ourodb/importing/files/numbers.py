@@ -9,6 +9,8 @@ from typing import Final
 from ourodb.importing.files.cells import Exact
 
 MARKS: Final = ("point", "comma")
+DOUBLE_DIGITS: Final = 15
+"""A double holds any number of so many digits."""
 
 _CURRENCIES: Final = (
     "USD EUR GBP JPY CNY CHF CAD AUD NZD SEK NOK DKK PLN CZK HUF RON RUB TRY INR BRL MXN ZAR KRW SGD HKD"
@@ -23,7 +25,7 @@ _ALIKE: Final = str.maketrans(
     "\u2212\u2013\xa0\u202f\u2009\u2019０１２３４５６７８９．，＋－％", "--   '0123456789.,+-%"
 )
 _INFINITE: Final = re.compile(r"[-+]?inf(?:inity)?", re.ASCII | re.IGNORECASE)
-_CODE: Final = re.compile(r"[-+]?0[0-9]|\+[0-9 ]{7,}$|[0-9]+[eE][0-9]+$|[0-9]+\.$")
+_CODE: Final = re.compile(r"[^0-9.,]*0[0-9]|\+[0-9 ]{7,}$|[0-9]+[eE][0-9]+$|[0-9]+\.$")
 
 
 def _digits(mark: str, group: str) -> re.Pattern[str]:
@@ -65,6 +67,15 @@ def read_number(text: str, mark: str) -> tuple[Decimal, str]:
     if not whole and not fraction:
         raise ValueError
     return Decimal(f"{signs}{whole}.{fraction}{exponent}"), before or after
+
+
+def fits_double(text: str, mark: str) -> bool:
+    """Whether the nearest double has all the digits that are written."""
+    if _PLAIN.fullmatch(text) and (len(text) <= DOUBLE_DIGITS or repr(float(text)) == text):
+        return True
+    number = read_number(text, mark)[0]
+    double, digits = float(number), len(number.as_tuple().digits)
+    return number in (Decimal(repr(double)), Decimal(f"{double:.{digits}g}"))
 
 
 def hundredth(number: Decimal) -> Decimal:

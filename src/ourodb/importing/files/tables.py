@@ -10,7 +10,7 @@ from ourodb.importing.files import keys
 from ourodb.importing.files.cells import MISSING, Record, Rows, batches, size_of
 from ourodb.importing.files.column_readings import ColumnReading
 from ourodb.importing.files.options import Options
-from ourodb.importing.files.survey import ColumnSurvey
+from ourodb.importing.files.survey import ColumnSurvey, conclude
 from ourodb.importing.files.text import START
 from ourodb.importing.problems import Unfit
 from ourodb.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
@@ -31,7 +31,7 @@ class TextTable:
         surveys = [one for one in surveys if not (one.is_empty and one.name in unnamed)]
         if not surveys:
             return None
-        columns = [one.conclude(surveys, self._rows.line) for one in surveys]
+        columns = conclude(surveys, self._options, self._rows.line)
         possible = [one.name for one in surveys if one.may_be_key and one.cells == count]
         return keys.with_key(columns, possible, count, self._values, self._options)
 
