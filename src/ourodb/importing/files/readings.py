@@ -166,6 +166,8 @@ def _number_parser(cql_type: str, column: str, options: Options) -> Reading:
     def parse(text: str) -> int | Decimal | float:
         if is_whole and text.isdigit():
             return int(text)
+        if cql_type in ("double", "float") and text.lower() == "nan":
+            return float(text)
         number: Decimal
         number, unit = read(text)
         if unit and unit != its_unit:

@@ -16,6 +16,7 @@ from typing import Protocol
 from ourodb import limits
 from ourodb.importing.addresses import Address
 from ourodb.importing.files import contents as file_contents
+from ourodb.importing.files.ambiguity import Ambiguity, Question
 from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.delimited import Delimited
 from ourodb.importing.files.layout import Layout
@@ -68,6 +69,7 @@ class FileSource:
 
     def describe(self) -> Description:
         tables, notes = [], []
+        questions: list[Question] = []
         if self._passed:
             notes.append(
                 f"folders and files with other endings are left out: {len(self._passed):,}, first"
@@ -80,7 +82,11 @@ class FileSource:
             checksum = _planned_checksum(entry)
             if entry.sheet is not None:
                 inspect(entry.contents, entry.sheet, options)
-            table = _open(entry).describe()
+            try:
+                table = _open(entry).describe()
+            except Ambiguity as ambiguity:
+                questions += ambiguity.questions
+                continue
             if entry.contents.checksum() != checksum:
                 raise options.problem("it changed while it was read; wait until it is complete")
             if table:
@@ -89,6 +95,8 @@ class FileSource:
             else:
                 options.note("it is empty")
             notes += options.notes
+        if questions:
+            raise Ambiguity(questions)
         if not tables:
             raise ImportProblem("; ".join(notes) or "the option skip leaves no table")
         columns = {table.name: [column.name for column in table.columns] for table in tables}

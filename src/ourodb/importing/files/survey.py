@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from itertools import product
-from typing import Final
+from typing import Final, TypeGuard
 
 from ourodb import limits
 from ourodb.importing.files import numbers, readings, times
@@ -288,12 +288,12 @@ class Evidence:
         is_beside_blanks = column.has_blanks and word == "NULL" and self._separator != "tab"
         return word in self._nulls or not (column.is_typed or self._has_blank_nulls or is_beside_blanks)
 
-    def _may_have_lists(self, trial: Trial) -> bool:
+    def _may_have_lists(self, trial: Trial) -> TypeGuard[Numbers]:
         """Programs put semicolons between cells where the comma is the decimal mark."""
         return isinstance(trial, Numbers) and trial.may_be_lists and self._separator != ";"
 
     def _is_unclear(self, trial: Trial) -> bool:
-        return self._may_have_lists(trial) and "no amount" in trial.traits
+        return self._may_have_lists(trial) and not trial.has_amounts
 
     def has_lists(self, trial: Trial) -> bool:
         """Whether the column has cells such as 3,7 in a file that speaks against decimal commas."""

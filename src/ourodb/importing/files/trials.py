@@ -27,7 +27,7 @@ _SHORTENED: Final = re.compile(r"\d[.,]\d{1,5}E\+(?:1[1-9]|2\d)")
 _DATE_NAME: Final = re.compile(r"(?i:dat[eu]|day|time|born|birth|created|updated|fecha|[_ ](?:at|on)$)|At$")
 _SERIAL: Final = re.compile(r"([1-6]\d{4}|[12]\d{9}|[12]\d{12})(?:[.,]\d+)?")
 _PAIR: Final = re.compile(r"[0-9]+,(?:0|[1-9][0-9]*)")
-_AMOUNT: Final = re.compile(r"0,[0-9]+|[0-9]+,[0-9]{2}")
+_CENTS: Final = re.compile(r"[0-9]+,[0-9]{2}")
 _THREE_NUMBERS: Final = re.compile(r"\d+[-/.]\d+[-/.]\d+")
 _ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _USUAL_YEARS: Final = range(1500, 2200)
@@ -167,7 +167,7 @@ class Numbers(Trial):
 
     def routine(self) -> str:
         traits = self.traits.keys()
-        if not traits >= {"bare", "finite", "no address", "no amount"}:
+        if not traits >= {"bare", "finite", "no address", "no cents"}:
             return ""
         sign = "-?" if "minus" in traits else ""
         whole = rf"{sign}(?:[1-9]\d{{0,17}}|0)"
@@ -219,10 +219,12 @@ class Numbers(Trial):
             traits.setdefault("plus", sample)
         if "," in text or "，" in text:
             traits.setdefault("comma", sample)
+            if text.startswith("0,"):
+                traits.setdefault("below one", sample)
             if not _PAIR.fullmatch(text):
                 traits.setdefault("no pair", sample)
-        if "no pair" in traits or not _AMOUNT.fullmatch(text):
-            traits.setdefault("no amount", sample)
+        if "no pair" in traits or not _CENTS.fullmatch(text):
+            traits.setdefault("no cents", sample)
         if numbers.is_code(text):
             traits.setdefault("code", sample)
         if "(" in text or text.endswith("-"):
@@ -243,6 +245,11 @@ class Numbers(Trial):
             and "comma" in self.traits
             and "no pair" not in self.traits
         )
+
+    @property
+    def has_amounts(self) -> bool:
+        """Lists seldom begin with 0, or all end with two digits."""
+        return "below one" in self.traits or "no cents" not in self.traits
 
     def choose(self, choice: str) -> None:
         super().choose(choice)
