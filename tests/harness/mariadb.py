@@ -1,6 +1,6 @@
-"""A real MariaDB for tests, on loopback: Debian's programs, a folder of its own, and a binlog of rows.
+"""A real MariaDB or MySQL for tests, on loopback, with a folder of its own and a binlog of rows.
 
-With ``OURO_MYSQLD=/path/to/mysqld`` the same tests run on that MySQL instead.
+MariaDB is Debian's, and MySQL is conda-forge's. ``OURO_MYSQLD=/path/to/mysqld`` names another version of MySQL.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.harness import conda
 from tests.harness.guard import GUARD
 from tests.harness.nodes import START_SECONDS_MAX, free_port
 
-IS_MYSQL = bool(os.environ.get("OURO_MYSQLD"))
-PROGRAM = Path(os.environ.get("OURO_MYSQLD") or "/usr/sbin/mariadbd")
+PROGRAM = Path("/usr/sbin/mariadbd")
 SETTINGS = {
     "bind_address": "127.0.0.1",
     "server_id": "1",
@@ -35,7 +35,6 @@ SETTINGS = {
     "innodb_flush_log_at_trx_commit": "2",
     "innodb_use_native_aio": "OFF",
     "max_allowed_packet": "64M",
-    **({"mysqlx": "OFF"} if IS_MYSQL else {"innodb_log_file_size": "16M"}),
 }
 USER = "root"
 """Needs no password."""
@@ -53,9 +52,12 @@ class MariaDB:
         settings: may be changed while it doesn't run.
     """
 
-    def __init__(self, port: int | None = None, **settings: str) -> None:
+    def __init__(self, port: int | None = None, *, program: Path = PROGRAM, **settings: str) -> None:
+        self.program = program
+        self.is_mysql = program != PROGRAM
         self.port = port or free_port()
-        self.settings = {**SETTINGS, **settings}
+        own = {"mysqlx": "OFF"} if self.is_mysql else {"innodb_log_file_size": "16M"}
+        self.settings = {**SETTINGS, **own, **settings}
         self.process: subprocess.Popen[bytes] | None = None
         self.folder = Path(tempfile.mkdtemp(prefix="ouro-mariadb-"))
         self._numbers = itertools.count(1)
@@ -80,15 +82,15 @@ class MariaDB:
         import pymysql
 
         if not (self.folder / "data").exists():
-            if IS_MYSQL:
-                made = self._launch(PROGRAM, "--initialize-insecure")
+            if self.is_mysql:
+                made = self._launch(self.program, "--initialize-insecure")
             else:
                 plain = ("--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve")
                 made = self._launch("mariadb-install-db", *plain, "--innodb_log_file_size=16M")
             assert made.wait() == 0, self.output
         settings = [f"--{name}={value}" for name, value in self.settings.items()]
         self.process = self._launch(
-            PROGRAM, f"--port={self.port}", f"--socket={self.folder}/socket", *settings
+            self.program, f"--port={self.port}", f"--socket={self.folder}/socket", *settings
         )
         GUARD.process(self.process.pid)
         deadline = time.monotonic() + START_SECONDS_MAX
@@ -193,4 +195,11 @@ def mariadb() -> Iterator[MariaDB]:
     if not is_here():
         pytest.skip("MariaDB isn't installed")
     with MariaDB() as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def mysql() -> Iterator[MariaDB]:
+    """The same of MySQL, for thorough tests."""
+    with MariaDB(program=Path(os.environ.get("OURO_MYSQLD") or conda.programs("mysql") / "mysqld")) as server:
         yield server

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import random
 import struct
 import threading
+import tracemalloc
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -14,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.harness.mariadb import IS_MYSQL, MariaDB
+from tests.harness.mariadb import MariaDB
 from tests.harness.mirror import Mirror
 from tests.harness.ring import eventually
 from tests.importing.imports import Import, Lines, new_name
@@ -23,7 +25,7 @@ from ourodb import limits
 from ourodb.cql.types import Duration
 from ourodb.importing.plan import Plan
 from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit
-from ourodb.importing.source import ROW_NUMBER, Change, Reached, Truncated
+from ourodb.importing.source import ROW_NUMBER, Change, Notice, Reached, Truncated
 from ourodb.importing.sources import open_source
 from ourodb.importing.values import Converter, column_type
 
@@ -54,13 +56,16 @@ class Database(Mirror):
 Make = Callable[..., Database]
 
 
+@pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.thorough)])
+def server(request: pytest.FixtureRequest) -> MariaDB:
+    return request.getfixturevalue(request.param)
+
+
 @pytest.fixture
-def database(mariadb: MariaDB, tmp_path: Path) -> Iterator[Make]:
+def database(server: MariaDB, tmp_path: Path) -> Iterator[Make]:
     made: list[Database] = []
     yield (
-        lambda statements, **options: (
-            made.append(Database(mariadb, tmp_path, statements, options)) or made[-1]
-        )
+        lambda statements, **options: made.append(Database(server, tmp_path, statements, options)) or made[-1]
     )
     for one in made:
         one.close()
@@ -143,20 +148,25 @@ VALUES = [
     ("POINT", "POINT(1, 2)", "blob", struct.pack("<IBIdd", 0, 1, 1, 1, 2)),
     ("INT AS (c0 + 1) VIRTUAL", "DEFAULT", "int", -127),
 ]
-if not IS_MYSQL:
-    VALUES += [
-        ("UUID", f"'{AN_ID}'", "uuid", uuid.UUID(AN_ID)),
-        ("INET4", "'192.0.2.0'", "inet", bytes([192, 0, 2, 0])),
-        ("INET6", "'2001:db8::'", "inet", bytes.fromhex("20010db8").ljust(16, b"\0")),
-        ("TEXT COMPRESSED", "REPEAT('é', 999)", "text", "é" * 999),
-        ("VARCHAR(255) CHARSET latin1 COMPRESSED", "'a'", "text", "a"),
-        ("TEXT UNIQUE", "UUID()", "text", ...),
-    ]
+MARIADB_VALUES = [
+    ("YEAR(2)", "2005", "smallint", 2005),
+    ("YEAR(2)", "1969", "smallint", 1969),
+    ("YEAR(2)", "3000", "smallint", 0),
+    ("UUID", f"'{AN_ID}'", "uuid", uuid.UUID(AN_ID)),
+    ("INET4", "'192.0.2.0'", "inet", bytes([192, 0, 2, 0])),
+    ("INET6", "'2001:db8::'", "inet", bytes.fromhex("20010db8").ljust(16, b"\0")),
+    ("TEXT COMPRESSED", "REPEAT('é', 999)", "text", "é" * 999),
+    ("VARCHAR(255) CHARSET latin1 COMPRESSED", "'a'", "text", "a"),
+    ("TEXT UNIQUE", "UUID()", "text", ...),
+]
 
 
 @pytest.mark.parametrize("is_compressed", [False, pytest.param(True, marks=pytest.mark.thorough)])
-def test_every_type_keeps_its_value_in_the_copy_and_in_the_log(database: Make, is_compressed: bool) -> None:
-    declared, literals, types, _ = zip(*VALUES, strict=True)
+def test_every_type_keeps_its_value_in_the_copy_and_in_the_log(
+    database: Make, server: MariaDB, is_compressed: bool
+) -> None:
+    values = VALUES if server.is_mysql else VALUES + MARIADB_VALUES
+    declared, literals, types, _ = zip(*values, strict=True)
     columns = ", ".join(f"c{n} {one}" for n, one in enumerate(declared))
     insert = f"INSERT INTO t VALUES (NULL, {', '.join(literals)}); INSERT INTO t (id) VALUES (NULL);"
     db = database(f"CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, {columns}); {insert}")
@@ -166,11 +176,11 @@ def test_every_type_keeps_its_value_in_the_copy_and_in_the_log(database: Make, i
     db.begin()
     names = [column.name for column in Converter(db.tables["t"]).columns]
     first = dict(zip(names, next(iter(db.copies["t"].values())), strict=True))
-    for n, (one, _, type_, value) in enumerate(VALUES):
+    for n, (one, _, type_, value) in enumerate(values):
         if value is not ...:
             assert first[f"c{n}"] == (value if isinstance(value, bytes) else cell(type_, value)), one
     with db.setting(
-        "binlog_transaction_compression" if IS_MYSQL else "log_bin_compress", str(int(is_compressed))
+        "binlog_transaction_compression" if server.is_mysql else "log_bin_compress", str(int(is_compressed))
     ):
         db.run(f"{insert} UPDATE t SET id = id + 10 WHERE id > 1; DELETE FROM t WHERE id = 12")
     db.assert_follows()
@@ -182,7 +192,9 @@ def cell(type_: str, value: Any) -> bytes:
 
 
 @pytest.mark.thorough
-def test_drawn_numbers_and_times_are_equal_in_the_copy_and_in_the_log(database: Make) -> None:
+def test_drawn_numbers_and_times_are_equal_in_the_copy_and_in_the_log(
+    database: Make, server: MariaDB
+) -> None:
     draw = random.Random(1)
 
     def clock(hours: int) -> str:
@@ -206,7 +218,7 @@ def test_drawn_numbers_and_times_are_equal_in_the_copy_and_in_the_log(database: 
     }
     parts = "NOW(6), CURDATE(), CAST('-1:02:03.4' AS TIME(1)), -0.050, 18446744073709551615, x'00ff', REPEAT('a', {})"
     kinds["JSON"] = lambda: f"JSON_ARRAY({number()}, 70000, {parts.format(draw.choice([1] * 30 + [70000]))})"
-    if not IS_MYSQL:
+    if not server.is_mysql:
         kinds["JSON"] = lambda: f"JSON_ARRAY({number()})"
         kinds["UUID"] = lambda: f"'{uuid.UUID(int=draw.getrandbits(128), version=draw.randint(1, 5))}'"
 
@@ -253,24 +265,25 @@ KEYS = {
     "DATE": ["0", "'2020-00-00'", "'2020-01-01'"],
     # Two keys within a millisecond must stay two rows.
     "TIMESTAMP(6)": ["'2020-01-01 00:00:00'", "'2020-01-01 00:00:00.000001'", "'2020-01-01 00:00:00.000002'"],
-    **({} if IS_MYSQL else {"UUID": [f"'{uuid.UUID(int=7**n, version=1)}'" for n in range(40, 45)]}),
 }
+MARIADB_KEYS = {"UUID": [f"'{uuid.UUID(int=7**n, version=1)}'" for n in range(40, 45)]}
 
 
 @pytest.mark.thorough
 def test_parts_hold_each_row_once_however_the_keys_are_ordered(
-    database: Make, monkeypatch: pytest.MonkeyPatch
+    database: Make, server: MariaDB, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    keys = KEYS if server.is_mysql else KEYS | MARIADB_KEYS
     monkeypatch.setattr(limits, "IMPORT_FETCH_ROWS_MAX", 2)
     db = database(
         "".join(
             f"CREATE TABLE `t``{n}%` (`a b` {declared}, c INT, PRIMARY KEY (`a b`, c));"
             f"INSERT INTO `t``{n}%` VALUES {', '.join(f'({value}, {c})' for value in values for c in (1, 2))};"
-            for n, (declared, values) in enumerate(KEYS.items())
+            for n, (declared, values) in enumerate(keys.items())
         )
         + "CREATE TABLE loose (k INT UNIQUE) ENGINE = MyISAM; INSERT INTO loose VALUES (NULL), (NULL), (1)"
     )
-    for n, (declared, values) in enumerate(KEYS.items()):
+    for n, (declared, values) in enumerate(keys.items()):
         table = db.tables[f"t`{n}%"]
         sizes = [sum(map(len, db.source.read(table, part))) for part in db.source.parts(table, 3)]
         assert sizes == [3] * (2 * len(values) // 3) + [2 * len(values) % 3], declared
@@ -307,11 +320,16 @@ def test_the_description_has_queries_programs_and_cascades(database: Make, tmp_p
     assert db.source.next_values() == {"p.id": 8}
 
 
+def interrupt(text: str, done: int) -> None:
+    if text.startswith("Following"):
+        raise KeyboardInterrupt
+
+
 def ids(changes: list[Any]) -> list[int]:
     return [change.new["id"] for change in changes]
 
 
-@pytest.mark.skipif(IS_MYSQL, reason="with GTIDs, MySQL refuses transactions that it can't take back whole")
+@pytest.mark.only_with(server="mariadb")
 def test_what_a_transaction_takes_back_never_arrives(database: Make) -> None:
     db = database(f"{TABLE} CREATE TABLE m (id INT PRIMARY KEY) ENGINE = MyISAM")
     db.begin()
@@ -403,7 +421,7 @@ def test_a_user_is_told_each_privilege_that_is_missing(database: Make, tmp_path:
         open_source(address, "secret").describe()
     assert "secret" not in str(refused.value)
     with closing(Mirror(address, tmp_path, password="pä@ss")) as mirror:
-        for _ in range(2 if IS_MYSQL else 1):
+        for _ in range(2 if db.server.is_mysql else 1):
             with pytest.raises(ImportProblem, match="GRANT") as refused:
                 mirror.begin()
             db.run(str(refused.value).partition("type in the source: ")[2])
@@ -422,23 +440,18 @@ def test_the_switch_mends_what_cascades_have_changed(database: Make, node: Any, 
         INSERT INTO c VALUES (1, 1, 3), (2, 2, 3), (3, 3, 1), (4, 3, 3);
     """)
     moving = Import(tmp_path, [node], Plan(db.server.url(db.name), new_name(), tuple(db.tables.values())))
-
-    def interrupt(text: str, done: int) -> None:
-        if text.startswith("Following"):
-            raise KeyboardInterrupt
-
     with pytest.raises(KeyboardInterrupt):
         moving.run("follow", Lines(interrupt))
     db.run("DELETE FROM p WHERE id = 1; UPDATE p SET id = 9 WHERE id = 2")
     mended = [one.mended for one in moving.run("switch").tables]
     # MySQL logs cascades from 9.6 on.
-    assert mended == [3, 0] or (IS_MYSQL and mended == [0, 0])
+    assert mended == [3, 0] or (db.server.is_mysql and mended == [0, 0])
     rows = sorted(tuple(row.values()) for row in moving.cql("SELECT JSON id, p, q FROM ks.c"))
     assert rows == [(2, 9, 3), (3, 3, None), (4, 3, 3)]
 
 
 @pytest.mark.thorough
-@pytest.mark.skipif(IS_MYSQL, reason="holds the commit with MariaDB's built-in semi-synchronous replication")
+@pytest.mark.only_with(server="mariadb")
 def test_a_transaction_that_is_in_the_binlog_but_not_yet_visible_is_not_lost(database: Make) -> None:
     db = database(TABLE)
     with (
@@ -457,6 +470,7 @@ def test_a_transaction_that_is_in_the_binlog_but_not_yet_visible_is_not_lost(dat
 
 
 @pytest.mark.thorough
+@pytest.mark.only_with(server="mariadb")
 def test_following_outlasts_restarts_and_notices_a_binlog_that_is_gone(database: Make) -> None:
     db = database(TABLE)
     db.begin()
@@ -496,15 +510,327 @@ def test_a_table_that_is_altered_past_the_binlog_stops_the_log(database: Make, c
         one.follow()
 
 
-def test_keys_and_columns_are_whole_whatever_their_definitions_hold(mariadb: MariaDB) -> None:
-    part = "(lower(v))" if IS_MYSQL else "p WITHOUT OVERLAPS"
-    period = "" if IS_MYSQL else "PERIOD FOR p (a, b),"
-    name = mariadb.new_database(
+def test_keys_and_columns_are_whole_whatever_their_definitions_hold(server: MariaDB) -> None:
+    part = "(lower(v))" if server.is_mysql else "p WITHOUT OVERLAPS"
+    period = "" if server.is_mysql else "PERIOD FOR p (a, b),"
+    name = server.new_database(
         "CREATE TABLE t (id INT NOT NULL, `x\ny` INT, a DATE NOT NULL, b DATE NOT NULL, v VARCHAR(99), w TEXT,"
         f" {period} UNIQUE (id, {part}), KEY (v(9)), FULLTEXT (w))"
     )
-    with closing(open_source(mariadb.url(name))) as source:
+    with closing(open_source(server.url(name))) as source:
         [table] = source.describe().tables
-    assert set(table.key) == ({ROW_NUMBER} if IS_MYSQL else {"id", "a", "b"})
+    assert set(table.key) == ({ROW_NUMBER} if server.is_mysql else {"id", "a", "b"})
     assert [column.name for column in table.columns[:3]] == ["id", "x\ny", "a"]
     assert table.indexes == (("v",),)
+
+
+@pytest.mark.thorough
+def test_text_arrives_as_the_servers_clients_read_it(database: Make, server: MariaDB) -> None:
+    charsets = [row[0] for row in server.run(None, "SHOW CHARACTER SET") if row[0] != "binary"]
+    codes = [*range(0x500), *range(0x2010, 0x2700), *range(0x3000, 0xD800, 23), *range(0xFF00, 0x10010)]
+    columns = ", ".join(f"c_{one} TEXT CHARSET {one}" for one in charsets)
+    converted = ", ".join(f"CONVERT(@text USING {one})" for one in charsets)
+    insert = "".join(
+        f"SET @text = {text}; INSERT INTO t VALUES (NULL, {converted});"
+        for text in (f"_utf8mb4 x'{''.join(map(chr, codes)).encode().hex()}'", "'9\uff5e17'", "''", "NULL")
+    )
+    db = database(f"CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, {columns})")
+    db.begin()
+    db.run(insert)
+    db.assert_follows()
+    assert list(map(tuple, db.rows("t"))) == db.run("SELECT * FROM t")
+
+
+def test_a_character_that_unicode_lacks_never_becomes_a_question_mark(database: Make) -> None:
+    db = database("CREATE TABLE t (id INT PRIMARY KEY, v TEXT CHARSET sjis)")
+    db.begin()
+    db.run("INSERT INTO t VALUES (1, _sjis x'3f8540')")
+    for way in (lambda: db.read("t"), lambda: db.follow(confirms=False)):
+        with pytest.raises(Unfit, match="blob"):
+            way()
+    db.edit("t", "v", type="blob")
+    db.assert_follows()
+    assert db.values("t", "v") == [b"?\x85@"]
+
+
+@pytest.mark.only_with(server="mysql")
+def test_json_with_bytes_and_control_characters_comes_as_select_prints_it(database: Make) -> None:
+    db = database("CREATE TABLE t (id INT PRIMARY KEY, v JSON)")
+    db.begin()
+    text = f"_utf8mb4 x'{bytes(range(128)).hex()}e280a8'"
+    for size in (0, 56, 57, 58, 114, 300):
+        db.run(
+            f"INSERT INTO t VALUES ({size}, JSON_OBJECT({text}, JSON_ARRAY({text}, x'{'ff' * size}', b'101')))"
+        )
+    assert [(one.new["v"],) for one in db.follow()] == db.run("SELECT v FROM t")
+
+
+def reader(db: Database, grant: str = "SELECT ON {}.*") -> str:
+    """The address of a new user, who may follow and has this grant."""
+    user = f"{db.name}@'127.0.0.1'"
+    db.run(
+        f"CREATE USER {user}; GRANT {grant.format(db.name)} TO {user};"
+        f"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {user};"
+        f"GRANT SHOW VIEW{', LOCK TABLES' * db.server.is_mysql} ON {db.name}.* TO {user}"
+    )
+    return db.server.url(db.name, db.name)
+
+
+def forget_positions(folder: Path) -> None:
+    """Leave the state as release 3 writes it."""
+    path, kept = folder / "columns.json", ("name", "kind", "declared", "charset", "digits")
+    path.write_text(
+        json.dumps({"t": [{key: one[key] for key in kept} for one in json.loads(path.read_text())["t"]]})
+    )
+
+
+def test_a_state_without_the_positions_of_columns_is_followed_on(database: Make) -> None:
+    db = database(TABLE)
+    db.begin()
+    forget_positions(db.folder)
+    db.run("INSERT INTO t VALUES (3, 'c')")
+    assert db.follow() == [Change("t", None, {"id": 3, "v": "c"})]
+
+
+WITHHELD = (
+    "CREATE TABLE t (a ENUM('x'), id INT PRIMARY KEY, b INT UNIQUE, c INT, d TEXT); CREATE TABLE u (e DATE)"
+)
+
+
+@pytest.mark.only_with(server="mariadb")
+def test_withheld_columns_are_named_and_shift_no_values(database: Make) -> None:
+    db = database(WITHHELD)
+    with closing(Mirror(reader(db, "SELECT (id, c), INSERT (d) ON {}.t"), db.folder)) as mirror:
+        assert mirror.types("t") == {"id": "int", "c": "int"}
+        assert [one.name for one in mirror.description.leftovers] == ["a", "b", "d", "e"]
+        mirror.begin()
+        db.run("INSERT INTO t VALUES ('x', 1, 2, 3, 'y')")
+        assert mirror.follow() == [Change("t", None, {"id": 1, "c": 3})]
+        forget_positions(db.folder)
+        with pytest.raises(LogLost, match="positions"):
+            mirror.follow()
+
+
+def test_a_user_may_read_through_a_role(database: Make) -> None:
+    db = database(TABLE)
+    address, user = reader(db, "INSERT ON {}.*"), f"{db.name}@'127.0.0.1'"
+    db.run(
+        f"CREATE ROLE mover; GRANT SELECT ON t TO mover; GRANT mover TO {user};"
+        f"SET DEFAULT ROLE mover {'TO' if db.server.is_mysql else 'FOR'} {user}"
+    )
+    with closing(Mirror(address, db.folder)) as mirror:
+        assert mirror.values("t", "v") == ["a", "b"]
+
+
+def test_a_table_whose_key_is_withheld_keeps_all_rows(database: Make) -> None:
+    db = database(f"{WITHHELD}; INSERT INTO t (id, c) VALUES (1, 7), (2, 7)")
+    with closing(Mirror(reader(db, "SELECT (c) ON {}.t"), db.folder)) as mirror:
+        assert mirror.values("t", "c") == [7, 7]
+
+
+@pytest.mark.only_with(server="mysql")
+def test_columns_that_mysql_hides_shift_no_values(database: Make) -> None:
+    with database("").setting("show_gipk_in_create_table_and_information_schema", "OFF"):
+        db = database(
+            "SET sql_generate_invisible_primary_key = ON;"
+            "CREATE TABLE t (id BIGINT NOT NULL UNIQUE, KEY ((id + 1))); ALTER TABLE t ADD v BIGINT"
+        )
+        db.begin()
+        db.run("INSERT INTO t VALUES (5, 9)")
+        assert db.follow() == [Change("t", None, {"id": 5, "v": 9})]
+
+
+@pytest.mark.only_with(server="mariadb")
+def test_the_history_of_a_versioned_table_is_named(database: Make) -> None:
+    db = database("CREATE TABLE t (id INT PRIMARY KEY) WITH SYSTEM VERSIONING")
+    assert [(one.kind, one.table) for one in db.description.leftovers] == [("history", "t")]
+
+
+@pytest.mark.parametrize(
+    ("key", "drop"), [("PRIMARY KEY", "DROP INDEX `PRIMARY` ON t"), ("UNIQUE", "ALTER TABLE t DROP KEY id")]
+)
+def test_a_dropped_key_stops_the_log(database: Make, key: str, drop: str) -> None:
+    db = database(f"CREATE TABLE t (id INT NOT NULL {key}, v INT UNIQUE, UNIQUE wider (id, v))")
+    db.begin()
+    db.run("DROP INDEX v ON t")
+    db.follow()
+    db.run(drop)
+    for until_now in (True, False):
+        with pytest.raises(SchemaChanged, match=r"key \(id\) of t"):
+            list(db.log().changes(db.position, until_now=until_now))
+
+
+def test_a_cascade_that_is_added_meanwhile_is_said(database: Make) -> None:
+    db = database(f"{TABLE} CREATE TABLE c (id INT PRIMARY KEY)")
+    db.begin()
+    db.run("ALTER TABLE c ADD FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE")
+    with closing(db.log().changes(db.position)) as events:
+        assert "in c by cascades" in next(one.text for one in events if isinstance(one, Notice))
+
+
+def test_auto_increment_goes_on_beyond_its_column(database: Make) -> None:
+    db = database("""
+        CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY); INSERT INTO t VALUES (1); UPDATE t SET id = 50;
+        CREATE TABLE u (id INT AUTO_INCREMENT PRIMARY KEY) AUTO_INCREMENT = 9; INSERT INTO u VALUES (2);
+        CREATE TABLE m (a INT, id INT AUTO_INCREMENT, PRIMARY KEY (a, id)) ENGINE = MyISAM; INSERT INTO m VALUES (1, 7);
+        CREATE TABLE e (id INT AUTO_INCREMENT PRIMARY KEY)
+    """)
+    assert db.source.next_values() == {"t.id": 51, "u.id": 9, "m.id": 8, "e.id": 1}
+
+
+@pytest.mark.only_with(server="mariadb")
+def test_sequences_go_on_beyond_all_their_columns(database: Make) -> None:
+    db = database("""
+        CREATE SEQUENCE `u``p` INCREMENT 10; CREATE SEQUENCE down INCREMENT -1; CREATE SEQUENCE idle START 5;
+        CREATE TABLE t (a INT DEFAULT NEXTVAL(`u``p`), b INT DEFAULT NEXTVAL(`u``p`), c INT DEFAULT NEXTVAL(down));
+        INSERT INTO t VALUES (3, 41, -8)
+    """)
+    assert db.source.next_values() == {"u`p": 51, "down": -9, "idle": 5}
+
+
+def writers(db: Database, address: str = "") -> list[str]:
+    with closing(open_source(address or db.server.url(db.name))) as source:
+        return source.open_transactions([db.tables["t"]])
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "write",
+    ["INSERT INTO t VALUES (3, '', 3)", "UPDATE t SET v = 'c' WHERE id = 2", "DELETE FROM t WHERE id = 2"],
+)
+def test_a_user_who_may_only_read_finds_the_open_writes_of_a_table(database: Make, write: str) -> None:
+    db = database(f"{TABLE} ALTER TABLE t ADD k INT UNIQUE; CREATE TABLE u (a INT)")
+    address = reader(db)
+    with closing(db.server.connect(db.name)) as session:
+        session.begin()
+        session.query("SELECT * FROM t")
+        session.query("INSERT INTO u VALUES (1)")
+        assert writers(db, address) == []
+        session.query(write)
+        assert "rows of t" in writers(db, address)[0]
+        session.commit()
+        assert writers(db, address) == []
+
+
+@pytest.mark.thorough
+@pytest.mark.only_with(server="mariadb")
+def test_a_replica_that_lags_has_transactions_to_come(database: Make) -> None:
+    db = database(TABLE)
+    file, offset, *_ = db.run("SHOW MASTER STATUS")[0]
+    with MariaDB(server_id="2") as replica:
+        address = replica.url(replica.new_database(TABLE, name=db.name))
+        replica.run(
+            None,
+            f"CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {db.server.port}, MASTER_USER = 'root',"
+            f" MASTER_LOG_FILE = '{file}', MASTER_LOG_POS = {offset}, MASTER_DELAY = 3600; START SLAVE",
+        )
+        eventually(lambda: not writers(db, address), "the replica has all")
+        db.run("DELETE FROM t")
+        eventually(lambda: "primary" in "".join(writers(db, address)), "the lag is named")
+
+
+def test_a_prepared_transaction_is_named_after_its_session_has_ended(database: Make) -> None:
+    db = database(TABLE)
+    db.run("XA START 'late'; INSERT INTO t VALUES (3, ''); XA END 'late'; XA PREPARE 'late'")
+    try:
+        assert "XA transaction 'late'" in writers(db)[0]
+    finally:
+        db.run("XA COMMIT 'late'")
+    assert writers(db) == []
+
+
+@pytest.mark.thorough
+def test_a_follower_is_no_semi_synchronous_replica_and_a_waiting_commit_is_found(database: Make) -> None:
+    db = database(TABLE)
+    db.begin()
+    prefix = "rpl_semi_sync_source" if db.server.is_mysql else "rpl_semi_sync_master"
+    if db.server.is_mysql:
+        db.run(f"INSTALL PLUGIN {prefix} SONAME 'semisync_source.so'")
+    writer = threading.Thread(target=db.run, args=["UPDATE t SET v = 'new'"])
+    with (
+        db.setting(f"{prefix}_wait_point", "AFTER_SYNC"),
+        db.setting(f"{prefix}_timeout", "600000"),
+        db.setting(f"{prefix}_enabled", "ON"),
+        closing(db.log().changes(db.position)) as events,
+    ):
+        next(events)
+        assert db.run(f"SHOW STATUS LIKE '{prefix}_clients'")[0][1] == "0"
+        writer.start()
+        eventually(lambda: writers(db), "the commit waits")
+    writer.join()
+    db.assert_follows()
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("is_followed", [False, True])
+def test_a_large_compressed_transaction_is_never_in_memory(database: Make, is_followed: bool) -> None:
+    table = "CREATE TABLE t (id INT PRIMARY KEY, v LONGBLOB)"
+    db, draw = database(table), random.Random(1)
+    db.begin()
+    # Packed, they fill more than one packet.
+    values = [draw.randbytes(250_000) + bytes(250_000) for _ in range(70)]
+    with (
+        db.setting("binlog_transaction_compression" if db.server.is_mysql else "log_bin_compress", "ON"),
+        closing(db.server.connect(db.name if is_followed else db.server.new_database(table))) as session,
+    ):
+        for first, last in ((0, 70), (70, 80)):
+            session.begin()
+            for n in range(first, last):
+                session.query(f"INSERT INTO t VALUES ({n}, x'{values[n % 70].hex()}')")
+            session.commit()
+    tracemalloc.start()
+    try:
+        events = db.log().changes(db.position, until_now=True)
+        equal = [one.new["v"] == values[one.new["id"] % 70] for one in events if isinstance(one, Change)]
+        assert tracemalloc.get_traced_memory()[1] < 5 * limits.IMPORT_BATCH_BYTES_MAX
+    finally:
+        tracemalloc.stop()
+    assert equal == [True] * 80 * is_followed
+
+
+@pytest.mark.parametrize(("options", "zero"), [({}, "text"), ({"zero_dates": "null"}, "timestamp")])
+def test_a_default_counts_as_a_value_of_its_column(
+    database: Make, options: dict[str, str], zero: str
+) -> None:
+    db = database(
+        "CREATE TABLE t (id INT PRIMARY KEY, a DATETIME NOT NULL DEFAULT 0, b DATE DEFAULT '2020-00-00',"
+        " c DATE DEFAULT '2020-01-01', d DATETIME DEFAULT NOW())",
+        **options,
+    )
+    assert list(db.types("t").values()) == ["int", zero, "text", "date", "timestamp"]
+    db.begin()
+    db.run("INSERT INTO t (id) VALUES (1)")
+    db.assert_follows()
+
+
+BLOG = """
+    CREATE TABLE wp_posts (ID BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, post_name VARCHAR(200) NOT NULL DEFAULT '',
+        post_date_gmt DATETIME NOT NULL DEFAULT '0000-00-00 00:00:00', KEY (post_name(191)), KEY (post_date_gmt));
+    CREATE TABLE wp_postmeta (meta_id BIGINT UNSIGNED AUTO_INCREMENT PRIMARY KEY, post_id BIGINT UNSIGNED NOT NULL,
+        meta_key VARCHAR(255), meta_value LONGTEXT, KEY (post_id), KEY (meta_key(191)), KEY (meta_value(32)));
+    CREATE TABLE wp_term_relationships (object_id BIGINT UNSIGNED DEFAULT 0, term_taxonomy_id BIGINT UNSIGNED DEFAULT 0,
+        PRIMARY KEY (object_id, term_taxonomy_id), KEY (term_taxonomy_id));
+    INSERT INTO wp_posts VALUES (1, 'hello', '2024-05-06 07:08:09'); INSERT INTO wp_postmeta VALUES (1, 1, 'lock', '1');
+"""
+
+
+@pytest.mark.thorough
+def test_wordpress_moves_by_its_proposed_plan_from_a_read_only_server(database: Make, node: Any) -> None:
+    db = database(BLOG)
+    moving = Import(db.folder, [node], Plan(reader(db), new_name(), tuple(db.tables.values())))
+    transactions = "transaction_read_only" if db.server.is_mysql else "tx_read_only"
+    with db.setting("read_only", "ON"), db.setting(transactions, "ON"), pytest.raises(KeyboardInterrupt):
+        moving.run("follow", Lines(interrupt))
+    db.run("""
+        INSERT INTO wp_posts () VALUES (); INSERT INTO wp_term_relationships () VALUES ();
+        INSERT INTO wp_postmeta VALUES (2, 2, 'layout', REPEAT('é', 70000))
+    """)
+    with db.setting("read_only", "ON"), db.setting(transactions, "ON"):
+        outcome = moving.run("switch")
+    assert (outcome.is_switched, outcome.rejected, sum(one.mended for one in outcome.tables)) == (True, 0, 0)
+    assert moving.cql("SELECT JSON post_date_gmt AS v FROM ks.wp_posts WHERE id = 2") == [
+        {"v": "0000-00-00 00:00:00"}
+    ]
+    assert moving.cql("SELECT JSON meta_value AS v FROM ks.wp_postmeta WHERE meta_id = 2") == [
+        {"v": "é" * 70000}
+    ]

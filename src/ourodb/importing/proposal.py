@@ -228,7 +228,8 @@ class _Proposer:
 
     def _may_index(self, name: str) -> bool:
         """An index is of use if a value has few of the rows."""
-        if name not in self._columns or self._columns[name].cql_type.startswith(_UNINDEXED):
+        column = self._columns.get(name)
+        if column is None or column.is_long or column.cql_type.startswith(_UNINDEXED):
             return False
         values = count_of_values(self._source, (name,), self._sources)
         return values is None or values >= INDEXED_VALUES_MIN or not is_crowded(self._source.rows, values)

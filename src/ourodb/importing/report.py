@@ -65,6 +65,10 @@ _ADVICE: Final = {
         "Functions and procedures",
         "Move them into the application. One that only computes can become a function in Python (docs/cql.md).",
     ),
+    "history": (
+        "Histories of system-versioned tables",
+        "Only the current rows are copied. To keep the history, select it FOR SYSTEM_TIME ALL into a plain table.",
+    ),
     "rule": ("Rules", "Let the application send the statements that they stand for."),
     "event": ("Scheduled events", "Run them from cron. Rows can expire by themselves, with USING TTL."),
     "policy": (

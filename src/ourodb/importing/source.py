@@ -28,6 +28,7 @@ class SourceColumn:
     has_microseconds: a timestamp that may be finer than CQL's.
     note: what the operator should know about the change of type.
     distinct: an estimate of its different values; 0 if there is none.
+    is_long: its type is meant for values beyond the 64 KiB that an index takes.
     """
 
     name: str
@@ -37,6 +38,7 @@ class SourceColumn:
     has_microseconds: bool = False
     note: str = ""
     distinct: int = 0
+    is_long: bool = False
 
 
 @dataclass(frozen=True)

@@ -46,6 +46,9 @@ IMPORT_FETCH_ROWS_MAX: Final = 1_000
 IMPORT_PROBED_ROWS_MAX: Final = 100_000
 """Rows of a table that are searched for values which only text holds, before its types are proposed."""
 
+IMPORT_CHARACTERS_MAX: Final = 256
+"""Characters of a binlog that MySQL converts in one request."""
+
 IMPORT_QUERIES_MAX: Final = 200
 """A source's most frequent queries that the report judges."""
 

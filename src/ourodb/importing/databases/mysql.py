@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -12,7 +11,7 @@ from typing import Any, Final
 
 from ourodb import limits
 from ourodb.importing.addresses import Address
-from ourodb.importing.databases import keyset, mysql_types
+from ourodb.importing.databases import keyset, mysql_charsets, mysql_sequences, mysql_types, mysql_writers
 from ourodb.importing.databases.mysql_log import MysqlLog, obstacles
 from ourodb.importing.databases.mysql_server import Refused, Server, literal, quoted
 from ourodb.importing.databases.mysql_types import Convert, Converters, Field, fields_of
@@ -29,11 +28,13 @@ from ourodb.importing.source import (
     SourceTable,
 )
 
-_PROGRAMS: Final = """
+_LEFTOVERS: Final = """
     SELECT 'trigger', TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS
     WHERE TRIGGER_SCHEMA = DATABASE()
     UNION ALL SELECT 'routine', ROUTINE_NAME, '' FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE()
     UNION ALL SELECT 'event', EVENT_NAME, '' FROM information_schema.EVENTS WHERE EVENT_SCHEMA = DATABASE()
+    UNION ALL SELECT 'history', '', TABLE_NAME FROM information_schema.TABLES
+    WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE = 'SYSTEM VERSIONED'
 """
 _DISTINCT: Final = """
     SELECT COLUMN_NAME, CARDINALITY FROM information_schema.STATISTICS
@@ -81,22 +82,37 @@ class MysqlSource:
         )
         rows = dict(self._ask_tables("TABLE_NAME, TABLE_ROWS"))
         tables = tuple(
-            self._typed(one, fields[one.name], int(rows[one.name] or 0)) for one in reflected.tables
+            self._typed(one, fields[one.name], int(rows[one.name] or 0))
+            for one in reflected.tables
+            if one.name in fields
+        )
+        readable = {(table.name, column.name) for table in tables for column in table.columns}
+        withheld = (
+            Leftover("column", column.name, table.name, "this user may not read it")
+            for table in reflected.tables
+            for column in table.columns
+            if (table.name, column.name) not in readable and column.name != ROW_NUMBER
         )
         queries, notes = self._queries()
-        programs = (Leftover(*row) for row in sorted(server.ask(_PROGRAMS)))
+        others = (Leftover(*row) for row in sorted(server.ask(_LEFTOVERS)))
         return replace(
             reflected,
             tables=tables,
             dialect="mysql",
             queries=queries,
-            leftovers=(*reflected.leftovers, *programs),
+            leftovers=(*reflected.leftovers, *others, *withheld),
             options=dict(self._options),
             notes=(*notes, *self._notes(tables)),
         )
 
     def _typed(self, table: SourceTable, fields: Sequence[Field], rows: int) -> SourceTable:
         odd, by_name = self._odd(table.name, fields), {one.name: one for one in fields}
+        odd |= {
+            one.name
+            for one in fields
+            if mysql_types.has_odd_default(one, nulls_zero_dates=self._nulls_zero_dates)
+        }
+        table = _readable(table, {*by_name, ROW_NUMBER})
         distinct = dict(self._server.ask(f"{_DISTINCT} AND TABLE_NAME = {literal(table.name)}"))
 
         def typed(reflected: SourceColumn) -> SourceColumn:
@@ -107,6 +123,7 @@ class MysqlSource:
             return replace(
                 mysql_types.column_of(field, is_odd=field.name in odd, is_key=is_key),
                 is_nullable=reflected.is_nullable or becomes_null,
+                is_long=field.is_long and not is_key,
                 distinct=len(field.labels) or int(distinct.get(field.name) or 0),
             )
 
@@ -158,6 +175,16 @@ class MysqlSource:
                 f"Foreign keys change rows of {', '.join(cascading)} by cascades, which the binlog lacks. While"
                 " following, those rows stay as they were; --switch mends them."
             )
+        if long := [
+            f"{table.name}.{column.name}"
+            for table in tables
+            for column in table.columns
+            if column.is_long and any(index[0] == column.name for index in (*table.indexes, *table.unique))
+        ]:
+            yield (
+                f"No index is proposed for {', '.join(long)}: it would reject rows whose value has more than 64 KiB."
+                " Add it to the plan if the values stay shorter."
+            )
         folding = self._server.ask(
             "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()"
             " AND COLUMN_KEY <> '' AND COLLATION_NAME LIKE '%\\_ci' AND DATA_TYPE NOT IN ('enum', 'set')"
@@ -169,7 +196,7 @@ class MysqlSource:
     def parts(self, table: Table, rows_each: int) -> list[Part]:
         fields = self._fields(table)
         rows = int(self._ask_tables("TABLE_ROWS", table.source)[0][0] or 0)
-        if ROW_NUMBER in table.source_key:
+        if ROW_NUMBER in table.source_key or any(fields[name].is_short_year for name in table.source_key):
             return [Part(keyset.EVERYTHING, rows)]
         key = [fields[name] for name in table.source_key]
         select = f"SELECT {', '.join(one.ordered for one in key)} FROM {quoted(table.source)}"
@@ -186,9 +213,7 @@ class MysqlSource:
     def read(self, table: Table, part: Part) -> Iterator[Sequence[Row]]:
         fields = self._fields(table)
         readers = self._readers(table, fields)
-        selected = ", ".join(
-            fields[name].selected if name in fields else "NULL" for name in table.source_columns
-        )
+        selected, texts = self._selection(table, fields)
         converts = [readers.get(name, int) for name in table.source_columns]
         numbered = table.source_columns.index(ROW_NUMBER) if ROW_NUMBER in table.source_key else None
         # Other engines keep writers out until the last row has been sent, or put aside.
@@ -198,6 +223,8 @@ class MysqlSource:
             f"SELECT {aside}{selected} FROM {quoted(table.source)} WHERE {part.bounds}"
         ) as rows:
             while batch := keyset.batch(rows):
+                if texts:
+                    batch = [_with_texts(row, texts) for row in batch]
                 converted: list[list[Any]] = [
                     [
                         None if value is None else convert(value)
@@ -228,27 +255,13 @@ class MysqlSource:
             way = ways.get((table, field.name))
             return None if way is None else converters.of(field, is_raw=way[0], nulls_zero_dates=way[1])
 
-        return MysqlLog(server, sorted({table.source for table in followed}), reader, Path(folder))
+        return MysqlLog(server, followed, reader, Path(folder))
+
+    def open_transactions(self, tables: Sequence[Table]) -> list[str]:
+        return mysql_writers.open_writes(self._server, sorted({table.source for table in tables}))
 
     def next_values(self) -> Mapping[str, int]:
-        server = self._server
-        if not server.is_mariadb:
-            # MySQL 8 would answer from a cache that is up to a day old.
-            with suppress(Refused):
-                server.ask("SET SESSION information_schema_stats_expiry = 0")
-        counted = dict(
-            server.ask(
-                "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS"
-                " WHERE TABLE_SCHEMA = DATABASE() AND EXTRA LIKE '%auto_increment%'"
-            )
-        )
-        values = {}
-        for name, kind, value in sorted(self._ask_tables("TABLE_NAME, TABLE_TYPE, AUTO_INCREMENT")):
-            if kind == "SEQUENCE":
-                values[name] = int(server.ask(f"SELECT next_not_cached_value FROM {quoted(name)}")[0][0])
-            elif name in counted:
-                values[f"{name}.{counted[name]}"] = int(value or 1)
-        return values
+        return mysql_sequences.next_values(self._server)
 
     def _ask_tables(self, columns: str, table: str = "") -> list[Any]:
         only = f" AND TABLE_NAME = {literal(table)}" if table else ""
@@ -275,12 +288,50 @@ class MysqlSource:
         is_dated = any(column.type in ("date", "timestamp") for column in columns)
         return any(column.encoding for column in columns), self._nulls_zero_dates and is_dated
 
+    def _selection(self, table: Table, fields: Mapping[str, Field]) -> tuple[str, list[int]]:
+        """What to select, and the places of the texts that the server converts."""
+        selected = [fields[name].selected if name in fields else "NULL" for name in table.source_columns]
+        texts = []
+        for place, name in enumerate(table.source_columns):
+            if (
+                name in fields
+                and mysql_charsets.needs_server(fields[name].charset)
+                and not self._way(table, name)[0]
+            ):
+                selected[place], stored = mysql_charsets.selections(quoted(name))
+                selected.append(stored)
+                texts.append(place)
+        return ", ".join(selected), texts
+
     def _readers(self, table: Table, fields: Mapping[str, Field]) -> dict[str, Convert]:
         ways = {name: self._way(table, name) for name in table.source_columns if name in fields}
         return {
             name: self._converters.of(fields[name], is_raw=is_raw, nulls_zero_dates=nulls)
             for name, (is_raw, nulls) in ways.items()
         }
+
+
+def _readable(table: SourceTable, names: set[str]) -> SourceTable:
+    """The table's definition also has the columns that grants withhold from this user."""
+    columns, key = tuple(one for one in table.columns if one.name in names), table.key
+    if not names.issuperset(key):
+        columns, key = (*columns, SourceColumn(ROW_NUMBER, "", "bigint", is_nullable=False)), (ROW_NUMBER,)
+    return replace(
+        table,
+        columns=columns,
+        key=key,
+        foreign_keys=tuple(one for one in table.foreign_keys if names.issuperset(one.columns)),
+        unique=tuple(filter(names.issuperset, table.unique)),
+        indexes=tuple(filter(names.issuperset, table.indexes)),
+    )
+
+
+def _with_texts(row: Row, places: Sequence[int]) -> Row:
+    """The server has converted the texts at these places. What it says of their stored bytes ends the row."""
+    values = list(row[: -len(places)])
+    for place, stored in zip(places, row[-len(places) :], strict=True):
+        values[place] = mysql_charsets.converted(values[place], stored)
+    return values
 
 
 def _compared(key: Sequence[Field], operator: str, values: Sequence[str]) -> str:

@@ -1,6 +1,13 @@
 """Reads the events of a binlog as a replica does, with checksums verified and compression undone.
 
-It never connects again by itself, because only its caller knows where a transaction began.
+It never connects again by itself, because only its caller knows where a transaction began. It doesn't offer to
+acknowledge events, so a source with semi-synchronous replication neither waits for it nor counts it as a copy.
+
+MySQL sends a compressed transaction as one event. Large events therefore go through files, packed and unpacked, and
+only the rows of followed tables are read from there.
+
+No library does this: mysql-replication 1.0.17 reads the compressed events of neither server, and PyMySQL holds each
+packet in memory twice. ``mysql_rows`` says which values the former changes.
 
 Source: "Replication Protocol" in the source documentation of MySQL, and in the knowledge base of MariaDB.
 """
@@ -10,10 +17,15 @@ from __future__ import annotations
 import secrets
 import struct
 import zlib
-from collections.abc import Iterator
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from io import BytesIO
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, Any, Final, NamedTuple
 
 import cramjam
+from pymysql.err import raise_mysql_exception
 
 from ourodb import limits
 from ourodb.importing.databases.mysql_server import Server, hang_up
@@ -38,9 +50,11 @@ _ROWS_V2: Final = (30, 31, 32)
 _COMPRESSED_QUERY: Final = 165
 _COMPRESSED_ROWS: Final = (166, 167, 168)
 _PAYLOAD: Final = 40
+_SKIPPED: Final = 28
+"""The kind of event that a replica ignores."""
 _HARMLESS: Final = frozenset({3, 5, 9, 11, 13, 14, 17, 28, 29, 35, 36, 37, 160, 161, 163, 164})
 """They change no row: stops, comments, checkpoints, and what belongs to a statement that follows."""
-_KNOWN: Final = _HARMLESS | {
+_KNOWN: Final = {
     QUERY, ROTATE, FORMAT, XID, LOAD_QUERY, TABLE_MAP, INCIDENT, XA_PREPARE, PARTIAL_UPDATE, MARIADB_GTID,
     *MYSQL_GTIDS, *HEARTBEATS, *ROWS,
 }  # fmt: skip
@@ -48,6 +62,14 @@ _IGNORABLE: Final = 0x80
 _ARTIFICIAL: Final = 0x20
 _COM_BINLOG_DUMP: Final = 0x12
 _HEADER: Final = struct.Struct("<IBIIIH")
+_ALL_ROWS: Final = frozenset({*ROWS, *_ROWS_V2, *_COMPRESSED_ROWS, PARTIAL_UPDATE})
+_FULL_PACKET: Final = 0xFFFFFF
+"""The next packet continues one of this size."""
+_INTACT: Final = 0x2144DF1C
+"""The CRC-32 of any bytes that end with their own."""
+
+Wants = Callable[[bytes], bool]
+"""(a table's number in its map) -> whether its rows are needed."""
 
 
 class Event(NamedTuple):
@@ -62,9 +84,11 @@ class Event(NamedTuple):
     body: bytes
 
 
-def events(server: Server, file: str, offset: int) -> Iterator[Event]:
+def events(server: Server, file: str, offset: int, wants: Wants, folder: Path) -> Iterator[Event]:
     """Give the file's name and its format, and then all from the offset on, with heartbeats while there is nothing."""
-    connection = server.connect_for_bytes(read_timeout=limits.IMPORT_SILENCE_SECONDS_MAX)
+    # The socket keeps the timeout of PyMySQL's last write.
+    silence_s = limits.IMPORT_SILENCE_SECONDS_MAX
+    connection = server.connect_for_bytes(read_timeout=silence_s, write_timeout=silence_s)
     period_ns = int(limits.IMPORT_REACHED_S * 1e9)
     try:
         with server.explained():
@@ -77,24 +101,59 @@ def events(server: Server, file: str, offset: int) -> Iterator[Event]:
             connection._execute_command(
                 _COM_BINLOG_DUMP, struct.pack("<IHI", offset, 0, own_id) + file.encode()
             )
-        has_checksums = False
+        packets = _Packets(server, connection, folder)
         while True:
-            with server.explained():
-                packet = connection._read_packet()
-            if packet.is_eof_packet():
-                raise SourceAway(f"{server.address.text} has ended its binlog's stream")
-            data = packet.get_all_data()[1:]
-            if data[4] == FORMAT:
-                has_checksums = data[-5] == 1
-            elif (has_checksums or data[4] == ROTATE) and zlib.crc32(data[:-4]) == int.from_bytes(
-                data[-4:], "little"
-            ):
-                data = data[:-4]
-            elif has_checksums and data[4] not in (ROTATE, *HEARTBEATS):
-                raise SourceAway(f"an event of {server.address.text} has a wrong checksum")
-            yield from _plain(data)
+            with packets.event() as (data, size):
+                yield from _unpacked(data, size, wants, folder)
     finally:
         hang_up(connection)
+
+
+class _Packets:
+    """Receives the events of one connection."""
+
+    def __init__(self, server: Server, connection: Any, folder: Path) -> None:
+        self._server = server
+        self._connection = connection
+        self._folder = folder
+        self._number = 0
+        self._has_checksums = False
+
+    @contextmanager
+    def event(self) -> Iterator[tuple[IO[bytes], int]]:
+        """Give the next event without its checksum, and its size."""
+        pieces = self._pieces()
+        first = next(pieces)
+        if first[0]:
+            with self._server.explained():
+                if first[0] == 0xFF:
+                    raise_mysql_exception(first)
+            raise SourceAway(f"{self._server.address.text} has ended its binlog's stream")
+        is_small, first = len(first) < limits.IMPORT_BATCH_BYTES_MAX, first[1:]
+        with BytesIO() if is_small else TemporaryFile(dir=self._folder) as data:
+            kind, size, checksum = first[4], data.write(first), zlib.crc32(first)
+            for piece in pieces:
+                size, checksum = size + data.write(piece), zlib.crc32(piece, checksum)
+            if kind == FORMAT:
+                self._has_checksums = first[-5] == 1
+            elif (self._has_checksums or kind == ROTATE) and checksum == _INTACT:
+                size = data.truncate(size - 4)
+            elif self._has_checksums and kind not in (ROTATE, *HEARTBEATS):
+                raise SourceAway(f"an event of {self._server.address.text} has a wrong checksum")
+            data.seek(0)
+            yield data, size
+
+    def _pieces(self) -> Iterator[bytes]:
+        size = _FULL_PACKET
+        with self._server.explained():
+            while size == _FULL_PACKET:
+                header = self._connection._read_bytes(4)
+                size, self._number = int.from_bytes(header[:3], "little"), (self._number + 1) % 256
+                if header[3] != self._number:
+                    # MariaDB's last packet before it stops is out of order.
+                    raise ConnectionError
+                for at in range(0, size, limits.IMPORT_BATCH_BYTES_MAX):
+                    yield self._connection._read_bytes(min(size - at, limits.IMPORT_BATCH_BYTES_MAX))
 
 
 def packed_integer(data: bytes, at: int) -> tuple[int, int]:
@@ -126,17 +185,26 @@ def _text_start(query: bytes) -> int:
     return 13 + int.from_bytes(query[11:13], "little") + query[8] + 1
 
 
-def _plain(data: bytes, outer_end: int | None = None) -> Iterator[Event]:
-    written_s, kind, server_id, _, end, flags = _HEADER.unpack_from(data)
-    end = outer_end or (0 if flags & _ARTIFICIAL else end)
-    body = data[_HEADER.size :]
+def _unpacked(data: IO[bytes], size: int, wants: Wants, folder: Path, outer_end: int = 0) -> Iterator[Event]:
+    """Read the event at the file's position. One inside a transaction has no size but that in its header."""
+    start = data.tell()
+    written_s, kind, server_id, own_size, end, flags = _HEADER.unpack(data.read(_HEADER.size))
+    size, end = size or own_size, outer_end or (0 if flags & _ARTIFICIAL else end)
     if kind == _PAYLOAD:
-        inner, at = _payload(body), 0
-        while at < len(inner):
-            size = _HEADER.unpack_from(inner, at)[3]
-            yield from _plain(inner[at : at + size], end)
-            at += size
+        with _payload(data, folder) as (inner, inner_size):
+            while inner.tell() < inner_size:
+                yield from _unpacked(inner, 0, wants, folder, end)
         return
+    if kind in _HARMLESS or (kind in _ALL_ROWS and not wants(data.read(6))):
+        kind, body = _SKIPPED, b""
+        data.seek(start + size)
+    else:
+        data.seek(start + _HEADER.size)
+        kind, body = _plain(kind, flags, data.read(size - _HEADER.size))
+    yield Event(kind, written_s, server_id, end, body)
+
+
+def _plain(kind: int, flags: int, body: bytes) -> tuple[int, bytes]:
     if kind in _ROWS_V2:
         kind, body = ROWS[_ROWS_V2.index(kind)], body[:8] + body[8 + int.from_bytes(body[8:10], "little") :]
     elif kind in _COMPRESSED_ROWS:
@@ -149,15 +217,41 @@ def _plain(data: bytes, outer_end: int | None = None) -> Iterator[Event]:
         kind, body = QUERY, body[:at] + inflated(body[at:])
     elif kind not in _KNOWN and not flags & _IGNORABLE:
         raise ImportProblem(f"the binlog has an event of the unknown type {kind}; import without --follow")
-    yield Event(kind, written_s, server_id, end, body)
+    return kind, body
 
 
-def _payload(body: bytes) -> bytes:
-    """The events of a transaction that MySQL has compressed. Fields come first; number 2 is 0 for zstd."""
-    fields, at = {}, 0
-    while body[at]:
-        number, at = packed_integer(body, at)
-        size, at = packed_integer(body, at)
-        fields[number] = packed_integer(body, at)[0]
+@contextmanager
+def _payload(data: IO[bytes], folder: Path) -> Iterator[tuple[IO[bytes], int]]:
+    """Give the events of a transaction that MySQL has compressed, and where they end.
+
+    Fields come first: number 1 is the size of the rest, 2 is 0 for zstd, and 3 is the unpacked size.
+    """
+    head, fields, at = data.read(256), {}, 0
+    while head[at]:
+        number, at = packed_integer(head, at)
+        size, at = packed_integer(head, at)
+        fields[number] = packed_integer(head, at)[0]
         at += size
-    return bytes(cramjam.zstd.decompress(body[at + 1 :])) if fields.get(2) == 0 else body[at + 1 :]
+    start = data.seek(_HEADER.size + at + 1)
+    if fields.get(2) != 0:
+        yield data, start + fields[1]
+    elif fields[3] <= limits.IMPORT_BATCH_BYTES_MAX:
+        yield BytesIO(bytes(cramjam.zstd.decompress(data.read()))), fields[3]
+    else:
+        with TemporaryFile(dir=folder) as inner:
+            packed = data.read() if isinstance(data, BytesIO) else _reopened(data)
+            try:
+                size = cramjam.zstd.decompress_into(packed, _reopened(inner))
+            except cramjam.DecompressionError as error:
+                raise ImportProblem(
+                    f"can't unpack a transaction of the binlog: {error}. It needs {fields[3]:,} bytes in {folder}"
+                ) from None
+            inner.seek(0)
+            yield inner, size
+
+
+def _reopened(file: IO[bytes]) -> cramjam.File:
+    """cramjam streams only between files of its own."""
+    own = cramjam.File(f"/dev/fd/{file.fileno()}")
+    own.seek(file.tell())
+    return own

@@ -1,6 +1,7 @@
 """Prints MySQL's binary JSON, which its binlog has, as SELECT prints it. MariaDB stores JSON as text.
 
-A document may hold decimals and times, so their binary forms are read here, for ``mysql_rows`` too.
+A document may hold decimals and times, so their binary forms are read here, for ``mysql_rows`` too. A library's
+decoder gives Python's objects, and the comparison needs the server's very text.
 
 Source: ``json_binary.h`` and ``wrapper_to_string`` in ``json_dom.cc`` of MySQL.
 """
@@ -125,4 +126,4 @@ def _opaque(type_: int, data: bytes) -> str:
         return f'"{day_text(bits >> 17)}{clock}"'
     if type_ == _VAR_STRING:
         return _string(data)
-    return f'"base64:type{type_}:{base64.encodebytes(data).decode().rstrip()}"'
+    return _string(b"base64:type%d:%s" % (type_, base64.encodebytes(data).rstrip()))

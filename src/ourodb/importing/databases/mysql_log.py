@@ -9,6 +9,8 @@ The binlog has a transaction before readers of the tables see it. ``begin`` ther
 all is visible, or the copy could miss what the log has already passed.
 
 Nothing is stored in the source, and nothing keeps it from removing old files of its binlog.
+
+``mysql_events`` and ``mysql_rows`` decode the binlog, and say why no library does.
 """
 
 from __future__ import annotations
@@ -32,8 +34,10 @@ from ourodb.importing.databases.mysql_rows import RowReader, table_of
 from ourodb.importing.databases.mysql_server import Refused, Server, quoted
 from ourodb.importing.databases.mysql_statements import Statements
 from ourodb.importing.databases.mysql_types import Convert, Field, fields_of
+from ourodb.importing.databases.mysql_writers import replication
+from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway
-from ourodb.importing.source import Change, Reached, Truncated
+from ourodb.importing.source import Change, Notice, Reached, Truncated
 
 _NEEDED: Final = {"binlog_format": "ROW", "binlog_row_image": "FULL", "binlog_row_value_options": ""}
 _GRANT: Final = "type in the source: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO USER"
@@ -77,9 +81,7 @@ def obstacles(server: Server) -> list[str]:
         for name, value in _NEEDED.items()
         if have.get(name, value).upper() != value
     ]
-    if have.get("log_slave_updates") == "OFF" and server.ask("SHOW STATUS LIKE 'Slave_running'") == [
-        ("Slave_running", "ON")
-    ]:
+    if have.get("log_slave_updates") == "OFF" and _is_replica(server):
         found.append(
             "the source is a replica, and needs log_slave_updates in my.cnf; or import from its primary"
         )
@@ -92,6 +94,13 @@ def obstacles(server: Server) -> list[str]:
             "the binlog has to have this database: correct binlog_do_db and binlog_ignore_db in my.cnf"
         )
     return found
+
+
+def _is_replica(server: Server) -> bool:
+    """MariaDB shows its channels only to privileged users, and MySQL 8 lacks the variable."""
+    return server.ask("SHOW STATUS LIKE 'Slave_running'") == [("Slave_running", "ON")] or any(
+        channel.get("Replica_SQL_Running") == "Yes" for channel in replication(server)
+    )
 
 
 def _status(server: Server) -> Sequence[str]:
@@ -129,7 +138,8 @@ class _Transaction:
         self._file = SpooledTemporaryFile(limits.IMPORT_BATCH_BYTES_MAX, dir=str(folder))  # noqa: SIM115
 
     def add(self, kind: int, body: bytes) -> None:
-        self._file.write(_RECORD.pack(kind, len(body)) + body)
+        self._file.write(_RECORD.pack(kind, len(body)))
+        self._file.write(body)
 
     def save(self, name: str) -> None:
         self._savepoints[name] = self._file.tell()
@@ -154,10 +164,12 @@ class _Assembler:
 
     Attributes:
         place: behind the last transaction that has ended.
+        has_definitions: a statement has come that may have changed the catalog. The caller resets it.
     """
 
     def __init__(self, place: _Place, statements: Statements, folder: Path) -> None:
         self.place = place
+        self.has_definitions = False
         self.prepared: dict[str, _Transaction] = {}
         self._statements = statements
         self._folder = folder
@@ -191,6 +203,9 @@ class _Assembler:
             self._advance(event)
         return None
 
+    def wants(self, table_number: bytes) -> bool:
+        return bool(self._current().maps.get(table_number))
+
     def close(self) -> None:
         for transaction in filter(None, (self._open, *self.prepared.values())):
             transaction.close()
@@ -210,14 +225,13 @@ class _Assembler:
             self._open = None
 
     def _add_rows(self, event: Event) -> None:
+        if event.kind == kinds.PARTIAL_UPDATE:
+            raise LogLost(
+                "the binlog has only a part of a JSON value: a session has set binlog_row_value_options"
+            )
         transaction = self._current()
-        if table_map := transaction.maps.get(event.body[:6]):
-            if event.kind == kinds.PARTIAL_UPDATE:
-                raise LogLost(
-                    "the binlog has only a part of a JSON value: a session has set binlog_row_value_options"
-                )
-            transaction.add(kinds.TABLE_MAP, table_map)
-            transaction.add(event.kind, event.body)
+        transaction.add(kinds.TABLE_MAP, transaction.maps[event.body[:6]])
+        transaction.add(event.kind, event.body)
 
     def _statement(self, event: Event) -> _Transaction | None:
         database, text = statement_of(event)
@@ -237,6 +251,7 @@ class _Assembler:
                 transaction.roll_back()
             return self._end(event)
         else:
+            self.has_definitions = True
             if table := self._statements.truncated(database, text):
                 transaction.add(_TRUNCATE, table.encode())
             if transaction.is_single:
@@ -275,7 +290,7 @@ class MysqlLog:
     def __init__(
         self,
         server: Server,
-        tables: Sequence[str],
+        tables: Sequence[Table],
         reader: Callable[[str, Field], Convert | None],
         folder: Path,
     ) -> None:
@@ -283,7 +298,8 @@ class MysqlLog:
         reader: (a table, its column) -> what converts its values; None if the plan leaves it out.
         """
         self._server = server
-        self._tables = tables
+        self._tables = sorted({table.source for table in tables})
+        self._keys = [(table.source, table.source_key) for table in tables]
         self._reader = reader
         self._folder = folder
         self._columns_path = folder / "columns.json"
@@ -296,7 +312,9 @@ class MysqlLog:
         with closing(self._server), self._on_disk():
             return self._begin()
 
-    def changes(self, position: str, *, until_now: bool = False) -> Iterator[Change | Truncated | Reached]:
+    def changes(
+        self, position: str, *, until_now: bool = False
+    ) -> Iterator[Change | Truncated | Reached | Notice]:
         with closing(self._server), self._on_disk():
             yield from self._changes(msgspec.json.decode(position, type=_Place), until_now=until_now)
 
@@ -327,13 +345,13 @@ class MysqlLog:
         )
         # This also finds a missing privilege before the copy, not after it.
         with closing(_Assembler(place, self._statements(), self._folder)) as assembler:
-            for event in self._events(place):
+            for event in self._events(assembler):
                 assembler.take(event)
                 if event.kind == kinds.FORMAT:
                     break
             return assembler.place.text
 
-    def _changes(self, place: _Place, *, until_now: bool) -> Iterator[Change | Truncated | Reached]:
+    def _changes(self, place: _Place, *, until_now: bool) -> Iterator[Change | Truncated | Reached | Notice]:
         statements, fields = self._statements(), self._fields()
         status = _status(self._server)
         end = _Place(status[0], int(status[1])).order
@@ -341,8 +359,8 @@ class MysqlLog:
         with closing(_Assembler(place, statements, self._folder)) as assembler:
             for xid, start in place.prepared.items():
                 assembler.prepared[xid] = self._prepared(xid, start, statements)
-            told = time.monotonic()
-            for event in self._events(place):
+            told = checked = time.monotonic()
+            for event in self._events(assembler):
                 committed = assembler.take(event)
                 lag_s = (
                     max(time.time() + ahead_s - event.written_s, 0.001)
@@ -355,7 +373,16 @@ class MysqlLog:
                         yield Reached(place.text, lag_s)
                         told = time.monotonic()
                 place = assembler.place
-                if until_now and event.kind != kinds.ROTATE and place.order >= end:
+                is_done = until_now and event.kind != kinds.ROTATE and place.order >= end
+                pause_s = (
+                    limits.IMPORT_REACHED_S if assembler.has_definitions else limits.IMPORT_SCHEMA_CHECK_S
+                )
+                # MySQL logs a statement before its catalog shows it, so the check waits for a later event.
+                if is_done or (event.kind != kinds.QUERY and time.monotonic() - checked >= pause_s):
+                    self._check_keys()
+                    yield from () if until_now else self._cascades()
+                    assembler.has_definitions, checked = False, time.monotonic()
+                if is_done:
                     yield Reached(place.text, 0.0)
                     return
                 if event.kind in kinds.HEARTBEATS:
@@ -363,6 +390,28 @@ class MysqlLog:
                 elif lag_s and time.monotonic() - told >= limits.IMPORT_REACHED_S:
                     yield Reached(place.text, lag_s)
                     told = time.monotonic()
+
+    def _check_keys(self) -> None:
+        """A statement that drops an index names only the index, so the catalog has to tell whether a key went."""
+        unique: dict[str, dict[str, set[str]]] = {}
+        for table, index, column in self._server.ask(
+            "SELECT TABLE_NAME, INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS"
+            " WHERE TABLE_SCHEMA = DATABASE() AND NON_UNIQUE = 0"
+        ):
+            unique.setdefault(table, {}).setdefault(index, set()).add(column)
+        for table, key in self._keys:
+            if not any(columns.issubset(key) for columns in unique.get(table, {}).values()):
+                raise SchemaChanged(f"the source no longer has the key ({', '.join(key)}) of {table}")
+
+    def _cascades(self) -> Iterator[Notice]:
+        for (table,) in self._server.ask(
+            "SELECT DISTINCT TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS"
+            " WHERE CONSTRAINT_SCHEMA = DATABASE() AND CONCAT(UPDATE_RULE, DELETE_RULE) REGEXP 'CASCADE|SET'"
+        ):
+            if table in self._tables:
+                yield Notice(
+                    f"The binlog may lack what foreign keys change in {table} by cascades; --switch mends it."
+                )
 
     def _unfit_tables(self) -> list[str]:
         versioned = self._server.ask(
@@ -396,6 +445,10 @@ class MysqlLog:
             raise (
                 ImportProblem(f"can't follow: {_grant(server, grant)}") if error.number in _DENIED else error
             ) from None
+        except SourceAway as away:
+            raise SourceAway(
+                f"{away}. The log begins once the open writes of {table} have committed"
+            ) from None
         finally:
             server.close()
         return _Place(status[0], int(status[1]))
@@ -427,11 +480,16 @@ class MysqlLog:
             raise LogLost(f"{self._columns_path} is missing or damaged") from None
         if added := [name for name in self._tables if name not in fields]:
             raise LogLost(f"the plan didn't have {added[0]} when following began")
+        if unplaced := [name for name in self._tables if not all(one.position for one in fields[name])]:
+            for name, now in fields_of(self._server).items():
+                if name in unplaced and now[-1].position != len(now):
+                    raise LogLost(f"{self._columns_path} lacks the positions of the columns of {name}")
         return fields
 
-    def _events(self, place: _Place) -> Iterator[Event]:
+    def _events(self, assembler: _Assembler) -> Iterator[Event]:
+        place = assembler.place
         try:
-            yield from events(self._server, place.file, place.offset)
+            yield from events(self._server, place.file, place.offset, assembler.wants, self._folder)
         except Refused as error:
             if error.number == _UNREADABLE_BINLOG:
                 raise LogLost(
@@ -444,7 +502,7 @@ class MysqlLog:
 
     def _prepared(self, xid: str, start: _Place, statements: Statements) -> _Transaction:
         with closing(_Assembler(start, statements, self._folder)) as assembler:
-            for event in self._events(start):
+            for event in self._events(assembler):
                 if (other := assembler.take(event)) is not None:
                     other.close()
                 if xid in assembler.prepared or event.kind in kinds.HEARTBEATS:

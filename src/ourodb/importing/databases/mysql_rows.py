@@ -3,6 +3,8 @@
 The binlog has only the layout of each column. Names, signs, labels and character sets come from the catalog, so the
 source needs no ``binlog_row_metadata``. A table can be altered past the binlog, so the two are held against each other.
 
+The library mysql-replication changes values: it reads the year 0 as 1900, and zero dates and empty sets as null.
+
 Source: ``Table_map_event`` and ``Rows_event`` in MySQL's libbinlogevents; ``my_time.cc`` and ``decimal.cc``.
 """
 
@@ -55,7 +57,7 @@ _KINDS: Final = {
 }  # fmt: skip
 """All other kinds are stored as strings."""
 _HIDDEN: Final = Field("", "", "", "", 0)
-"""A column that the server keeps for an index, behind the others."""
+"""A column that the server keeps for itself, or that this user may not see."""
 _SPACES: Final = {"ucs2": b"\0 ", "utf16": b"\0 ", "utf16le": b" \0", "utf32": b"\0\0\0 "}
 
 
@@ -82,13 +84,17 @@ class RowReader:
         self._table = table
         at = 10 + table_map[8]
         count, at = packed_integer(table_map, at + table_map[at] + 2)
-        if count < len(fields):
+        known = {
+            (field.position or number) - 1: (field, convert)
+            for number, (field, convert) in enumerate(zip(fields, converts, strict=True), 1)
+        }
+        if count <= max(known, default=0):
             raise SchemaChanged(f"the binlog has fewer columns of {self._table} than the table had")
         types = table_map[at : at + count]
         _, at = packed_integer(table_map, at + count)
         self._columns: list[_Column] = []
         for place, type_ in enumerate(types):
-            field, convert = (fields[place], converts[place]) if place < len(fields) else (_HIDDEN, None)
+            field, convert = known.get(place, (_HIDDEN, None))
             if type_ not in _DETAIL_BYTES:
                 raise ImportProblem(
                     f"{self._table}.{field.name} has an old or unknown layout ({type_});"

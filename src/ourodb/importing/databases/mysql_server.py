@@ -1,7 +1,7 @@
 """Connects to MySQL or MariaDB, and explains their errors.
 
-A session converts nothing: values come as the bytes that the server has stored or printed, times in UTC. The binlog
-has the same bytes, so ``mysql_types`` serves both.
+A session converts nothing unasked: values come as the bytes that the server has stored or printed, times in UTC. The
+binlog has the same bytes, so ``mysql_types`` serves both.
 """
 
 from __future__ import annotations
@@ -36,8 +36,10 @@ _ADVICE: Final = {
     1049: "SHOW DATABASES lists the names",
     1054: "the table has changed; correct the plan",
     1142: "grant this user SELECT on the database",
+    1143: "grant this user SELECT on the column, or take it out of the plan",
     1146: "take the table out of the plan",
 }
+COLUMN_DENIED: Final = (1142, 1143)
 _MODES: Final = ("disabled", "preferred", "required", "verify_ca", "verify_identity")
 _PARAMETERS: Final = ("ssl_mode", "ssl_ca", "ssl_cert", "ssl_key", "charset")
 

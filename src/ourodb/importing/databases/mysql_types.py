@@ -3,20 +3,21 @@
 A value has one *stored form*, whether SELECT gives it or the binlog: the bytes of a string in its own character set,
 and the text of anything else, or the number that this text stands for. One function a column turns that into what
 ``values`` takes, so a copied row and a replicated one are equal. Dates stay text, and so keep a month or a day of 0.
+Text that the server has converted (``mysql_charsets``) passes through as it is.
 """
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import date, timedelta
 from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
 
+from ourodb.importing.databases.mysql_charsets import Charsets, needs_server
 from ourodb.importing.databases.mysql_server import Server, literal, quoted
 from ourodb.importing.source import SourceColumn
 
@@ -33,16 +34,8 @@ _INTEGERS: Final = {
 }
 """(signed, unsigned)"""
 _PRINTED: Final = {"json": "text", "uuid": "uuid", "inet4": "inet", "inet6": "inet"}
-_CODECS: Final = {
-    "utf8": "utf-8", "utf8mb3": "utf-8", "utf8mb4": "utf-8", "ascii": "ascii", "ucs2": "utf-16-be",
-    "utf16": "utf-16-be", "utf16le": "utf-16-le", "utf32": "utf-32-be", "big5": "cp950", "cp932": "cp932",
-    "sjis": "shift_jis", "ujis": "euc_jp", "eucjpms": "euc_jp", "euckr": "cp949", "gb2312": "gb2312", "gbk": "gbk",
-    "gb18030": "gb18030",
-}  # fmt: skip
-"""All other character sets have one byte a character, and the server tells their tables."""
 _LABEL: Final = re.compile(r"'((?:[^'\\]|''|\\.)*)'", re.DOTALL)
 _ESCAPES: Final = {"''": "'", "\\\\": "\\", "\\n": "\n", "\\r": "\r", "\\0": "\0"}
-_UNDEFINED: Final = "\ufffe"
 
 
 class Field(Struct, frozen=True):
@@ -52,6 +45,9 @@ class Field(Struct, frozen=True):
         kind, declared: its type without and with details, such as ``int`` and ``int(10) unsigned``.
         charset: "" unless it holds text.
         digits: of a second's fractions.
+        position: among all columns of its table, from 1; the catalog lists only those that the user may see. It is 0
+            in a state that has none, and then the order counts.
+        default: of a date.
     """
 
     name: str
@@ -59,6 +55,19 @@ class Field(Struct, frozen=True):
     declared: str
     charset: str
     digits: int
+    position: int = 0
+    default: str = ""
+
+    @property
+    def is_short_year(self) -> bool:
+        """The server stores the whole year, but prints and compares two digits."""
+        return self.declared.startswith("year(2)")
+
+    @property
+    def is_long(self) -> bool:
+        """A ``text`` has less than 64 KiB in its own character set, which may be more in UTF-8."""
+        grows = self.kind == "text" and not self.charset.startswith(("utf8", "ascii"))
+        return grows or self.kind in ("mediumtext", "longtext", "json")
 
     @property
     def is_unsigned(self) -> bool:
@@ -81,6 +90,8 @@ class Field(Struct, frozen=True):
     def selected(self) -> str:
         """The expression for its stored form. The server prints only six digits of a ``float``."""
         name = quoted(self.name)
+        if self.is_short_year:
+            return f"IF(YEAR({name}) = 1900, 0, YEAR({name}))"
         return {"float": f"{name} * 1e0", "double": f"{name} * 1e0", "bit": f"{name} + 0"}.get(
             self.kind, name
         )
@@ -102,15 +113,22 @@ class Field(Struct, frozen=True):
 
 
 def fields_of(server: Server, table: str = "") -> dict[str, list[Field]]:
-    """The columns of one table, or of all, in their order."""
+    """The columns of one table, or of all, in their order, as far as this user may read them."""
     tables: dict[str, list[Field]] = {}
-    for table_name, name, kind, declared, charset, digits in server.ask(
-        "SELECT TABLE_NAME, COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, DATETIME_PRECISION"
-        " FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()"
+    for table_name, name, kind, declared, charset, digits, position, default in server.ask(
+        "SELECT TABLE_NAME, COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, DATETIME_PRECISION,"
+        " ORDINAL_POSITION, COLUMN_DEFAULT FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()"
+        " AND (PRIVILEGES LIKE '%select%' OR PRIVILEGES = '')"
         f"{f' AND TABLE_NAME = {literal(table)}' if table else ''} ORDER BY ORDINAL_POSITION"
     ):
         field = Field(
-            name, kind.lower(), declared, "" if charset in (None, "binary") else charset, int(digits or 0)
+            name,
+            kind.lower(),
+            declared,
+            "" if charset in (None, "binary") else charset,
+            int(digits or 0),
+            int(position),
+            (default or "").strip("'") if kind.lower() in DATES else "",
         )
         tables.setdefault(table_name, []).append(field)
     return tables
@@ -126,9 +144,21 @@ def oddity(field: Field) -> str:
     return f"{name} + 0 < 0 OR {name} + 0 >= 240000" if field.kind == "time" else ""
 
 
+def has_odd_default(field: Field, *, nulls_zero_dates: bool) -> bool:
+    """Whether new rows get a date that no calendar has, as WordPress's drafts do."""
+    day = re.match(r"\d{4}-\d\d-\d\d", field.default)
+    if day is None or (nulls_zero_dates and not field.default.strip("0-:. ")):
+        return False
+    try:
+        date.fromisoformat(day[0])
+    except ValueError:
+        return True
+    return False
+
+
 def column_of(field: Field, *, is_odd: bool, is_key: bool) -> SourceColumn:
     """Args:
-    is_odd: a value meets the field's ``oddity``.
+    is_odd: a value or the default meets the field's ``oddity``.
     """
     kind, note = field.kind, ""
     if kind in _INTEGERS:
@@ -141,7 +171,8 @@ def column_of(field: Field, *, is_odd: bool, is_key: bool) -> SourceColumn:
         type_ = "date" if kind == "date" else "timestamp"
         if is_odd:
             note = (
-                f'it has dates such as 0000-00-00; the type "{type_}" with zero_dates=null makes those null'
+                f"a value or its default is a date such as 0000-00-00;"
+                f' the type "{type_}" with zero_dates=null makes those null'
             )
             type_ = "text"
         elif kind == "datetime":
@@ -167,8 +198,7 @@ class Converters:
     """Makes the function that reads a column's stored form."""
 
     def __init__(self, server: Server) -> None:
-        self._server = server
-        self._tables: dict[str, str] = {}
+        self._charsets = Charsets(server)
 
     def of(self, field: Field, *, is_raw: bool = False, nulls_zero_dates: bool = False) -> Convert:
         """Args:
@@ -188,48 +218,21 @@ class Converters:
         if kind in _PRINTED:
             return bytes.decode
         if kind in ("enum", "set"):
-            return partial(_label if kind == "enum" else _labels, self._text(field.charset or "utf8mb4"))
-        return self._text(field.charset) if field.charset and not is_raw else bytes
-
-    def _text(self, charset: str) -> Callable[[bytes], str]:
-        if charset in _CODECS:
-            return partial(_decoded, _CODECS[charset])
-        if charset not in self._tables:
-            # MySQL's latin1, for one, is no character set that Python has.
-            each = ", ".join(f"CONVERT(_{charset} x'{byte:02x}' USING utf8mb4)" for byte in range(256))
-            found = self._server.ask(f"SELECT {each}")[0]
-            self._tables[charset] = "".join(
-                one if one and (one != "?" or byte == ord("?")) else _UNDEFINED
-                for byte, one in enumerate(found)
+            return partial(
+                _text if kind == "enum" else _labels, self._charsets.decoder(field.charset or "utf8mb4")
             )
-        return partial(_mapped, self._tables[charset])
+        if is_raw or not field.charset:
+            return bytes
+        decode = self._charsets.decoder(field.charset)
+        return partial(_text, decode) if needs_server(field.charset) else decode
 
 
-def _decoded(codec: str, value: bytes) -> str:
-    try:
-        return value.decode(codec)
-    except UnicodeDecodeError:
-        return _undecodable(value)
-
-
-def _mapped(table: str, value: bytes) -> str:
-    try:
-        return codecs.charmap_decode(value, "strict", table)[0]
-    except UnicodeDecodeError:
-        return _undecodable(value)
-
-
-def _undecodable(value: bytes) -> str:
-    """A text column rejects this, and a blob gets the bytes back. Plain bytes might pass for UTF-8."""
-    return value.decode("ascii", "surrogateescape")
-
-
-def _label(text: Callable[[bytes], str], value: bytes | str) -> str:
+def _text(text: Callable[[bytes], str], value: bytes | str) -> str:
     return value if isinstance(value, str) else text(value)
 
 
 def _labels(text: Callable[[bytes], str], value: bytes | str) -> list[str]:
-    joined = _label(text, value)
+    joined = _text(text, value)
     return joined.split(",") if joined else []
 
 
