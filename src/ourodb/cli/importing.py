@@ -5,8 +5,11 @@ command then goes on where this one has stopped.
 """
 
 import os
+import re
 import shlex
+import shutil
 import sys
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, Literal
@@ -20,8 +23,10 @@ from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import OuroError
 
 if TYPE_CHECKING:
+    from ourodb.importing.addresses import Address
+    from ourodb.importing.cluster import Access
     from ourodb.importing.plan import Plan
-    from ourodb.importing.planning import Planned
+    from ourodb.importing.planning import Planned, Wishes
 
 SOURCE_PASSWORD: Final = f"{ENVIRONMENT_PREFIX}SOURCE_PASSWORD"
 
@@ -34,7 +39,7 @@ def import_(
         typer.Argument(
             metavar="SOURCE | PLAN.toml",
             help="postgresql://USER@HOST/DATABASE, mysql://..., cassandra://HOST/KEYSPACE, a SQLite file, or files:"
-            " CSV, JSON lines, Parquet, XLSX. Or a plan that this command has written.",
+            " CSV, JSON lines, Parquet, XLSX; - is standard input. Or a plan that this command has written.",
         ),
     ],
     yes: Annotated[
@@ -67,6 +72,10 @@ def import_(
         list[str] | None,
         typer.Option(metavar="NAME", help="Only this table; * matches any. May be repeated."),
     ] = None,
+    into: Annotated[
+        str,
+        typer.Option(metavar="KEYSPACE.TABLE", help="Add the rows of all files to this table; it may exist."),
+    ] = "",
     queries: Annotated[
         str | None,
         typer.Option(metavar="FILE", help="The application's SQL, to choose keys by and to judge."),
@@ -104,12 +113,14 @@ def import_(
     except (OSError, UnicodeError) as error:
         return refuse(f"ouro import: can't read the source's password: {getattr(error, 'strerror', error)}")
     queries_path = expanded(queries) if queries else None
+    saved: Path | None = None
     try:
         with needing_libraries():
             from ourodb.importing import addresses, planning
+            from ourodb.importing.files import pipes
 
             if len(source) == 1 and source[0].lower().endswith(planning.SUFFIX):
-                _refuse_wishes(source[0], plan=plan, keyspace=keyspace, table=table, option=option)
+                _refuse_wishes(source[0], plan=plan, keyspace=keyspace, table=table, into=into, option=option)
                 path = expanded(source[0])
                 if not report:
                     checked, left_out = planning.checked(path, password)
@@ -117,19 +128,52 @@ def import_(
                     return carry_out(path, checked, mode or "copy", password)
                 planned = planning.read(path, password, queries_path)
             else:
+                in_keyspace, into = _table(into, _name(keyspace))
+                plan_path, options = _plan_path(plan), _options(option or [])
+                if len(source) == 1 and pipes.is_pipe(source[0]):
+                    saved = pipes.save(source[0])
+                    source, plan_path = [str(saved)], plan_path or saved.with_suffix(planning.SUFFIX)
                 address = addresses.parse(_one_text(source), password)
-                wishes = planning.Wishes(
-                    _plan_path(plan), _keyspace(keyspace), table or (), _options(option or [])
+                wishes = planning.Wishes(plan_path, in_keyspace, table or (), options, into)
+                needs_cluster = into or (mode and address.kind == "files")
+                planned = _make(
+                    address, wishes, queries_path, _access(hosts, data) if needs_cluster else None
                 )
-                planned, password = planning.make(address, wishes, queries_path), address.password
+                password = address.password
             _show(planned, goes_on=mode is not None, has_password=bool(password), as_json=json)
             if mode is None:
                 return 0
-            return carry_out(planned.path, planned.plan, mode, password)
+            code = carry_out(planned.path, planned.plan, mode, password)
+            if saved and code == 0:
+                shutil.rmtree(saved.parent)
+                saved = None
+            return code
     except OuroError as problem:
         return refuse(harmless(f"ouro import: {problem}"))
     except KeyboardInterrupt:
         return refuse("ouro import: interrupted; the same command goes on from here", 130)
+    finally:
+        if saved:
+            say(f"The input is saved as {saved}; remove that folder when you are done.", sys.stderr)
+
+
+def _make(address: "Address", wishes: "Wishes", queries: Path | None, access: "Access | None") -> "Planned":
+    from ourodb.importing import planning, run
+    from ourodb.importing.cluster import Cluster
+
+    if wishes.into and address.kind != "files":
+        raise typer.BadParameter("it is for files; name a database's tables in its plan", param_hint="--into")
+    if access:
+        with closing(Cluster(access)) as cluster:
+            try:
+                run.connect(cluster)
+            except OuroError:
+                # Other plans can do without the cluster, and their run repeats this message.
+                if wishes.into:
+                    raise
+            else:
+                return planning.make(address, wishes, queries, cluster)
+    return planning.make(address, wishes, queries)
 
 
 def _mode(**flags: bool) -> Mode | None:
@@ -160,7 +204,21 @@ def _plan_path(said: str | None) -> Path | None:
     return None if said is None else expanded(said)
 
 
-def _keyspace(said: str) -> str:
+def _table(said: str, keyspace: str) -> tuple[str, str]:
+    """The keyspace and the table of ``--into``."""
+    if not said:
+        return keyspace, ""
+    found = re.fullmatch(r'(?:(\w+|"\w+")\.)?(\w+|"\w+")', said.strip(), re.ASCII)
+    if found is None:
+        raise typer.BadParameter(
+            "write KEYSPACE.TABLE, in letters, digits and underscores", param_hint="--into"
+        )
+    if found[1] and keyspace not in ("", _name(found[1])):
+        raise typer.BadParameter("it names another keyspace than --keyspace", param_hint="--into")
+    return _name(found[1] or "") or keyspace, _name(found[2])
+
+
+def _name(said: str) -> str:
     """As CQL reads a name: in lower case, unless it stands in double quotes."""
     said = said.strip()
     return said.strip('"') if said.startswith('"') else said.lower()
@@ -208,6 +266,18 @@ def _mention(path: Path, left_out: list[str], shown_max: int = 5) -> None:
         say(harmless(f"{path} leaves out {', '.join(left_out[:shown_max])}{more}."), sys.stderr)
 
 
+def _access(hosts: str | None, data: str | None) -> "Access":
+    from ourodb.bench.options import BenchError
+    from ourodb.cli.bench import servers
+    from ourodb.importing.cluster import Access
+
+    try:
+        nodes = servers(hosts, data)
+    except BenchError as error:
+        raise typer.BadParameter(str(error), param_hint="--hosts") from None
+    return Access(nodes, current.user, current.password, current.trust_at(nodes[0]))
+
+
 def _carry_out(
     path: Path,
     plan: "Plan",
@@ -219,17 +289,10 @@ def _carry_out(
     accepts_loss: bool,
     as_json: bool,
 ) -> int:
-    from ourodb.bench.options import BenchError
-    from ourodb.cli.bench import servers
     from ourodb.cli.import_progress import Progress, print_outcome
-    from ourodb.importing.cluster import Access
     from ourodb.importing.run import run
 
-    try:
-        nodes = servers(hosts, data)
-    except BenchError as error:
-        raise typer.BadParameter(str(error), param_hint="--hosts") from None
-    access = Access(nodes, current.user, current.password, current.trust_at(nodes[0]))
+    access = _access(hosts, data)
     with Progress() as display:
         outcome = run(path, plan, access, display, password=password, mode=mode, accepts_loss=accepts_loss)
     return print_outcome(outcome, as_json=as_json)

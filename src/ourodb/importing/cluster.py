@@ -8,8 +8,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from ipaddress import ip_address
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from ourodb import limits
 from ourodb.bench.client import Client
@@ -17,7 +18,7 @@ from ourodb.bench.following import STARTUP
 from ourodb.bench.options import BenchError, LoginRefused, LoginWanted
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire import codes
-from ourodb.cql.wire.client_messages import decode_response, encode_query, read_specs
+from ourodb.cql.wire.client_messages import decode_response, encode_execute, encode_query, read_specs
 from ourodb.cql.wire.envelopes import Envelope
 from ourodb.cql.wire.primitives import Reader
 from ourodb.cql.wire.requests import QueryParameters
@@ -111,6 +112,20 @@ class Link(Client):
         rows = reader.int32()
         return Page(body, reader.offset, rows, width), state
 
+    def first_rows(self, statement: str, each: Sequence[QueryParameters]) -> list[list[bytes | None] | None]:
+        """Run a SELECT with each of the parameters, all at once. Raises as ``query``."""
+        prepared = self.prepare(statement).statement_id
+        for stream, parameters in enumerate(each):
+            self.wire.send(stream, codes.EXECUTE, encode_execute(VERSION, prepared, b"", parameters))
+        answers: dict[int, Any] = {}
+        while len(answers) < len(each):
+            for stream, opcode, flags, body, _ in self._receive():
+                answers[stream] = decode_response(VERSION, opcode, flags, body).message
+        for answer in answers.values():
+            if isinstance(answer, RequestError):
+                raise answer
+        return [next(iter(answers[stream].rows), None) for stream in range(len(each))]
+
 
 class Cluster:
     """Attributes:
@@ -175,6 +190,15 @@ class Cluster:
         """Give the cells of all rows. Raises as ``attempt``."""
         for page in self.pages(statement, values):
             yield from page.cells()
+
+    def first_rows(
+        self, statement: str, keys: Sequence[list[bytes | None]]
+    ) -> Iterator[list[bytes | None] | None]:
+        """Give the first row that a SELECT finds for each of the keys, or None. Raises as ``attempt``."""
+        for start in range(0, len(keys), limits.IMPORT_LOOKUPS_MAX):
+            some = keys[start : start + limits.IMPORT_LOOKUPS_MAX]
+            each = [QueryParameters(self._level, False, list(key)) for key in some]
+            yield from self.attempt(partial(Link.first_rows, statement=statement, each=each), statement)
 
     def texts(self, statement: str, *values: str) -> list[list[str]]:
         """Run a statement whose values and results are text."""

@@ -55,13 +55,13 @@ class _Copy:
         report(Step(0, connections.take_rejected(), sums))
 
 
-def copy(job: Job) -> None:
-    """Copy what is left."""
+def copy(job: Job, tables: Sequence[Table]) -> None:
+    """Copy what is left of these tables."""
     state = job.state
     tasks: list[_Copy] = []
     done = 0
     is_file = addresses.parse(job.plan.source).kind == "files"
-    for table in job.plan.tables:
+    for table in tables:
         if not state.parts(table.name):
             job.display.show(f"dividing {table.name} into parts")
             state.save_parts(table.name, parts_of(job, table))

@@ -22,6 +22,7 @@ from ourodb.cql.types import CqlType, UserType
 from ourodb.cql.types.names import parse_type
 from ourodb.cql.types.native import NATIVE_TYPES
 from ourodb.errors import InvalidRequest
+from ourodb.importing import addresses
 from ourodb.importing.plan import Column, Plan, Table
 from ourodb.importing.problems import ImportProblem, Unfit
 from ourodb.importing.source import Description, Source, SourceTable, Unreadable
@@ -88,6 +89,8 @@ def in_plan(plan: Plan) -> Iterator[Mistake]:
         yield Mistake("", "tables", "the plan has no table; delete the file, and make a new plan")
     for table in plan.tables:
         yield from _in_table(table, plan.types)
+        if table.append and addresses.parse(plan.source).kind != "files":
+            yield Mistake(f"tables.{table.name}", "append", "only files can be appended; delete this line")
 
 
 def _in_table(table: Table, statements: Sequence[str]) -> list[Mistake]:
@@ -264,7 +267,7 @@ def _losses(table: Table, source: SourceTable) -> Iterator[Mistake]:
             yield Mistake(f"{where}.columns", keyed[0].name, text)
     static = source.layout.static if source.layout else ()
     for column in table.columns:
-        if column.name in table.static and column.source not in static:
+        if column.name in table.static and column.source not in static and not table.append:
             text = (
                 f'the rows of a partition would share one "{column.name}", and lose their own; delete it here'
             )

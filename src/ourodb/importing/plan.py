@@ -35,6 +35,7 @@ class Table(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
         source_key: columns of the source that name one row and are never null; the primary key holds all of them.
         indexes: columns that get a secondary index.
         descending, static: clustering columns in descending order, and static columns.
+        append: the table may have other rows, and keeps them (``appending``).
     """
 
     name: str
@@ -46,6 +47,7 @@ class Table(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
     indexes: tuple[str, ...] = ()
     descending: tuple[str, ...] = ()
     static: tuple[str, ...] = ()
+    append: bool = False
 
     @property
     def primary_key(self) -> tuple[str, ...]:

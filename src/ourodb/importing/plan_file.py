@@ -113,6 +113,8 @@ def _lines(plan: Plan, comments: Comments) -> Iterator[str]:
 def _table_lines(table: Table, comments: Comments) -> Iterator[str]:
     yield f"[tables.{_key(table.name)}]"
     yield f"source = {_string(table.source)}"
+    if table.append:
+        yield "append = true  # the table keeps the rows that it has"
     for key in _LISTS:
         if (names := getattr(table, key)) or key not in ("descending", "static"):
             yield f"{key} = [{', '.join(map(_string, names))}]"
@@ -242,10 +244,13 @@ class _Reader:
             known = [key for key in Table.__struct_fields__ if key != "name"]
             self._know(section, where, known, needed=("source_key", "partition_key", "columns"))
         columns = self._section(section, where, "columns")
+        if not isinstance(section.get("append", False), bool):
+            self._note(where, "append", "write true or false, without quotes")
         return Table(
             name=name,
             source=self._text(section, where, "source", name),
             columns=tuple(self._column(f"{where}.columns", key, said) for key, said in columns.items()),
+            append=section.get("append") is True,
             **{key: self._texts(section, where, key) for key in _LISTS},
         )
 

@@ -8,18 +8,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-from ourodb.importing import addresses, mistakes, names, plan_file, proposal, queries
+import msgspec
+import xxhash
+
+from ourodb.importing import addresses, destination, mistakes, names, plan_file, proposal, queries
 from ourodb.importing.addresses import Address
+from ourodb.importing.cluster import Cluster
+from ourodb.importing.destination import Destination
+from ourodb.importing.layouts import create_types, layout_of
 from ourodb.importing.plan import Plan
 from ourodb.importing.problems import ImportProblem
 from ourodb.importing.report import Report, comments_of, report_of
 from ourodb.importing.source import Description
 from ourodb.importing.sources import open_source
+from ourodb.importing.tables import consistency_of
 
 SUFFIX: Final = ".toml"
 
@@ -30,12 +37,14 @@ class Wishes:
 
     Attributes:
         tables: names or patterns; none for all.
+        into: the one table for all files.
     """
 
     path: Path | None
     keyspace: str
     tables: Sequence[str]
     options: Mapping[str, str]
+    into: str = ""
 
 
 @dataclass(frozen=True)
@@ -50,18 +59,42 @@ class Planned:
     is_new: bool = False
 
 
-def make(address: Address, wishes: Wishes, queries_path: Path | None) -> Planned:
-    """Propose a plan and write it, or take the one that the operator has for this source."""
-    with closing(open_source(address.text, address.password, wishes.options)) as source:
-        description = source.describe()
+def make(
+    address: Address, wishes: Wishes, queries_path: Path | None, cluster: Cluster | None = None
+) -> Planned:
+    """Propose a plan and write it, or take the one that the operator has for this source.
+
+    Args:
+        cluster: for files, whose plan follows the keyspace and the tables that are there.
+    """
+    existing: dict[str, Destination] = {}
+    if cluster and wishes.into:
+        wishes = _for_one_table(address, wishes, cluster)
+        if (layout := layout_of(cluster, wishes.keyspace, wishes.into)).columns:
+            existing[wishes.into] = Destination(wishes.keyspace, layout)
+    description = _describe(address, wishes.options, existing)
     if not description.tables:
         raise ImportProblem(f"{address.text} has no tables that this user may see; check the database's name")
     parsed = _queries(description, queries_path)
     proposals = proposal.propose(description, parsed)
-    tables = [proposals[name].table for name in _chosen(list(proposals), wishes.tables)]
+    chosen = _chosen(list(proposals), wishes.tables, is_file=address.kind == "files")
     name = names.keyspace_name(description.name)
-    plan = proposal.plan_of(address.text, wishes.keyspace or name, description, tables, wishes.options)
-    path = wishes.path or Path(name + SUFFIX)
+    keyspace, path = wishes.keyspace or name, wishes.path or Path(name + SUFFIX)
+    if wishes.into:
+        appended = msgspec.structs.replace(proposals[wishes.into].table, name=wishes.into, append=True)
+        proposals[wishes.into] = replace(proposals[wishes.into], table=appended)
+    elif cluster and (
+        existing := destination.prepared(cluster, keyspace, [proposals[one].table for one in chosen], path)
+    ):
+        description = _describe(address, wishes.options, existing)
+    for one in (one for one in description.tables if one.name in existing):
+        why = "the table exists, and keeps its types, its key and its rows"
+        proposals[one.name] = proposal.Proposal(existing[one.name].table_for(one), why, {})
+    tables = [proposals[one].table for one in chosen]
+    plan = proposal.plan_of(address.text, keyspace, description, tables, wishes.options)
+    if cluster and (consistency := consistency_of(cluster, keyspace)):
+        types = tuple(create_types(cluster, keyspace)) if existing else plan.types
+        plan = msgspec.structs.replace(plan, consistency=consistency, types=types)
     if path.exists() and (why := _why_kept(path, address)):
         _check_is_wished(path, why, plan, wishes)
         return read(path, address.password, queries_path)
@@ -71,6 +104,33 @@ def make(address: Address, wishes: Wishes, queries_path: Path | None) -> Planned
     report = report_of(plan, description, proposals, parsed)
     plan_file.write(path, plan, comments_of(report))
     return Planned(path, plan_file.read(path), report, is_new=True)
+
+
+def _for_one_table(address: Address, wishes: Wishes, cluster: Cluster) -> Wishes:
+    """Other files get another plan, so that each import into the table has its own state."""
+    from ourodb.importing.files.source import FileSource
+
+    keyspace = wishes.keyspace or destination.keyspace_with(cluster, wishes.into)
+    options = {**wishes.options, "into": wishes.into}
+    if wishes.tables:
+        with closing(FileSource(address.paths, options)) as source:
+            chosen = _chosen(source.file_names, wishes.tables, is_file=False)
+            options |= {f"{name}.skip": "true" for name in source.file_names if name not in chosen}
+    digest = xxhash.xxh32_hexdigest(ascii([keyspace, address.text]).encode())
+    path = wishes.path or Path(f"{wishes.into}-{digest}{SUFFIX}")
+    return replace(wishes, path=path, keyspace=keyspace, tables=(), options=options)
+
+
+def _describe(
+    address: Address, options: Mapping[str, str], existing: Mapping[str, Destination]
+) -> Description:
+    if not existing:
+        with closing(open_source(address.text, address.password, options)) as source:
+            return source.describe()
+    from ourodb.importing.files.source import FileSource
+
+    with closing(FileSource(address.paths, options)) as files:
+        return files.describe({name: one.type_for for name, one in existing.items()})
 
 
 def checked(path: Path, password: str) -> tuple[Plan, list[str]]:
@@ -92,7 +152,10 @@ def read(path: Path, password: str, queries_path: Path | None) -> Planned:
     plan = plan_file.read(path)
     is_file = addresses.parse(plan.source).kind == "files"
     with closing(open_source(plan.source, password, plan.options)) as source:
-        description = source.describe()
+        appended = {one.source: Destination(plan.keyspace, one) for one in plan.tables if one.append}
+        description = (
+            _describe(addresses.parse(plan.source), plan.options, appended) if appended else source.describe()
+        )
         mistakes.refuse_any(path, list(mistakes.against_source(plan, description, is_file=is_file)))
         # From then on the comparison after each copy finds keys that two rows have.
         if not _is_begun(path):
@@ -113,7 +176,7 @@ def _queries(description: Description, path: Path | None) -> list[queries.Parsed
     return parsed[: len(given)] + [one for one in parsed[len(given) :] if one.uses]
 
 
-def _chosen(tables: Sequence[str], wished: Sequence[str]) -> list[str]:
+def _chosen(tables: Sequence[str], wished: Sequence[str], *, is_file: bool) -> list[str]:
     chosen: set[str] = set()
     for said in wished:
         for word in [said] if said in tables else filter(None, map(str.strip, said.split(","))):
@@ -122,6 +185,11 @@ def _chosen(tables: Sequence[str], wished: Sequence[str]) -> list[str]:
                 if word in tables
                 else [one for one in tables if fnmatchcase(one.lower(), word.lower())]
             )
+            if not found and is_file:
+                raise ImportProblem(
+                    f'--table chooses among the files and sheets ({", ".join(tables)}), and none is called "{word}".'
+                    f" To put the rows into a table of that name, write --into {word}"
+                )
             if not found:
                 raise ImportProblem(
                     f'--table: the source has no table "{word}"; {mistakes.meant(word, tables)}'

@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
-from ourodb.importing import addresses, replaying, switching, tables
+from ourodb.importing import addresses, appending, replaying, switching, tables
 from ourodb.importing.cluster import Access, Cluster, Host
 from ourodb.importing.comparing import Mend, compare, written_since
 from ourodb.importing.connections import Setup
@@ -56,11 +56,7 @@ def run(
         ImportProblem, KeyboardInterrupt: the same call goes on from there.
     """
     with closing(Cluster(access)) as cluster:
-        cluster.connect(
-            "give them with ouro --user NAME import",
-            "start it with ouro up, or name it with --hosts"
-            + ("" if access.trust.ca else ". If it speaks TLS, write ouro --tls-ca FILE import"),
-        )
+        connect(cluster)
         members = cluster.members()
     setup = Setup(plan, replace(access, hosts=tuple(cluster.hosts)), password, is_patient=mode == "follow")
     waiting = (lambda: display.show("waiting for the running import to end")) if mode == "switch" else None
@@ -82,6 +78,14 @@ def run(
         ) from None
 
 
+def connect(cluster: Cluster) -> None:
+    cluster.connect(
+        "give them with ouro --user NAME import",
+        "start it with ouro up, or name it with --hosts"
+        + ("" if cluster.access.trust.ca else ". If it speaks TLS, write ouro --tls-ca FILE import"),
+    )
+
+
 def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
     if job.state.is_switched and mode == "switch":
         return switching.switched(job, [])
@@ -93,8 +97,10 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
     # A source that is away at the start has a wrong address, most likely; so this fails at once.
     job.source  # noqa: B018
     log = job.open_log() if mode == "follow" else None
+    if mode == "switch" and any(table.append for table in job.plan.tables):
+        raise ImportProblem("this plan appends files, so there is nothing to switch; run it without --switch")
     job.begin()
-    tables.prepare(job)
+    existing = tables.prepare(job)
     if mode in ("follow", "switch"):
         _refuse_newer_rows(job)
         _drop_other_log(job)
@@ -102,7 +108,7 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
         job.state.seal({table.name: "" for table in job.plan.tables})
     if log is not None and not job.state.position:
         _begin_log(job, log)
-    copy(job)
+    copy(job, [table for table in job.plan.tables if table not in existing])
     if mode == "follow":
         outcome = _follow(job)
     elif mode == "switch":
@@ -112,6 +118,7 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
         _seal(job, outcome.tables)
     else:
         outcome = _check(job, mode)
+        appending.finish(job, existing, outcome, replaces=mode == "mend")
     job.end()
     return outcome
 
@@ -214,21 +221,25 @@ def _follow(job: Job) -> Outcome:
 
 
 def _check(job: Job, mode: Mode) -> Outcome:
+    own = [table for table in job.plan.tables if not table.append]
     if mode == "mend":
-        compared = _compare(job, job.plan.tables, Mend.ALL)
+        compared = _compare(job, own, Mend.ALL)
         _seal(job, compared)
     else:
-        unchecked = _unchecked(job)
+        unchecked = [table for table in _unchecked(job) if table in own]
         compared = _compare(job, unchecked, Mend.WRITE)
         _seal(job, compared)
-        compared += _compare(job, [table for table in job.plan.tables if table not in unchecked], Mend.NAME)
+        compared += _compare(job, [table for table in own if table not in unchecked], Mend.NAME)
     order = {table.name: place for place, table in enumerate(job.plan.tables)}
     outcome = Outcome(sorted(compared, key=lambda one: order[one.table]))
     if not all(one.is_equal for one in compared):
         outcome.notes.append(
-            "The source or the cluster was written during or after the copy. If the source is still in use, --follow"
-            " keeps up with it. --mend makes the cluster equal to the source, and so undoes what applications have"
-            " written to the cluster."
+            "The files or the table have changed since the copy. --into KEYSPACE.TABLE adds the rows of files to a"
+            " table. --mend makes the table equal to the files, and so deletes all its other rows."
+            if addresses.parse(job.plan.source).kind == "files"
+            else "The source or the cluster was written during or after the copy. If the source is still in use,"
+            " --follow keeps up with it. --mend makes the cluster equal to the source, and so undoes what applications"
+            " have written to the cluster."
         )
     return outcome
 

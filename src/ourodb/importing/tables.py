@@ -3,7 +3,7 @@
 A table belongs to the import if the import found it empty; the state keeps its id. So rows that others have written
 before are never overwritten or mended away, and a table that was dropped since is copied again. So is one that was
 emptied, unless the import had finished with it: an application may have deleted those rows. The import never drops a
-table that has rows: it names the statement.
+table that has rows: it names the statement. A table with ``append`` never belongs to the import.
 """
 
 from __future__ import annotations
@@ -12,12 +12,13 @@ import hashlib
 import re
 import shlex
 from collections import Counter
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
 from ourodb.cql.types.identifiers import quote_identifier
-from ourodb.importing.cluster import listed, qualified
+from ourodb.importing import addresses
+from ourodb.importing.cluster import Cluster, listed, qualified
 from ourodb.importing.job import Job
 from ourodb.importing.layouts import MERGE, OF_TABLE, create_types, layout_of
 from ourodb.importing.plan import Table
@@ -32,8 +33,11 @@ _CREATE_TYPE: Final = re.compile(
 )
 
 
-def prepare(job: Job) -> None:
-    """Make the cluster ready for the plan. Raises ImportProblem, which names all tables that are in the way."""
+def prepare(job: Job) -> list[Table]:
+    """Make the cluster ready for the plan. Return the tables with ``append`` that were there before this run.
+
+    Raises ImportProblem, which names all tables that are in the way.
+    """
     for table in job.plan.tables:
         Converter(table)
     _prepare_keyspace(job)
@@ -41,14 +45,25 @@ def prepare(job: Job) -> None:
     if obstacles:
         raise ImportProblem("\n".join(obstacles))
     _prepare_types(job)
+    existing = [table for table in job.plan.tables if table.append and _id(job, table)]
     job.state.keep_only([table.name for table in job.plan.tables])
     for done, table in enumerate(job.plan.tables):
         job.display.show(f"preparing {table.name}", done, len(job.plan.tables))
         _prepare_table(job, table)
+    return existing
+
+
+def consistency_of(cluster: Cluster, keyspace: str) -> Literal["global", "eventual"] | None:
+    """None if there is no such keyspace."""
+    if not cluster.texts(
+        "SELECT keyspace_name FROM system_schema.keyspaces WHERE keyspace_name = ?", keyspace
+    ):
+        return None
+    return "global" if "consistency = 'global'" in _described(cluster, keyspace) else "eventual"
 
 
 def is_sharded_by_key(job: Job) -> bool:
-    return "'by': 'key'" in _described_keyspace(job)
+    return "'by': 'key'" in _described(job.cluster, job.plan.keyspace)
 
 
 def create_table(keyspace: str, table: Table) -> str:
@@ -64,16 +79,14 @@ def create_table(keyspace: str, table: Table) -> str:
     return text
 
 
-def _described_keyspace(job: Job) -> str:
-    return job.cluster.texts(f"DESCRIBE ONLY KEYSPACE {quote_identifier(job.plan.keyspace)}")[0][-1]
+def _described(cluster: Cluster, keyspace: str) -> str:
+    return cluster.texts(f"DESCRIBE ONLY KEYSPACE {quote_identifier(keyspace)}")[0][-1]
 
 
 def _prepare_keyspace(job: Job) -> None:
     plan, cluster = job.plan, job.cluster
     name = quote_identifier(plan.keyspace)
-    if not cluster.texts(
-        "SELECT keyspace_name FROM system_schema.keyspaces WHERE keyspace_name = ?", plan.keyspace
-    ):
+    if not consistency_of(cluster, plan.keyspace):
         nodes = [cluster.texts(f"SELECT data_center FROM system.{table}") for table in ("local", "peers_v2")]
         sizes = Counter(centre for (centre,) in nodes[0] + nodes[1])
         factor = plan.replication or min(_REPLICATION, *sizes.values())
@@ -87,7 +100,7 @@ def _prepare_keyspace(job: Job) -> None:
             f" 'replication_factor': {factor}}}"
             + (" AND consistency = 'global'" * (plan.consistency == "global"))
         )
-    found = "global" if "consistency = 'global'" in _described_keyspace(job) else "eventual"
+    found = consistency_of(cluster, plan.keyspace)
     if found != plan.consistency:
         raise ImportProblem(
             f"keyspace {name} exists with consistency = '{found}', and the plan says \"{plan.consistency}\";"
@@ -124,14 +137,21 @@ def _obstacle(job: Job, table: Table) -> str:
     name, known = qualified(job.plan.keyspace, table.name), job.state.known(table.name)
     drop = f"ouro shell -e {shlex.quote(f'DROP TABLE {name}')}"
     mismatch = _mismatch(job, table)
+    into = f"ouro import FILES --into {shlex.quote(name)}"
+    if table.append:
+        return mismatch and f"table {name} doesn't match the plan: {mismatch}. Make a new plan: {into}"
     if known is not None and known.id == found and not known.is_shared:
-        if (known.plan == _digest(table) and not mismatch) or _is_empty(job, table):
+        if (known.plan == _digest(job, table) and not mismatch) or _is_empty(job, table):
             return ""
         cause = (
-            mismatch if known.plan == _digest(table) else "its plan has changed since its rows were copied"
+            mismatch
+            if known.plan == _digest(job, table)
+            else "its plan has changed since its rows were copied"
         )
         return f"table {name}: {cause}. To copy it anew, drop it, and run the import again:\n    {drop}"
     advice = f"Give the table another name in the plan, or drop it:\n    {drop}"
+    if addresses.parse(job.plan.source).kind == "files":
+        advice = f"Give the table another name in the plan, or add the rows to it, with its types and key:\n    {into}"
     if mismatch:
         return f"table {name} exists, and doesn't match the plan: {mismatch}. {advice}"
     if _is_empty(job, table):
@@ -146,17 +166,17 @@ def _obstacle(job: Job, table: Table) -> str:
 def _prepare_table(job: Job, table: Table) -> None:
     """The table has no obstacle."""
     name, known = qualified(job.plan.keyspace, table.name), job.state.known(table.name)
-    if _id(job, table) and _mismatch(job, table):
+    if not table.append and _id(job, table) and _mismatch(job, table):
         job.cluster.execute(f"DROP TABLE IF EXISTS {name}")
     if not _id(job, table):
         job.cluster.execute(create_table(job.plan.keyspace, table))
     found, is_empty = _id(job, table), _is_empty(job, table)
     if (
         known is None
-        or (known.id, known.plan) != (found, _digest(table))
+        or (known.id, known.plan) != (found, _digest(job, table))
         or (is_empty and _had_rows(job, table) and not job.state.seal_of(table.name))
     ):
-        job.state.begin_table(table.name, Known(found, _digest(table), is_shared=not is_empty))
+        job.state.begin_table(table.name, Known(found, _digest(job, table), is_shared=not is_empty))
     if known is None or known.id != found or job.state.get(f"indexes {name}") != listed(table.indexes):
         types = {column.name: column_type(column.type) for column in table.columns}
         for column in table.indexes:
@@ -176,13 +196,19 @@ def _id(job: Job, table: Table) -> str:
     return (rows[0][0] or b"").hex() if rows else ""
 
 
+def has_rows(cluster: Cluster, keyspace: str, table: str) -> bool:
+    return any(page.rows for page in cluster.pages(f"SELECT * FROM {qualified(keyspace, table)} LIMIT 1"))
+
+
 def _is_empty(job: Job, table: Table) -> bool:
-    pages = job.cluster.pages(f"SELECT * FROM {qualified(job.plan.keyspace, table.name)} LIMIT 1")
-    return not any(page.rows for page in pages)
+    return not has_rows(job.cluster, job.plan.keyspace, table.name)
 
 
-def _digest(table: Table) -> str:
-    return hashlib.sha256(msgspec.json.encode(msgspec.structs.replace(table, indexes=()))).hexdigest()
+def _digest(job: Job, table: Table) -> str:
+    """The options hold the checksums of files, so a file that has changed is appended from its start."""
+    plain = msgspec.structs.replace(table, indexes=())
+    options = sorted(job.plan.options.items())
+    return hashlib.sha256(msgspec.json.encode([plain, options] if table.append else plain)).hexdigest()
 
 
 def _order(table: Table, column: str) -> str:
@@ -190,8 +216,11 @@ def _order(table: Table, column: str) -> str:
 
 
 def _mismatch(job: Job, table: Table) -> str:
-    """Name the first difference between the plan and the cluster's table. That may have more columns."""
-    found = layout_of(job.cluster, job.plan.keyspace, table.name)
+    return difference(layout_of(job.cluster, job.plan.keyspace, table.name), table)
+
+
+def difference(found: Table, table: Table) -> str:
+    """Name the first difference between the cluster's table and the plan's. The cluster's may have more columns."""
     if (found.partition_key, found.clustering_key) != (table.partition_key, table.clustering_key):
         return (
             f"its primary key is ({', '.join([f'({listed(found.partition_key)})', *found.clustering_key])})"

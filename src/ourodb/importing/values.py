@@ -155,7 +155,10 @@ class Converter:
         """Raise Unfit for a row that the cluster would refuse."""
         parts = len(self.table.partition_key)
         key = cells[: self.key_length]
-        is_static_row = bool(self.table.static) and all(cell is None for cell in key[parts:])
+        is_static_row = bool(self.table.static) and all(
+            cell is None or column.name in self.table.static
+            for column, cell in zip(self.columns[parts:], cells[parts:], strict=False)
+        )
         for column, cell in zip(self.columns, key[:parts] if is_static_row else key, strict=False):
             if cell is None:
                 raise Unfit(f"{column.name} is null, and is part of the primary key; choose another key")

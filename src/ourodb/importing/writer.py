@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 from ourodb.cql.types import COUNTER
@@ -40,8 +40,7 @@ class _Target:
 
     @cached_property
     def insert(self) -> Statement:
-        text = f"INSERT INTO {self.name} ({listed(self.names)}) VALUES ({', '.join('?' * len(self.names))})"
-        return Statement(self._cluster, text, len(self.names))
+        return Statement(self._cluster, _insert(self.name, tuple(self.names)), len(self.names))
 
     def partition(self, cells: Cells) -> bytes:
         if len(self.table.partition_key) == 1:
@@ -76,6 +75,7 @@ class Writer:
         self._keyspace = keyspace
         self._timestamps = timestamps
         self._reject = reject
+        self._has_leaders = has_leaders
         self._pipeline = Pipeline(cluster, has_leaders=has_leaders)
         self._targets: dict[str, _Target] = {}
         self._statements: dict[str, Statement] = {}
@@ -142,6 +142,27 @@ class Writer:
                 Write(insert, body, partition or b"", prefix + key, refused)
                 for body, partition, key in zip(bodies, partitions, rows.keys, strict=True)
             ]
+        )
+
+    def append(self, table: Table, cells: Cells, timestamp_us: int, *, replaces: bool) -> None:
+        """Write a row among those of others. Its nulls spare the static values, which those rows share."""
+        target = self._target(table)
+        if target.counts:
+            self._count(target, cells, is_new=not replaces)
+            return
+        is_row = None not in cells[: target.converter.key_length]
+        values = {
+            name: cell
+            for name, cell in zip(target.names, cells, strict=True)
+            if cell is not None or (is_row and name not in table.static)
+        }
+        text = _insert(target.name, tuple(values))
+        if self._has_leaders and is_row and not replaces:
+            text += " IF NOT EXISTS"
+        body = encode_row(list(values.values())) + pack_long(timestamp_us)
+        statement = self._statement(text, len(values))
+        self._pipeline.add(
+            Write(statement, body, target.partition(cells), target.row_key(cells), target.refused)
         )
 
     def delete_nulls(self, table: Table, row: Row, cells: Cells) -> None:
@@ -234,6 +255,11 @@ def rejection(
     values = {name: shown(value) for name, value in zip(table.source_columns, row, strict=True)}
     where = ", ".join(f"{name} = {values[name]!s:.100}" for name in table.source_key if name in values)
     return Rejected(table.name, where, reason, values, origin, number)
+
+
+@lru_cache
+def _insert(table: str, names: tuple[str, ...]) -> str:
+    return f"INSERT INTO {table} ({listed(names)}) VALUES ({', '.join('?' * len(names))})"
 
 
 def _step(wanted: bytes | None, found: bytes | None) -> bytes:

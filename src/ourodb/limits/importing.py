@@ -58,6 +58,9 @@ IMPORT_REACHED_S: Final = 0.5
 IMPORT_SCHEMA_CHECK_S: Final = 30
 """Followed tables are compared with the source's catalog so often, since a dropped table sends no change."""
 
+IMPORT_LOOKUPS_MAX: Final = 64
+"""Reads by key that one process of an append has in flight."""
+
 IMPORT_BUCKETS: Final = 4_096
 """Checksums of one table. Only the keys in buckets that differ are compared one by one."""
 

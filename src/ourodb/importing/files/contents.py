@@ -12,6 +12,7 @@ import lzma
 import mmap
 import os
 import shutil
+import tarfile
 import tempfile
 import zipfile
 import zlib
@@ -24,12 +25,13 @@ from typing import IO, Any, Final
 import cramjam
 import xxhash
 
+from ourodb.importing.files import partitions
 from ourodb.importing.problems import ImportProblem
 
 _SUFFIXES: Final = set(
     ".csv .tsv .tab .psv .txt .json .jsonl .ndjson .parquet .pq .xlsx .xlsm .xlsb .xls .ods".split()
 )
-_PACKED_SUFFIXES: Final = {".gz", ".bz2", ".xz", ".zst", ".zip"}
+_PACKED_SUFFIXES: Final = {".gz", ".bz2", ".xz", ".zst", ".zip", ".tar", ".tgz"}
 _STREAMS: Final[dict[bytes, Any]] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ\0": lzma.open}
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
 _ZIP: Final = b"PK\x03\x04"
@@ -40,15 +42,31 @@ _DAMAGE: Final = (
     zlib.error,
     lzma.LZMAError,
     zipfile.BadZipFile,
+    tarfile.TarError,
     cramjam.DecompressionError,
 )
+_TAR: Final = (b"ustar\x0000", b"ustar  \0")
+_TAR_AT: Final = 257
+_TABLE_LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "../metadata/*.metadata.json": "Iceberg"}
 CHUNK_BYTES: Final = 2**20
 
 
 class Contents:
-    """A file, or a member of a zip archive."""
+    """A file, or a member of an archive.
 
-    def __init__(self, path: Path, member: str = "") -> None:
+    Attributes:
+        archive: the whole file, which its members share: it is summed once, and a tar is unpacked once.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        member: str = "",
+        archive: Contents | None = None,
+        header: tarfile.TarInfo | None = None,
+    ) -> None:
+        self.archive = archive
+        self._header = header
         self.path = path
         self.member = member
         self.label = f"{path.name}/{member}" if member else path.name
@@ -90,7 +108,12 @@ class Contents:
     def open(self) -> Iterator[IO[bytes]]:
         """The unpacked bytes; the stream can seek."""
         with self.reporting(), ExitStack() as stack:
-            if self.member:
+            if self.archive and self._header:
+                tar = stack.enter_context(tarfile.open(stack.enter_context(self.archive.plain()), "r:"))
+                stream = tar.extractfile(self._header)
+                assert stream is not None
+                yield stack.enter_context(stream)
+            elif self.member:
                 archive = stack.enter_context(zipfile.ZipFile(self.path))
                 try:
                     yield stack.enter_context(archive.open(self.member))
@@ -114,7 +137,7 @@ class Contents:
 
     def _unpack(self) -> IO[bytes]:
         target = tempfile.TemporaryFile()  # noqa: SIM115
-        if self._magic.startswith(_ZSTD):
+        if self._magic.startswith(_ZSTD) and not self.member:
             # cramjam has no stream to read from, and its own files need the right to write.
             with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as packed:
                 cramjam.zstd.decompress_into(packed, cramjam.File(_path_of(target)))
@@ -141,6 +164,8 @@ class Contents:
         return f"{status.st_ino}-{status.st_size}-{status.st_mtime_ns}-{status.st_ctime_ns}"
 
     def checksum(self) -> str:
+        if self.archive:
+            return self.archive.checksum()
         stamp = self.stamp()
         if self._checksum[0] != stamp:
             digest = xxhash.xxh3_64()
@@ -160,8 +185,8 @@ def _path_of(file: IO[bytes]) -> str:
     return f"/proc/self/fd/{file.fileno()}"
 
 
-def find(paths: Sequence[str]) -> tuple[list[Contents], list[str]]:
-    """The files among files, folders, patterns and zip archives, and the names in those that are passed over.
+def find(paths: Sequence[str], *, with_partitions: bool = False) -> tuple[list[Contents], list[str]]:
+    """The files among files, folders, patterns and archives, and the names in those that are passed over.
 
     A path that exists is never a pattern.
     """
@@ -172,7 +197,10 @@ def find(paths: Sequence[str]) -> tuple[list[Contents], list[str]]:
         if not matches:
             raise ImportProblem(f"there is no file {text}")
         for path in map(Path, matches):
-            files += _in_folder(path, passed) if path.is_dir() else [path]
+            found = _in_folder(path, passed, with_partitions) if path.is_dir() else [path]
+            if not found:
+                raise ImportProblem(f"no file in {path} ends with one of {' '.join(sorted(_SUFFIXES))}")
+            files += found
     return [contents for path in dict.fromkeys(files) for contents in _in_file(path, passed)], passed
 
 
@@ -184,33 +212,63 @@ def _is_data(name: str) -> bool:
     return PurePosixPath(name).suffix.lower() in _SUFFIXES | _PACKED_SUFFIXES
 
 
-def _in_folder(folder: Path, passed: list[str]) -> list[Path]:
+def _in_folder(folder: Path, passed: list[str], with_partitions: bool) -> list[Path]:
+    files = []
     with Contents(folder).reporting():
-        visible = sorted(path for path in folder.iterdir() if not _is_hidden(path.name))
-        files = [path for path in visible if _is_data(path.name) and path.is_file()]
-    passed += sorted(path.name for path in set(visible).difference(files))
-    if not files:
-        raise ImportProblem(f"no file in {folder} ends with one of {' '.join(sorted(_SUFFIXES))}")
+        for path in sorted(path for path in folder.iterdir() if not _is_hidden(path.name)):
+            if with_partitions and partitions.is_partition(path.name) and path.is_dir():
+                files += _in_folder(path, passed, with_partitions)
+            elif _is_data(path.name) and path.is_file():
+                files.append(path)
+            else:
+                passed.append(path.name)
     return files
+
+
+def refuse_versioned(folder: Path) -> None:
+    for pattern, kind in _TABLE_LOGS.items():
+        if any(folder.glob(pattern)):
+            raise ImportProblem(
+                f"{folder} is a table of {kind}, whose files hold deleted rows too; export it as plain Parquet"
+            )
 
 
 def _in_file(path: Path, passed: list[str]) -> list[Contents]:
     whole = Contents(path)
     if path.exists() and not path.is_file():
-        raise ImportProblem(
-            f"{path} is a pipe or a device; an import reads its file several times, so save it"
-        )
+        raise ImportProblem(f"{path} is a pipe or a device; name it alone, or save it as a file")
     with whole.reporting():
-        with path.open("rb") as file:
-            if file.read(4) != _ZIP:
-                return [whole]
-        with zipfile.ZipFile(path) as archive:
-            names = archive.namelist()
-    if "[Content_Types].xml" in names or "mimetype" in names:
+        found = _members(whole)
+    if found is None:
         return [whole]
-    names = [name for name in names if not _is_hidden(name) and not name.endswith("/")]
-    passed += [f"{path.name}/{name}" for name in names if not _is_data(name)]
-    members = [Contents(path, name) for name in names if _is_data(name)]
+    found = [one for one in found if not _is_hidden(one.member)]
+    passed += [one.label for one in found if not _is_data(one.member)]
+    members = [one for one in found if _is_data(one.member)]
     if not members:
         raise ImportProblem(f"no file in {path} ends with one of {' '.join(sorted(_SUFFIXES))}")
     return members
+
+
+def _members(whole: Contents) -> list[Contents] | None:
+    """None if it is no archive. Nothing is unpacked under a member's name."""
+    with whole.open() as stream:
+        start = stream.read(tarfile.BLOCKSIZE)
+    if start.startswith(_ZIP) and not whole.is_compressed:
+        with zipfile.ZipFile(whole.path) as archive:
+            names = archive.namelist()
+        if "[Content_Types].xml" in names or "mimetype" in names:
+            return None
+        return [Contents(whole.path, name, whole) for name in names if not name.endswith("/")]
+    if not start.startswith(_TAR, _TAR_AT):
+        return None
+    with whole.plain() as path, tarfile.open(path, "r:") as tar:
+        headers = [one for one in tar if not one.isdir()]
+        # tarfile takes a header that is cut off or damaged for the end.
+        with Path(path).open("rb") as file:
+            file.seek(tar.offset)
+            if file.read(tarfile.BLOCKSIZE) != bytes(tarfile.BLOCKSIZE):
+                raise tarfile.ReadError("the archive has no end")
+    for one in headers:
+        if not one.isfile() and _is_data(one.name) and not _is_hidden(one.name):
+            raise ImportProblem(f"{whole.label}/{one.name} is a link or a device; unpack the archive first")
+    return [Contents(whole.path, one.name.removeprefix("./"), whole, one) for one in headers]

@@ -27,6 +27,10 @@ def with_key(
     """Args:
     possible: the columns that aren't known to be unfit.
     """
+    counter = SourceColumn(ROW_NUMBER, "row number", "bigint", is_nullable=False)
+    counted = SourceTable(options.table, (*columns, counter), (ROW_NUMBER,), rows)
+    if not options.needs_key:
+        return counted
     names = set(possible)
     likely = [one for one in columns if one is columns[0] or _NAME.search(one.name)]
     likely.sort(key=lambda one: one.name.lower() != "id")
@@ -39,8 +43,7 @@ def with_key(
     options.note(
         f"no column that looks like a key has a different value in each row, so {ROW_NUMBER} counts them"
     )
-    counter = SourceColumn(ROW_NUMBER, "row number", "bigint", is_nullable=False)
-    return SourceTable(options.table, (*columns, counter), (ROW_NUMBER,), rows)
+    return counted
 
 
 def _unique(columns: Sequence[SourceColumn], values: Values, options: Options) -> str | None:

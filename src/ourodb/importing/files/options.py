@@ -6,12 +6,20 @@ An option is ``NAME``, ``TABLE.NAME``, ``COLUMN.NAME`` or ``TABLE.COLUMN.NAME``;
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
 from ourodb.importing.problems import ImportProblem
 
+TypeLookup = Callable[[str], str]
+"""The type that a column has in the cluster, or ""."""
+
+_SURVEYED: Final = (
+    *("tinyint", "smallint", "int", "bigint", "varint", "counter", "decimal", "float", "double"),
+    *("date", "timestamp", "time", "boolean", "uuid", "timeuuid"),
+)
+"""Types that have spellings, or words for null, which the survey has to find."""
 _LINE: Final = (r"[0-9]{1,18}", "the number of a line")
 _SWITCH: Final = ("true|false", "true or false")
 _ANY: Final = (".*", "")
@@ -19,6 +27,13 @@ _VALUES: Final = {
     "format": ("csv|json", "csv or json"),
     "checksum": _ANY,
     "skip": _SWITCH,
+    "into": _ANY,
+    "partitions": _SWITCH,
+    "files": _ANY,
+    "columns": _ANY,
+    "name": _ANY,
+    "mapping": _ANY,
+    "row_base": (r"[0-9]{1,18}", "a number"),
     "encoding": _ANY,
     "separator": (r'[^\r\n"]|tab|space|none', "one character, tab, space or none"),
     "quote": ("double|single|none", "double, single or none"),
@@ -47,6 +62,7 @@ _SYNONYMS: Final = {
     "header_line": {"none": "0"},
     "last_line": {"none": "0"},
     "skip": _YES_AND_NO,
+    "partitions": _YES_AND_NO,
     "trim": _YES_AND_NO,
 }
 
@@ -65,8 +81,8 @@ def checked(given: Mapping[str, str]) -> dict[str, str]:
             value = _SYNONYMS.get(name, {}).get(value, value)
             if not re.fullmatch(pattern, value):
                 raise ImportProblem(f"the option {key} is {given[key]!r}; it has to be {expected}")
-        if name == "epoch" and not scope:
-            raise ImportProblem("the option epoch is for one column; write COLUMN.epoch")
+        if name in ("epoch", "name") and not scope:
+            raise ImportProblem(f"the option {name} is for one column; write COLUMN.{name}")
         values[scope + dot + name] = value
     return values
 
@@ -80,6 +96,7 @@ class Options:
         label: what messages call the table's file.
         is_alone: the source has no other table, so names need no prefix.
         tables: the names of all tables.
+        needs_key: the survey has to propose a key.
     """
 
     values: dict[str, str]
@@ -88,6 +105,8 @@ class Options:
     is_alone: bool = True
     notes: list[str] = field(default_factory=list)
     tables: Container[str] = ()
+    type_in_table: TypeLookup = field(default=lambda _: "")
+    needs_key: bool = True
 
     def get(self, name: str, column: str = "") -> str | None:
         keys = [f"{self.table}.{column}.{name}", f"{column}.{name}"] if column else []
@@ -96,6 +115,8 @@ class Options:
         for key in (*keys, f"{self.table}.{name}", name):
             if key in self.values:
                 return self.values[key]
+        if name == "type" and self.type_in_table(column) not in ("", *_SURVEYED):
+            return "text"
         return None
 
     def key(self, name: str, column: str = "") -> str:

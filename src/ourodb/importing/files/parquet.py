@@ -6,6 +6,7 @@ Dates and times come as text and are read as in other files: DuckDB's Python val
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import Any, Final
@@ -83,6 +84,37 @@ class ParquetTable:
         position = "row_number() OVER () - 1" if is_hidden else "file_row_number"
         renamed = ", ".join(f"c{index}" for index in range(len(names)))
         self._from = f"(SELECT *, {position} FROM read_parquet({{path}})) AS file({renamed}, ouro_position)"
+        for name, start, step in self._pandas_indexes():
+            if name not in self._columns:
+                self._columns = {
+                    name: (f"CAST({start} + ouro_position * {step} AS BIGINT)", "BIGINT")
+                } | self._columns
+
+    def _pandas_indexes(self) -> list[tuple[str, int, int]]:
+        """pandas keeps an index of evenly spaced numbers only in the metadata: its name, start and step.
+
+        An index without a name only counts the rows. pyarrow ignores one whose length isn't the file's.
+        """
+        with self._query("SELECT value FROM parquet_kv_metadata({path}) WHERE key = 'pandas'") as result:
+            found = result.fetchone()
+        try:
+            ranges = {
+                distinct_names([str(one["name"])])[0]: range(one["start"], one["stop"], one["step"])
+                for one in (json.loads(found[0])["index_columns"] if found else ())
+                if isinstance(one, dict) and one["name"] is not None
+            }
+            lengths = {name: len(numbers) for name, numbers in ranges.items()}
+        except (ValueError, TypeError, KeyError, OverflowError):
+            self._options.note("its metadata of pandas is damaged, so an index may be missing")
+            return []
+        for name, length in lengths.items():
+            if length != self._one("count(*)"):
+                del ranges[name]
+                self._options.note(
+                    f"the file doesn't say which values of pandas' index {name} its rows have; to keep them, write it"
+                    " with index=True"
+                )
+        return [(name, numbers.start, numbers.step) for name, numbers in ranges.items()]
 
     @contextmanager
     def _query(self, statement: str) -> Iterator[Any]:

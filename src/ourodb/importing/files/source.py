@@ -1,4 +1,5 @@
-"""Files as the source of an import. Each file is a table, and so is each sheet of a workbook.
+"""Files as the source of an import. Each file is a table, and so is each sheet of a workbook. The files of a
+partitioned folder are one table together, and so are all files under the option ``into``.
 
 Types, keys and line numbers hold only for the bytes that were surveyed. So the plan has each file's checksum, each part
 has it too, and a part is read only between two looks that find the file unchanged.
@@ -9,40 +10,22 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
 from ourodb import limits
 from ourodb.importing.addresses import Address
 from ourodb.importing.files import contents as file_contents
+from ourodb.importing.files import partitions, union
 from ourodb.importing.files.ambiguity import Ambiguity, Question
 from ourodb.importing.files.contents import Contents
-from ourodb.importing.files.delimited import Delimited
-from ourodb.importing.files.layout import Layout
-from ourodb.importing.files.objects import Objects, is_json
-from ourodb.importing.files.options import Options, checked, refuse_strays
-from ourodb.importing.files.sheet_checks import inspect
-from ourodb.importing.files.sheets import Sheet, sheet_names
-from ourodb.importing.files.tables import Span, TextTable
+from ourodb.importing.files.entries import Entry
+from ourodb.importing.files.options import Options, TypeLookup, checked, refuse_strays
+from ourodb.importing.files.sheets import sheet_names
+from ourodb.importing.files.union import Union
+from ourodb.importing.names import unused
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem
-from ourodb.importing.source import ROW_NUMBER, Description, Log, Part, Row, SourceTable, Unreadable
-
-
-class _Table(Protocol):
-    def describe(self) -> SourceTable | None: ...
-
-    def spans(self, rows_each: int) -> list[Span]: ...
-
-    def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]: ...
-
-
-@dataclass(frozen=True)
-class _Entry:
-    contents: Contents
-    sheet: str | None
-    options: Options
+from ourodb.importing.source import Description, Log, Part, Row, Unreadable
 
 
 def open_source(address: Address, options: Mapping[str, str]) -> FileSource:
@@ -53,11 +36,14 @@ class FileSource:
     def __init__(self, paths: Sequence[str], options: Mapping[str, str]) -> None:
         self._values = checked(options)
         self._given = list(self._values)
-        self._files, self._passed = file_contents.find(paths)
+        # A plan has checksums, and says so if it was made with partitions.
+        is_planned = any(key.rpartition(".")[2] == "checksum" for key in self._values)
+        with_partitions = self._values.get("partitions", "false" if is_planned else "true") == "true"
+        self._files, self._passed = file_contents.find(paths, with_partitions=with_partitions)
         first = Path(paths[0])
         self._name = Contents(first).name if len(paths) == 1 and first.exists() else first.parent.name
         found = [(contents, sheet) for contents in self._files for sheet in _sheets(contents)]
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, Entry] = {}
         for name, (contents, sheet) in zip(_table_names(found), found, strict=True):
             label = contents.label if sheet is None else f"{contents.label}, sheet {sheet}"
             # A folder may get more files later; the options of its tables must not hold for those.
@@ -65,72 +51,141 @@ class FileSource:
             if name in self._entries:
                 raise ImportProblem(f"there are two files {label}; unpack them, and rename one")
             its_options = Options(self._values, name, label, is_alone, tables=self._entries)
-            self._entries[name] = _Entry(contents, sheet, its_options)
+            self._entries[name] = Entry(contents, sheet, its_options)
+        self._notes: list[str] = []
+        self._tables = self._grouped(self._partitioned(paths) if with_partitions else {})
 
-    def describe(self) -> Description:
-        tables, notes = [], []
+    @property
+    def file_names(self) -> list[str]:
+        """What options call each file and sheet."""
+        return list(self._entries)
+
+    def _partitioned(self, paths: Sequence[str]) -> dict[Path, list[Entry]]:
+        """The files of each partitioned folder. One folder such as run=3, which the operator has named, may be none."""
+        roots: dict[Path, list[Entry]] = {}
+        for entry in self._entries.values():
+            root, entry.folder_columns = partitions.split(entry.contents.path / entry.contents.member)
+            if entry.folder_columns:
+                roots.setdefault(root, []).append(entry)
+        named = {*map(Path, paths), *(Path(path).parent for path in paths)}
+        for root, entries in list(roots.items()):
+            folders = {(one.contents.path / one.contents.member).parent for one in entries}
+            if (
+                len(folders) == 1
+                and folders <= named
+                and self._values.keys().isdisjoint(("into", "partitions"))
+            ):
+                self._notes.append(
+                    f"the folder {min(folders).name} gives the rows no column; --option partitions=true adds it"
+                )
+                del roots[root]
+                continue
+            file_contents.refuse_versioned(root)
+            for one in entries:
+                if not one.contents.member:
+                    one.options.label = f"{one.contents.path.parent.relative_to(root)}/{one.options.label}"
+        if roots:
+            self._values["partitions"] = "true"
+        return roots
+
+    def _grouped(self, roots: Mapping[Path, list[Entry]]) -> dict[str, Entry | Union]:
+        def united(name: str, entries: Sequence[Entry]) -> Union:
+            taken = [one for one in entries if one.options.get("skip") != "true"]
+            return Union(taken, Options(self._values, name, name, is_alone=False))
+
+        if into := self._values.get("into"):
+            for folder in dict.fromkeys(contents.path.parent for contents in self._files):
+                file_contents.refuse_versioned(folder)
+            return {into: united(into, list(self._entries.values()))}
+        for key in self._given:
+            if key.rpartition(".")[2] in ("name", "columns"):
+                raise ImportProblem(f"the option {key} goes with --into; else rename the columns in the plan")
+        members = {one for entries in roots.values() for one in entries}
+        tables: dict[str, Entry | Union] = {
+            name: one for name, one in self._entries.items() if one not in members
+        }
+        for root, entries in roots.items():
+            name = unused(Contents(root).name, tables)
+            tables[name] = united(name, entries)
+        return tables
+
+    def describe(self, types: Mapping[str, TypeLookup] | None = None) -> Description:
+        """Args:
+        types: of the tables that the cluster has already; these have their keys too.
+        """
+        tables, notes = [], list(self._notes)
+        columns: dict[str, list[str]] = {name: [] for name in self._entries}
         questions: list[Question] = []
         if self._passed:
             notes.append(
                 f"folders and files with other endings are left out: {len(self._passed):,}, first"
                 f" {', '.join(self._passed[:3])}; name such a file itself to import it"
             )
-        for entry in self._entries.values():
-            options = entry.options
+        for name, files in self._tables.items():
+            options = files.options
             if options.get("skip") == "true":
+                columns.setdefault(name, [])
                 continue
-            checksum = _planned_checksum(entry)
-            if entry.sheet is not None:
-                inspect(entry.contents, entry.sheet, options)
+            if types and name in types:
+                options.type_in_table, options.needs_key = types[name], False
             try:
-                table = _open(entry).describe()
+                table = files.describe()
             except Ambiguity as ambiguity:
                 questions += ambiguity.questions
                 continue
-            if entry.contents.checksum() != checksum:
-                raise options.problem("it changed while it was read; wait until it is complete")
             if table:
-                self._values[options.key("checksum")] = checksum
                 tables.append(table)
-            else:
-                options.note("it is empty")
+                own = [column.name for column in table.columns]
+                columns |= files.scopes if isinstance(files, Union) else {name: own}
             notes += options.notes
         if questions:
             raise Ambiguity(questions)
         if not tables:
             raise ImportProblem("; ".join(notes) or "the option skip leaves no table")
-        columns = {table.name: [column.name for column in table.columns] for table in tables}
-        refuse_strays(self._given, {name: columns.get(name, []) for name in self._entries})
+        refuse_strays(self._given, columns)
         return Description(self._name, tuple(tables), options=dict(self._values), notes=tuple(notes))
 
-    def _entry(self, table: Table) -> _Entry:
-        if table.source not in self._entries:
-            raise ImportProblem(f"the files have no table {table.source!r}, but {', '.join(self._entries)}")
-        return self._entries[table.source]
+    def _files_of(self, table: Table) -> Entry | Union:
+        if table.source not in self._tables:
+            raise ImportProblem(f"the files have no table {table.source!r}, but {', '.join(self._tables)}")
+        return self._tables[table.source]
+
+    def _entries_of(self, table: Table) -> Sequence[Entry]:
+        files = self._files_of(table)
+        return files.planned_entries() if isinstance(files, Union) else [files]
 
     def parts(self, table: Table, rows_each: int) -> list[Part]:
-        entry = self._entry(table)
-        stamp, checksum = entry.contents.stamp(), _planned_checksum(entry)
-        spans = _open(entry, table).spans(rows_each)
+        return [part for entry in self._entries_of(table) for part in self._parts(entry, table, rows_each)]
+
+    def _parts(self, entry: Entry, table: Table, rows_each: int) -> list[Part]:
+        stamp, checksum = entry.contents.stamp(), entry.planned_checksum()
+        member = [] if self._files_of(table) is entry else [entry.options.table]
+        spans = entry.open(union.own_types(entry, _types(table))).spans(rows_each)
         if entry.contents.is_compressed:
             step = -(-len(spans) // limits.FILE_COMPRESSED_PARTS_MAX)
             groups = [spans[start : start + step] for start in range(0, len(spans), step)]
             spans = [(group[0][0], sum(span[1] for span in group), *group[0][2:]) for group in groups]
-        return [Part(json.dumps([stamp, checksum, *span]), span[1]) for span in spans]
+        return [Part(json.dumps([stamp, checksum, *span, *member]), span[1]) for span in spans]
 
     def read(self, table: Table, part: Part) -> Iterator[Sequence[Row | Unreadable]]:
-        entry = self._entry(table)
-        stamp, checksum, before, count, offset, lines = json.loads(part.bounds)
+        stamp, checksum, before, count, offset, lines, *member = json.loads(part.bounds)
+        files = self._files_of(table)
+        entry = files.entry(*member) if isinstance(files, Union) else files
+        read = union.read if member or table.append else Entry.read
 
         def refuse_change() -> None:
             if entry.contents.stamp() != stamp and entry.contents.checksum() != checksum:
+                if table.append:
+                    raise entry.options.problem(
+                        "it has changed since the copy began; import it with --into again"
+                    )
                 raise entry.options.problem(
                     "it has changed since the copy began; put the old file back, or begin anew: drop the imported"
                     " tables, delete the folder that ends with .import beside the plan, and make a new plan"
                 )
 
         refuse_change()
-        for batch in _open(entry, table).read(_types(table), (before, count, offset, lines)):
+        for batch in read(entry, _types(table), (before, count, offset, lines)):
             refuse_change()
             yield batch
         refuse_change()
@@ -144,17 +199,8 @@ class FileSource:
     def close(self) -> None:
         for contents in self._files:
             contents.close()
-
-
-def _planned_checksum(entry: _Entry) -> str:
-    options, checksum = entry.options, entry.contents.checksum()
-    if (options.get("checksum") or checksum) != checksum:
-        footer = f", and check {options.key('last_line')}" if options.get("last_line") else ""
-        raise options.problem(
-            "it has changed since the plan was made, so its types, key and lines may be others; make a new plan, or"
-            f' keep this one: set {options.key("checksum")} = "{checksum}" in it{footer}'
-        )
-    return checksum
+            if contents.archive:
+                contents.archive.close()
 
 
 def _sheets(contents: Contents) -> Sequence[str | None]:
@@ -183,19 +229,3 @@ def _types(table: Table) -> dict[str, str]:
     return types | {
         column.source: column.type for column in reversed(table.columns) if column.holds == "value"
     }
-
-
-def _open(entry: _Entry, table: Table | None = None) -> _Table:
-    contents, options = entry.contents, entry.options
-    if entry.sheet is not None:
-        return TextTable(Layout(Sheet(contents, entry.sheet), options), options)
-    if contents.binary_format() == "parquet":
-        from ourodb.importing.files.parquet import ParquetTable  # DuckDB takes a while to load.
-
-        return ParquetTable(contents, options)
-    if (
-        options.get("format") or options.found("format", "json" if is_json(contents, options) else "csv")
-    ) == "csv":
-        return TextTable(Layout(Delimited(contents, options), options), options)
-    wanted = [name for name in table.source_columns if name != ROW_NUMBER] if table else None
-    return TextTable(Objects(contents, options, wanted), options)

@@ -1,0 +1,95 @@
+"""One file or one sheet, with the options by which it is read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+import xxhash
+
+from ourodb.importing.files.contents import Contents
+from ourodb.importing.files.delimited import Delimited
+from ourodb.importing.files.layout import Layout
+from ourodb.importing.files.objects import Objects, is_json
+from ourodb.importing.files.options import Options
+from ourodb.importing.files.sheet_checks import inspect
+from ourodb.importing.files.sheets import Sheet
+from ourodb.importing.files.tables import Span, TextTable
+from ourodb.importing.source import ROW_NUMBER, Row, SourceTable, Unreadable
+
+_ROW_BASES: Final = range(2**40, 2**52)
+"""Above the numbers of a file that has a table to itself, and exact in JavaScript."""
+
+
+class _Table(Protocol):
+    def describe(self) -> SourceTable | None: ...
+
+    def spans(self, rows_each: int) -> list[Span]: ...
+
+    def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]: ...
+
+
+@dataclass(eq=False)
+class Entry:
+    """Attributes:
+    folder_columns: the values that its partitions give to all of its rows.
+    """
+
+    contents: Contents
+    sheet: str | None
+    options: Options
+    folder_columns: Mapping[str, str | None] = field(default_factory=dict)
+
+    def describe(self) -> SourceTable | None:
+        """Survey it, and record its options. Return None if it is empty."""
+        options, checksum = self.options, self.planned_checksum()
+        if self.sheet is not None:
+            inspect(self.contents, self.sheet, options)
+        table = self.open().describe()
+        if self.contents.checksum() != checksum:
+            raise options.problem("it changed while it was read; wait until it is complete")
+        if table:
+            options.values[options.key("checksum")] = checksum
+        else:
+            options.note("it is empty")
+        return table
+
+    def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
+        return self.open(types).read(types, span)
+
+    def row_base(self) -> int:
+        """The number before its first row, in a table that it shares with other files.
+
+        It follows from the path and the bytes. The table's greatest number wouldn't do: an import that was killed, or
+        that runs beside this one, hasn't written all of its numbers yet.
+        """
+        checksum = self.options.get("checksum") or self.contents.checksum()
+        identity = ascii([str(self.contents.path), self.contents.member, self.sheet, checksum])
+        base = _ROW_BASES[xxhash.xxh3_64_intdigest(identity.encode()) % len(_ROW_BASES)]
+        return int(self.options.found("row_base", base))
+
+    def planned_checksum(self) -> str:
+        options, checksum = self.options, self.contents.checksum()
+        if (options.get("checksum") or checksum) != checksum:
+            footer = f", and check {options.key('last_line')}" if options.get("last_line") else ""
+            raise options.problem(
+                "it has changed since the plan was made, so its types, key and lines may be others; make a new plan, or"
+                f' keep this one: set {options.key("checksum")} = "{checksum}" in it{footer}'
+            )
+        return checksum
+
+    def open(self, columns: Iterable[str] | None = None) -> _Table:
+        contents, options = self.contents, self.options
+        if self.sheet is not None:
+            return TextTable(Layout(Sheet(contents, self.sheet), options), options)
+        if contents.binary_format() == "parquet":
+            from ourodb.importing.files.parquet import ParquetTable  # DuckDB takes a while to load.
+
+            return ParquetTable(contents, options)
+        if (
+            options.get("format") or options.found("format", "json" if is_json(contents, options) else "csv")
+        ) == "csv":
+            return TextTable(Layout(Delimited(contents, options), options), options)
+        wanted = [name for name in columns if name != ROW_NUMBER] if columns else None
+        return TextTable(Objects(contents, options, wanted), options)
