@@ -5,6 +5,7 @@ from decimal import Decimal
 from ipaddress import ip_address, ip_interface
 from uuid import UUID
 
+import numpy as np
 import pytest
 
 from ourodb.cql.types import Duration
@@ -140,3 +141,13 @@ def test_rows_that_the_cluster_would_refuse_are_unfit():
     ):
         with pytest.raises(Unfit, match=reason):
             converter(text, key=key).cells([1, value])
+
+
+def test_the_shortest_spelling_of_a_float_gives_its_bits():
+    table = Table("t", "t", ("x",), ("x",), (Column("x", "float", "x"),))
+    converter = Converter(table)
+    around_powers = [(power << 23) + step for power in range(1, 255) for step in (-1, 0, 1)]
+    for bits in (1, 0x15AE43FD, 0x15AE43FE, 0x7F7FFFFF, *around_powers):
+        for cell in (bits.to_bytes(4), (bits | 1 << 31).to_bytes(4)):
+            spelt = str(np.frombuffer(cell, ">f4")[0])
+            assert converter.cells([spelt]) == converter.cells([float(spelt)]) == [cell], spelt

@@ -333,14 +333,34 @@ def _double(value: Any) -> bytes:
     return _pack_double(number if number == number else math.nan)
 
 
+def _nearest_float(number: float) -> bytes:
+    """The double of 7.038531e-26 lies halfway between two floats, and the decimal number doesn't."""
+    if math.frexp(number)[0] * 2**25 % 2 == 1 and (rest := Decimal(repr(number)) - Decimal(number)):
+        number = math.nextafter(number, math.copysign(math.inf, rest))
+    return _FLOAT.pack(number)
+
+
+def _spells(number: float, kept: float) -> bool:
+    """A source prints its 32 bits with as few digits as it can: 0.1 stands for 0.100000001490116.
+
+    Floats lie closer below a power of two. There the nearest number of so many digits may mean another float, and the
+    source prints the next one.
+    """
+    for digits in (6, 7, 8, 9):
+        if float(f"{number:.{digits}g}") == number:
+            nearest = float(f"{kept:.{digits}g}")
+            if nearest == number or _nearest_float(nearest) != _FLOAT.pack(kept):
+                return True
+    return any(float(f"{kept:.{digits}g}") == number for digits in range(1, 6))
+
+
 def _float(value: Any) -> bytes:
     number = value if type(value) is float else _exact_float(value)
     if number != number:
         return _FLOAT.pack(math.nan)
-    cell = _FLOAT.pack(number)
+    cell = _nearest_float(number)
     kept = _FLOAT.unpack(cell)[0]
-    # A source prints its 32 bits with as few digits as it can: 0.1 stands for 0.100000001490116.
-    if kept != number and not any(float(f"{kept:.{n}g}") == number for n in (6, 7, 8, 9, 5, 4, 3, 2, 1)):
+    if kept != number and not _spells(number, kept):
         raise Unfit(f'{number!r} has more digits than a float; the type "double" keeps it')
     return cell
 
