@@ -225,3 +225,27 @@ def test_the_switch_refuses_writers_and_mends_a_late_write(
             shop.run("switch")
     shop.cql("UPDATE ks.orders SET total = 99 WHERE customer = 2 AND id = 2")
     assert shop.switch() == 1
+
+
+@pytest.mark.thorough
+def test_the_switch_notices_new_tables_and_a_writer_of_an_unlogged_one(
+    tmp_path: Path, node: NodeProcess, postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop = Shop(tmp_path, node, postgres)
+    shop.sql("ALTER TABLE orders SET UNLOGGED; CREATE TABLE visits (day int) PARTITION BY LIST (day)")
+    with shop.following():
+        shop.sql(
+            """CREATE TABLE monday PARTITION OF visits FOR VALUES IN (1); CREATE VIEW few AS SELECT 1;
+            CREATE SCHEMA later; CREATE TABLE later.june () INHERITS (orders)"""
+        )
+        assert shop.run("switch").newer_than_plan == ["later.june"]
+    compare: Callable[..., Any] = switching.compare
+
+    def compare_and_write(*arguments: Any) -> Any:
+        found = compare(*arguments)
+        shop.sql("DELETE FROM orders WHERE id = 1")
+        return found
+
+    monkeypatch.setattr(switching, "compare", compare_and_write)
+    with pytest.raises(ImportProblem, match="orders changed during the comparison"):
+        shop.run("switch", accepts_loss=True)

@@ -15,7 +15,7 @@ from tests.harness.mirror import Mirror
 
 from ourodb import limits
 from ourodb.importing.problems import ImportProblem, LogLost
-from ourodb.importing.source import ROW_NUMBER, Change
+from ourodb.importing.source import ROW_NUMBER, Change, column_names
 from ourodb.importing.sources import open_source
 
 pytestmark = pytest.mark.slow
@@ -147,6 +147,41 @@ def test_what_has_no_counterpart_is_listed(database: Callable[[str], Database]) 
         ("generated", "twice"), ("sequence", "id"), ("trigger", "g"), ("view", "w"), ("virtual table", "words"),
     ]  # fmt: skip
     assert db.source.next_values() == {"t.id": 10}
+
+
+@pytest.mark.parametrize(
+    ("module", "own"),
+    [
+        ("fts5(body, content='t_content')", ["content", "node", "stat"]),
+        ("FTS5(body, CONTENT = '', columnsize = 0)", ["content", "docsize"]),
+        ("fts5(content)", ["parent", "segments"]),
+        ('fts4(content="", body, matchinfo=fts3)', ["config", "content", "data", "docsize"]),
+        ("fts3", ["docsize", "idx"]),
+        ("rtree(id, low, high)", ["content", "data"]),
+    ],
+)
+def test_a_table_that_is_named_like_a_part_of_a_virtual_one_is_imported(
+    database: Callable[[str], Database], module: str, own: list[str]
+) -> None:
+    names = [f"t_{ending}" for ending in own]
+    db = database(
+        f"CREATE VIRTUAL TABLE t USING {module};" + "".join(f"CREATE TABLE {one} (body);" for one in names)
+    )
+    assert list(db.tables) == names
+    assert list(column_names(db.source)) == ["t", *names]
+
+
+def test_rowids_are_kept(database: Callable[[str], Database]) -> None:
+    db = database("""
+        CREATE TABLE t (rowid TEXT); INSERT INTO t (oid, rowid) VALUES (-4, 'a'), (0, 'b'), (70, 'c');
+        CREATE TABLE kinds (k PRIMARY KEY) WITHOUT ROWID; INSERT INTO kinds VALUES (1), ('1');
+        CREATE TABLE keyed (k TEXT PRIMARY KEY);
+    """)
+    for rows_each in (1, 3, 4):
+        assert db.rows("t", rows_each) == [("a", -4), ("b", 0), ("c", 70)]
+    assert db.rows("kinds", 1) == [[1, 1], ["1", 2]]
+    assert db.source.next_values() == {"t._rowid_": 71}
+    assert "rowids aren't imported: keyed." in db.description.notes[-1]
 
 
 ORDERS = """

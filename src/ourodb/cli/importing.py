@@ -1,7 +1,7 @@
 """``ouro import``: makes a plan for a source, or carries a plan out.
 
-Exit codes: 0; 1 if rows were rejected or differ; 2 if the import couldn't begin or go on; 130 after Ctrl-C. The same
-command then goes on where this one has stopped.
+Exit codes: 0; 1 if rows were rejected or differ, or tables are newer than the plan; 2 if the import couldn't begin or
+go on; 130 after Ctrl-C. The same command then goes on where this one has stopped.
 """
 
 import os

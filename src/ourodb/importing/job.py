@@ -73,6 +73,7 @@ class Outcome:
     is_live: the source was being written, and its log brings what differs.
     is_switched: all rows have arrived, or the operator has accepted their loss.
     rejected, rejected_file, first_rejected: how many rows were rejected, where they are, and the first few.
+    newer_than_plan: tables and columns of the source, which the cluster lacks.
     """
 
     tables: list[Compared]
@@ -83,10 +84,13 @@ class Outcome:
     rejected: int = 0
     rejected_file: str = ""
     first_rejected: list[dict[str, Any]] = field(default_factory=list)
+    newer_than_plan: list[str] = field(default_factory=list)
 
     @property
     def is_whole(self) -> bool:
-        return not self.rejected and (self.is_live or all(table.is_equal for table in self.tables))
+        if self.rejected or self.newer_than_plan:
+            return False
+        return self.is_live or all(table.is_equal for table in self.tables)
 
 
 class Job:

@@ -68,6 +68,7 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         consistency: ``global`` for a keyspace with leaders.
         replication: the replication factor; 0 for three, or as many nodes as there are.
         types: the ``CREATE TYPE`` statements that the tables need, without a keyspace.
+        known: the tables and columns that a database had when the plan was made; see ``additions``.
     """
 
     source: str
@@ -77,3 +78,4 @@ class Plan(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     replication: int = 0
     options: dict[str, str] = {}
     types: tuple[str, ...] = ()
+    known: dict[str, tuple[str, ...]] = {}

@@ -31,6 +31,7 @@ _HOW: Final = """\
 Edit it as you like. Delete a table's two sections to leave the table out, or a line to leave a column out.
 To rename a column, write: new = {type = "text", source = "old"}
 Any column may become "text", and any text "blob". The primary key must hold all columns of source_key."""
+_KNOWN: Final = "What the source had when this plan was made. The import leaves out only what is listed here."
 
 
 @dataclass(frozen=True)
@@ -108,6 +109,9 @@ def _lines(plan: Plan, comments: Comments) -> Iterator[str]:
     if comments.end:
         yield ""
         yield from _commented(comments.end)
+    if plan.known:
+        yield f"\n# {_KNOWN}\n[known]"
+        yield from (f"{_key(name)} = [{', '.join(map(_string, own))}]" for name, own in plan.known.items())
 
 
 def _table_lines(table: Table, comments: Comments) -> Iterator[str]:
@@ -203,6 +207,7 @@ class _Reader:
             self._note("", "replication", "write a number of replicas, such as 3")
             replication = "0"
         tables = self._section(document, "", "tables")
+        known = self._section(document, "", "known")
         return Plan(
             source=self._source(document, folder),
             keyspace=self._text(document, "", "keyspace"),
@@ -211,6 +216,7 @@ class _Reader:
             replication=int(replication),
             options=self._options(self._section(document, "", "options")),
             types=self._texts(document, "", "types"),
+            known={name: self._texts(known, "known", name) for name in known},
         )
 
     def _source(self, document: dict[str, Any], folder: str) -> str:

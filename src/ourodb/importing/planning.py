@@ -24,7 +24,7 @@ from ourodb.importing.layouts import create_types, layout_of
 from ourodb.importing.plan import Plan
 from ourodb.importing.problems import ImportProblem
 from ourodb.importing.report import Report, comments_of, report_of
-from ourodb.importing.source import Description
+from ourodb.importing.source import Description, column_names
 from ourodb.importing.sources import open_source
 from ourodb.importing.tables import consistency_of
 
@@ -72,6 +72,8 @@ def make(
         wishes = _for_one_table(address, wishes, cluster)
         if (layout := layout_of(cluster, wishes.keyspace, wishes.into)).columns:
             existing[wishes.into] = Destination(wishes.keyspace, layout)
+    # Before the description: a table that is created between the two must not count as left out.
+    known = _known(address, wishes.options)
     description = _describe(address, wishes.options, existing)
     if not description.tables:
         raise ImportProblem(f"{address.text} has no tables that this user may see; check the database's name")
@@ -92,6 +94,7 @@ def make(
         proposals[one.name] = proposal.Proposal(existing[one.name].table_for(one), why, {})
     tables = [proposals[one].table for one in chosen]
     plan = proposal.plan_of(address.text, keyspace, description, tables, wishes.options)
+    plan = msgspec.structs.replace(plan, known=known)
     if cluster and (consistency := consistency_of(cluster, keyspace)):
         types = tuple(create_types(cluster, keyspace)) if existing else plan.types
         plan = msgspec.structs.replace(plan, consistency=consistency, types=types)
@@ -121,6 +124,13 @@ def _for_one_table(address: Address, wishes: Wishes, cluster: Cluster) -> Wishes
     return replace(wishes, path=path, keyspace=keyspace, tables=(), options=options)
 
 
+def _known(address: Address, options: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
+    if address.kind == "files":
+        return {}
+    with closing(open_source(address.text, address.password, options)) as source:
+        return column_names(source)
+
+
 def _describe(
     address: Address, options: Mapping[str, str], existing: Mapping[str, Destination]
 ) -> Description:
@@ -134,7 +144,7 @@ def _describe(
 
 
 def checked(path: Path, password: str) -> tuple[Plan, list[str]]:
-    """A plan to carry out, and the source's tables and columns that it leaves out: they may be new."""
+    """A plan to carry out, and the source's tables and columns that it leaves out. The run names newer ones."""
     plan = plan_file.read(path)
     # To describe files is to read them whole, and their source notices by itself if they have changed.
     # Once the import has begun, the comparison finds what a further edit would merge.
@@ -142,8 +152,13 @@ def checked(path: Path, password: str) -> tuple[Plan, list[str]]:
         return plan, []
     report = read(path, password, None).report
     return plan, [
-        *report.left_out,
-        *(f"{one.source}.{name}" for one in report.tables for name in one.left_out),
+        *(name for name in report.left_out if not plan.known or name in plan.known),
+        *(
+            f"{one.source}.{name}"
+            for one in report.tables
+            for name in one.left_out
+            if not plan.known or name in plan.known.get(one.source, ())
+        ),
     ]
 
 

@@ -141,6 +141,8 @@ class _Proposer:
 
     def _by_key(self) -> tuple[Sequence[str], Sequence[str], str]:
         key = self._source.key
+        if key == (ROW_NUMBER,) and self._columns[ROW_NUMBER].source_type:
+            return key, (), f"the source declares no key, so {ROW_NUMBER} names its rows"
         if key == (ROW_NUMBER,):
             return key, (), f"the source has no key, so {ROW_NUMBER} counts its rows"
         if len(key) == 1:

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from ourodb.importing import addresses, appending, replaying, switching, tables
+from ourodb.importing.additions import additions, advice
 from ourodb.importing.cluster import Access, Cluster, Host
 from ourodb.importing.comparing import Mend, compare, written_since
 from ourodb.importing.connections import Setup
@@ -34,7 +35,6 @@ Mode = Literal["copy", "mend", "follow", "switch"]
 
 _NODES: Final = "nodes"
 _FOLLOWED: Final = "followed"
-_MUST_MEND: Final = "copied before the log"
 _REJECTED_SHOWN: Final = 3
 
 
@@ -51,7 +51,7 @@ def run(
     """Args:
         path: of the plan; the state is beside it.
         password: of the source.
-        accepts_loss: switch although rows were rejected or differ.
+        accepts_loss: switch although rows were rejected or differ, or tables are newer than the plan.
     Raises:
         ImportProblem, KeyboardInterrupt: the same call goes on from there.
     """
@@ -99,6 +99,11 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
     log = job.open_log() if mode == "follow" else None
     if mode == "switch" and any(table.append for table in job.plan.tables):
         raise ImportProblem("this plan appends files, so there is nothing to switch; run it without --switch")
+    added = job.connections.patiently(lambda: additions(job))
+    if added and mode == "switch" and not accepts_loss:
+        return Outcome([], [*switching.refusal(job, [], added), advice(job, added)], newer_than_plan=added)
+    if added and mode != "switch":
+        job.display.say(advice(job, added))
     job.begin()
     existing = tables.prepare(job)
     if mode in ("follow", "switch"):
@@ -110,7 +115,7 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
         _begin_log(job, log)
     copy(job, [table for table in job.plan.tables if table not in existing])
     if mode == "follow":
-        outcome = _follow(job)
+        outcome = _follow(job, added)
     elif mode == "switch":
         job.workers.close()
         log = job.open_log() if job.state.position else None
@@ -119,6 +124,9 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
     else:
         outcome = _check(job, mode)
         appending.finish(job, existing, outcome, replaces=mode == "mend")
+        outcome.newer_than_plan = job.connections.patiently(lambda: additions(job))
+    if outcome.newer_than_plan and not outcome.is_switched:
+        outcome.notes.append(advice(job, outcome.newer_than_plan))
     job.end()
     return outcome
 
@@ -192,18 +200,18 @@ def _drop_other_log(job: Job) -> None:
 def _begin_log(job: Job, log: Log) -> None:
     state = job.state
     if any(stored.is_begun for table in job.plan.tables for stored in state.parts(table.name)):
-        state.set(_MUST_MEND, "yes")
+        state.set(switching.MUST_MEND, "yes")
     state.set(_FOLLOWED, _followed(job))
     job.display.show("beginning the source's log; that waits for its open transactions")
     state.position = log.begin()
 
 
-def _follow(job: Job) -> Outcome:
+def _follow(job: Job, added: list[str]) -> Outcome:
     compared = []
-    if job.state.get(_MUST_MEND):
+    if job.state.get(switching.MUST_MEND):
         job.display.say("Rows were copied before the source's log began, so they are compared and mended.")
         compared = _compare(job, job.plan.tables, Mend.ALL)
-        job.state.set(_MUST_MEND, "")
+        job.state.set(switching.MUST_MEND, "")
     elif unchecked := _unchecked(job):
         compared = _compare(job, unchecked, Mend.COUNT)
     if compared:
@@ -216,8 +224,10 @@ def _follow(job: Job) -> Outcome:
     if count := job.state.count_rejected():
         job.display.say(f"{count:,} rejected so far, with the reasons in {job.state.rejected_file}")
     job.workers.close()
-    replaying.follow(job, job.connections.patiently(job.open_log))
-    return Outcome([], ["Following has ended, because --switch has asked for that."], is_live=True)
+    added = replaying.follow(job, job.connections.patiently(job.open_log), added)
+    return Outcome(
+        [], ["Following has ended, because --switch has asked for that."], is_live=True, newer_than_plan=added
+    )
 
 
 def _check(job: Job, mode: Mode) -> Outcome:

@@ -6,7 +6,7 @@ into cells. Its methods raise ``SourceAway`` if they may succeed later, and else
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, runtime_checkable
 
@@ -15,7 +15,7 @@ from ourodb.importing.plan import Table
 Row = Sequence[Any]
 
 ROW_NUMBER: Final = "ouro_row"
-"""A column that a source adds to a table without a key. It counts the rows from 1."""
+"""A column that a source adds to a table without a key. It counts the rows from 1, or is SQLite's rowid."""
 
 
 # The description
@@ -233,3 +233,27 @@ class Transactional(Protocol):
         A name is a phrase by which the operator finds it: "the prepared transaction 'pay-7'". Changes nothing and
         doesn't wait. Raises ``Withheld`` if the source doesn't show them to this user.
         """
+
+
+@runtime_checkable
+class PartialLog(Protocol):
+    """A log that can't have the changes of every table with a key."""
+
+    def logged_tables(self) -> list[str]:
+        """The source's tables whose changes it gives, once it has begun."""
+
+
+@runtime_checkable
+class Database(Protocol):
+    """A source that may get tables and columns during its import."""
+
+    def columns(self) -> Iterable[Sequence[str]]:
+        """Give (table, column) for all tables, named as in ``describe``. It reads only the catalog."""
+
+
+def column_names(source: Source) -> dict[str, tuple[str, ...]]:
+    """By their tables; none for files."""
+    found: dict[str, list[str]] = {}
+    for table, column in source.columns() if isinstance(source, Database) else ():
+        found.setdefault(table, []).append(column)
+    return {table: tuple(found[table]) for table in sorted(found)}

@@ -182,7 +182,22 @@ def _prepare_table(job: Job, table: Table) -> None:
         for column in table.indexes:
             form = "FULL({})" if types[column].is_collection and not types[column].is_multicell else "{}"
             job.cluster.execute(f"CREATE INDEX IF NOT EXISTS ON {name} ({listed([column], form)})")
+        if known is not None and known.id == found and not known.is_shared:
+            _drop_indexes(job, table, job.state.get(f"indexes {name}"))
         job.state.set(f"indexes {name}", listed(table.indexes))
+
+
+def _drop_indexes(job: Job, table: Table, before: str) -> None:
+    """Drop the indexes that the plan listed before and no longer does: an index refuses long values."""
+    unindexed = [quote_identifier(one.name) for one in table.columns if one.name not in table.indexes]
+    gone = [name for name in unindexed if f", {name}, " in f", {before}, "]
+    targets = {form.format(name) for name in gone for form in ("{}", "full({})", "values({})")}
+    statement = f"SELECT index_name, toJson(options) FROM system_schema.indexes {OF_TABLE}"
+    for index, options in job.cluster.texts(statement, job.plan.keyspace, table.name):
+        # The import gives its indexes no names, so they have the cluster's.
+        if re.search(r"_idx(_\d+)?$", index) and msgspec.json.decode(options).get("target") in targets:
+            job.cluster.execute(f"DROP INDEX IF EXISTS {qualified(job.plan.keyspace, index)}")
+            job.display.say(f"The index {index} is dropped, since the plan no longer has it.")
 
 
 def _had_rows(job: Job, table: Table) -> bool:

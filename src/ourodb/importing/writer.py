@@ -54,6 +54,8 @@ class _Target:
     def refused(self, write: Write, reason: str) -> None:
         if "keyspace with leaders, at most" in reason:
             reason += '; with consistency = "eventual" in the plan, a row may have 16 MiB'
+        elif self.table.indexes and "Cannot index" in reason:
+            reason += "; delete that column from indexes in the plan"
         key = split_cells((write.key or b"")[len(self.prefix) :])
         where = self.converter.key_text(key) if key else f"partition 0x{write.partition.hex()}"
         self._reject(Rejected(self.table.name, where, f"the cluster refuses it: {reason}", origin=BY_CLUSTER))

@@ -55,6 +55,12 @@ IMPORT_QUERIES_MAX: Final = 200
 IMPORT_REACHED_S: Final = 0.5
 """A log that is followed gives its position so often."""
 
+IMPORT_CATALOG_S: Final = 2.0
+"""A follower looks so often for tables and columns that are newer than its plan."""
+
+IMPORT_COMMIT_WAIT_S: Final = 5.0
+"""A switch waits so long for the source's open transactions to end."""
+
 IMPORT_SCHEMA_CHECK_S: Final = 30
 """Followed tables are compared with the source's catalog so often, since a dropped table sends no change."""
 

@@ -131,6 +131,14 @@ class CassandraSource:
             notes=tuple(notes),
         )
 
+    def columns(self) -> Sequence[Sequence[str]]:
+        texts, keyspace = self._cluster.texts, self._keyspace
+        tables = {
+            name for (name,) in texts(f"SELECT table_name FROM system_schema.tables {_OF_KEYSPACE}", keyspace)
+        }
+        found = texts(f"SELECT table_name, column_name FROM system_schema.columns {_OF_KEYSPACE}", keyspace)
+        return [one for one in found if one[0] in tables]
+
     def parts(self, table: Table, rows_each: int) -> list[Part]:
         layout = self._layout(table)
         rows = self._estimate(layout)

@@ -193,6 +193,14 @@ class MysqlSource:
         if names := sorted(f"{table}.{column}" for table, column in folding if table in known):
             yield f"The source finds {', '.join(names)} in any letter case; the cluster only as they are written."
 
+    def columns(self) -> Sequence[Sequence[str]]:
+        kinds = dict(self._ask_tables("TABLE_NAME, TABLE_TYPE"))
+        found = self._server.ask(
+            "SELECT TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()"
+            " ORDER BY ORDINAL_POSITION"
+        )
+        return [one for one in found if kinds.get(one[0]) in ("BASE TABLE", "SYSTEM VERSIONED")]
+
     def parts(self, table: Table, rows_each: int) -> list[Part]:
         fields = self._fields(table)
         rows = int(self._ask_tables("TABLE_ROWS", table.source)[0][0] or 0)

@@ -45,6 +45,11 @@ class PostgresqlSource:
 
         return describe(self._session)
 
+    def columns(self) -> Sequence[Sequence[str]]:
+        from ourodb.importing.databases.postgresql_description import all_columns
+
+        return all_columns(self._session)
+
     def parts(self, table: Table, rows_each: int) -> list[Part]:
         """Walk the key's index, so that the parts are equal whatever the key's type and spread."""
         catalog = Catalog(self._session, [table.source])

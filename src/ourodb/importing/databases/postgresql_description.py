@@ -50,6 +50,15 @@ def describe(session: Session) -> Description:
     )
 
 
+def all_columns(session: Session) -> list[tuple[str, ...]]:
+    """Each with its table, for the tables that ``describe`` gives."""
+    return session.rows(
+        f"""SELECT {NAME}, attname FROM {_RELATIONS}
+        JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+        WHERE relkind IN ('r', 'p') AND NOT relispartition AND NOT {_OF_EXTENSION.format("c.oid")} ORDER BY attnum"""
+    )
+
+
 def _for_reflection(session: Session) -> Any:
     connection = session.connect("UTF8")
     connection.autocommit = False

@@ -135,6 +135,9 @@ class PostgresqlLog:
             raise LogLost("the plan has other tables or keys now")
         return dict(stored["schema"])
 
+    def logged_tables(self) -> list[str]:
+        return list(json.loads(self._schema_path.read_text())["schema"])
+
     def confirm(self, position: str) -> None:
         if self._stream is not None:
             self._stream.confirm(_number(position))

@@ -19,8 +19,16 @@ from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem
 from ourodb.importing.source import ROW_NUMBER, Description, Leftover, Part, Row, SourceColumn, SourceTable
 
-_SHADOW: Final = re.compile(r"(.+)_(config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)")
-"""The tables in which SQLite's own modules keep a virtual table."""
+_ROWID: Final = "rowid"
+_SHADOWS: Final = {
+    "fts3": ("content", "segments", "segdir", "stat"),
+    "fts4": ("content", "segments", "segdir", "stat", "docsize"),
+    "fts5": ("content", "data", "idx", "config", "docsize"),
+    **dict.fromkeys(("rtree", "rtree_i32", "geopoly"), ("node", "parent", "rowid")),
+}
+"""The endings of the tables in which SQLite's own modules keep a virtual table."""
+_UNLESS: Final = {"content": r"\bcontent\s*=", "docsize": r"\b(columnsize\s*=\W*0|matchinfo\s*=)"}
+"""With such an argument the module makes no such table, and one of that name is the application's."""
 
 
 def open_source(address: Address, options: Mapping[str, str]) -> SqliteSource:
@@ -28,17 +36,23 @@ def open_source(address: Address, options: Mapping[str, str]) -> SqliteSource:
 
 
 class SqliteSource:
-    """Its options are ``TABLE.COLUMN = UNIT``, for times that are stored as numbers."""
+    """Its options are ``TABLE.COLUMN = UNIT``, for times that are stored as numbers, and ``ouro_row = rowid``.
+
+    Without that one, the rows of a table without a key are counted.
+    """
 
     def __init__(self, path: str, options: Mapping[str, str]) -> None:
+        self._keeps_rowids = options.get(ROW_NUMBER) == _ROWID
         self._units = {
-            name: " ".join(unit.lower().replace("_", " ").split()) for name, unit in options.items()
+            name: " ".join(unit.lower().replace("_", " ").split())
+            for name, unit in options.items()
+            if (name, unit) != (ROW_NUMBER, _ROWID)
         }
         for name, unit in self._units.items():
             if "." not in name or unit not in UNITS:
                 raise ImportProblem(
-                    f"SQLite has no option {name}={unit}. Its only one is TABLE.COLUMN=UNIT, for times that are"
-                    f" stored as numbers; the units are {', '.join(UNITS)}"
+                    f"SQLite has no option {name}={unit}. It has {ROW_NUMBER}={_ROWID}, and TABLE.COLUMN=UNIT for"
+                    f" times that are stored as numbers; the units are {', '.join(UNITS)}"
                 )
         self._file = SqliteFile(path)
 
@@ -67,18 +81,28 @@ class SqliteSource:
             raise ImportProblem(
                 f"the option {unknown[0]} names no column; write TABLE.COLUMN as the source does"
             )
+        aliases = dict(self._rowid_aliases())
+        hidden = [one for one in tables if one.name not in aliases and self._file.rowid(one.name)]
+        rowids = {ROW_NUMBER: _ROWID} if any(one.key == (ROW_NUMBER,) for one in hidden) else {}
+        if keyed := [one.name for one in hidden if one.key != (ROW_NUMBER,)]:
+            notes.append(
+                f"These have keys of their own, so their rowids aren't imported: {', '.join(keyed)}."
+            )
         leftovers = (
             *reflected.leftovers,
-            *(Leftover("sequence", column, table) for table, column in self._rowid_aliases()),
+            *(Leftover("sequence", column, table) for table, column in aliases.items()),
             *(Leftover("trigger", name, table) for name, table in triggers),
-            *(Leftover("virtual table", name) for name in virtual),
+            *(
+                Leftover("virtual table", name, detail=f"kept in {', '.join(own)}" if own else "")
+                for name, own in virtual.items()
+            ),
         )
         return replace(
             reflected,
             tables=tables,
             dialect="sqlite",
             leftovers=tuple(dict.fromkeys(leftovers)),
-            options=units | self._units,
+            options=units | self._units | rowids,
             notes=tuple(notes),
         )
 
@@ -113,7 +137,12 @@ class SqliteSource:
             elif unit:
                 units[option] = unit
             columns.append(replace(column, is_nullable=reflected.is_nullable or survey.has_nulls))
-        if key == (ROW_NUMBER,):
+        if key == (ROW_NUMBER,) and self._file.rowid(table.name):
+            note = (
+                f'the rowid with the option {ROW_NUMBER} = "{_ROWID}", as proposed; else a count of the rows'
+            )
+            columns.append(SourceColumn(ROW_NUMBER, _ROWID, "bigint", is_nullable=False, note=note))
+        elif key == (ROW_NUMBER,):
             columns.append(SourceColumn(ROW_NUMBER, "", "bigint", is_nullable=False))
         return replace(table, columns=tuple(columns), key=key, rows=rows)
 
@@ -127,16 +156,38 @@ class SqliteSource:
                 return "has values that differ only in their type"
         return ""
 
+    def columns(self) -> Iterator[Sequence[str]]:
+        """Only its module knows the columns of a virtual table, and this process may lack the module."""
+        self._file.version()  # It opens a file that has taken the place of the old one.
+        found = self._file.ask(
+            "SELECT own.name, part.name FROM sqlite_master AS own, pragma_table_xinfo(own.name) AS part"
+            " WHERE own.type = 'table' AND own.rootpage AND own.name NOT GLOB 'sqlite_*' ORDER BY part.cid"
+        )
+        virtual, shadows = self._virtual_tables()
+        yield from (one for one in found if one[0] not in shadows)
+        yield from ((name, _ROWID) for name in virtual)
+
+    def open_transactions(self, tables: Sequence[Table]) -> list[str]:
+        """SQLite has one lock for all tables."""
+        return [
+            f"the open transaction of {f'process {process}' if process else 'another program'}"
+            for process in self._file.writers()
+        ]
+
+    def _kept_rowid(self, table: str) -> str:
+        return self._file.rowid(table) if self._keeps_rowids else ""
+
     def parts(self, table: Table, rows_each: int) -> list[Part]:
         parts = self._file.parts(table.source, rows_each)
-        if ROW_NUMBER in table.source_key:
+        if ROW_NUMBER in table.source_key and not self._kept_rowid(table.source):
             return [Part(keyset.EVERYTHING, sum(part.rows for part in parts))]
         return parts
 
     def read(self, table: Table, part: Part) -> Iterator[Sequence[Row]]:
         names, units = table.source_columns, self._units_of(table)
-        is_numbered = ROW_NUMBER in table.source_key
-        columns = ["NULL" if is_numbered and name == ROW_NUMBER else quoted(name) for name in names]
+        rowid = self._kept_rowid(table.source)
+        is_numbered = ROW_NUMBER in table.source_key and not rowid
+        columns = [(rowid or "NULL") if name == ROW_NUMBER else quoted(name) for name in names]
         timed = [(place, partial(moment, units[name])) for place, name in enumerate(names) if units[name]]
         count = 0
         for batch in self._file.batches(table.source, columns, part.bounds):
@@ -175,11 +226,20 @@ class SqliteSource:
 
     def next_values(self) -> Mapping[str, int]:
         has_sequences = self._file.ask("SELECT 1 FROM sqlite_master WHERE name = 'sqlite_sequence'")
-        given = dict(self._file.ask("SELECT name, seq FROM sqlite_sequence")) if has_sequences else {}
+        given = (
+            dict(self._file.ask("SELECT name, CAST(ifnull(seq, 0) AS INTEGER) FROM sqlite_sequence"))
+            if has_sequences
+            else {}
+        )
         values = {}
         for table, column in self._rowid_aliases():
             greatest = self._file.ask(f"SELECT max({quoted(column)}) FROM {quoted(table)}")[0][0]
             values[f"{table}.{column}"] = max(greatest or 0, given.get(table, 0)) + 1
+        for table in self._ordinary_tables():
+            has_key = self._file.ask("SELECT 1 FROM pragma_table_info(?) WHERE pk", table)
+            if not has_key and (rowid := self._kept_rowid(table)):
+                greatest = self._file.ask(f"SELECT max({rowid}) FROM {quoted(table)}")[0][0]
+                values[f"{table}.{rowid}"] = (greatest or 0) + 1
         return values
 
     def _rowid_aliases(self) -> list[tuple[str, str]]:
@@ -188,20 +248,36 @@ class SqliteSource:
             "SELECT name FROM pragma_table_info(?) WHERE pk"
             " AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk')"
         )
-        virtual, shadows = self._virtual_tables()
         return [
             (table, column)
-            for (table,) in self._file.ask(
-                "SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name"
-            )
-            if table not in virtual and table not in shadows
+            for table in self._ordinary_tables()
             for (column,) in self._file.ask(alias, table, table)
         ]
 
-    def _virtual_tables(self) -> tuple[list[str], list[str]]:
-        """Their names, and those of the tables in which they are kept."""
-        listed = self._file.ask("SELECT name, rootpage FROM sqlite_master WHERE type = 'table' ORDER BY name")
-        virtual = [name for name, page in listed if not page]
-        return virtual, [
-            name for name, _ in listed if (found := _SHADOW.fullmatch(name)) and found[1] in virtual
-        ]
+    def _ordinary_tables(self) -> list[str]:
+        virtual, _ = self._virtual_tables()
+        return sorted({table for table, _ in self.columns()} - virtual.keys())
+
+    def _virtual_tables(self) -> tuple[dict[str, list[str]], set[str]]:
+        """Each with the tables in which it is kept, and all of those.
+
+        ``PRAGMA table_list`` goes by their names alone, so it takes an application's table for one of them.
+        """
+        listed = self._file.ask(
+            "SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table' ORDER BY name"
+        )
+        stored = {name for name, page, _ in listed if page}
+        virtual = {
+            name: [shadow for ending in _shadow_endings(sql) if (shadow := f"{name}_{ending}") in stored]
+            for name, page, sql in listed
+            if not page
+        }
+        return virtual, {name for own in virtual.values() for name in own}
+
+
+def _shadow_endings(statement: str) -> list[str]:
+    found = re.search(r"\busing\W+(\w+)(.*)", statement.lower(), re.DOTALL)
+    module, arguments = found.groups() if found else ("", "")
+    return [
+        one for one in _SHADOWS.get(module, ()) if not (one in _UNLESS and re.search(_UNLESS[one], arguments))
+    ]

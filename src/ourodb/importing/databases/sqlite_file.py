@@ -6,7 +6,10 @@ and ends before anything else is done: batches follow each other by rowid, or by
 
 from __future__ import annotations
 
+import fcntl
+import os
 import sqlite3
+import struct
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -15,10 +18,14 @@ from typing import Any, Final
 
 from ourodb import limits
 from ourodb.importing.databases import keyset
-from ourodb.importing.problems import ImportProblem, SourceAway
+from ourodb.importing.problems import ImportProblem, SourceAway, Withheld
 from ourodb.importing.source import Part, Row
 
 _ROWID_NAMES: Final = ("rowid", "_rowid_", "oid")
+_WRITE_LOCKS: Final = (("", 0x4000_0001), ("-shm", 120))
+"""The bytes that a writer locks until its commit, each after the ending of its file's name: RESERVED_BYTE of SQLite's
+os.h, and WAL_WRITE_LOCK of https://sqlite.org/walformat.html."""
+_FLOCK: Final = struct.Struct("hhqqi4x")
 _ADVICE: Final = {
     sqlite3.SQLITE_NOTADB: "it is no SQLite database, or it is encrypted; decrypt it first",
     sqlite3.SQLITE_CORRUPT: "it is damaged; save what is left with sqlite3's command .recover",
@@ -87,6 +94,23 @@ class SqliteFile:
             self._inode, self._connection = inode, self._connect_for_rows()
         return inode, self.ask("PRAGMA data_version")[0][0]
 
+    def writers(self) -> list[int]:
+        """The processes that are in a write transaction; 0 stands for one in another container. It takes no lock.
+
+        Closing a file ends all of a process's locks on it, so no connection to the database may be open meanwhile.
+        """
+        self._connection.close()
+        try:
+            found = [_lock_holder(os.path.realpath(self.path) + end, byte) for end, byte in _WRITE_LOCKS]
+        finally:
+            self._connection = self._connect_for_rows()
+        return [process for process in found if process is not None]
+
+    def rowid(self, table: str) -> str:
+        """The name by which a query reads it; "" in a table WITHOUT ROWID."""
+        first = self._order(table).columns[0]
+        return first if first in _ROWID_NAMES else ""
+
     def parts(self, table: str, rows_each: int) -> list[Part]:
         order = self._order(table)
 
@@ -120,7 +144,9 @@ class SqliteFile:
     def _order(self, table: str) -> _Order:
         names = {name.lower() for (name,) in self.ask("SELECT name FROM pragma_table_xinfo(?)", table)}
         if not names:
-            raise ImportProblem(f"{self.path} has no table {table}; take it out of the plan")
+            raise ImportProblem(
+                f"{self.path} has no table {table}; take it out of the plan, or give its new name as its source"
+            )
         primary = self.ask(
             "SELECT part.cid, part.name, part.coll, part.key FROM pragma_index_list(?) AS list,"
             " pragma_index_xinfo(list.name) AS part WHERE list.origin = 'pk' ORDER BY part.seqno",
@@ -162,6 +188,18 @@ class SqliteFile:
                 raise SourceAway(f"another program keeps {self.path} locked") from None
             advice = f": {_ADVICE[code]}" if code in _ADVICE else ""
             raise ImportProblem(f"can't read {self.path} ({error}){advice}") from None
+
+
+def _lock_holder(path: str, byte: int) -> int | None:
+    try:
+        with Path(path).open("rb") as file:
+            answer = fcntl.fcntl(file, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, byte, 1, 0))
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise Withheld(f"the locks of {path} can't be read ({error.strerror})") from None
+    kind, *_, process = _FLOCK.unpack(answer)
+    return None if kind == fcntl.F_UNLCK else max(process, 0)
 
 
 def _literal(column: str) -> str:

@@ -57,7 +57,6 @@ class Survey:
         self._words = declared.upper()
         self._is_timed = "DATE" in self._words or "TIMESTAMP" in self._words
         self._has_clock = self._words != "DATE"
-        self._has_microseconds = False
         self._least, self._greatest = float("inf"), float("-inf")
         self._units = set(UNITS)
 
@@ -79,7 +78,7 @@ class Survey:
         if found is None:
             return False
         try:
-            self._has_microseconds |= datetime.fromisoformat(text).microsecond % 1000 != 0
+            datetime.fromisoformat(text)
         except ValueError:
             return False
         self._has_clock |= found[1] is not None
@@ -98,8 +97,10 @@ class Survey:
             and (not has_numbers or len(self._units) == 1)
         ):
             unit = min(self._units) if has_numbers else ""
-            is_finer = self._has_microseconds or (float in self.kinds and unit != "julian days")
             type_ = "timestamp" if self._has_clock or unit else "date"
+            # Text may have microseconds at any later write: Django leaves them out only where they are 0.
+            is_text = type_ == "timestamp" and (str in self.kinds or not self.kinds)
+            is_finer = is_text or (float in self.kinds and unit != "julian days")
             note = f"its numbers are read as {unit}; the plan's options say so" if unit else ""
             return SourceColumn(self.name, self.declared, type_, has_microseconds=is_finer, note=note), unit
         type_, note = self._plain()
