@@ -236,7 +236,7 @@ class Transactional(Protocol):
 
 
 @runtime_checkable
-class PartialLog(Protocol):
+class PartialLog(Log, Protocol):
     """A log that can't have the changes of every table with a key."""
 
     def logged_tables(self) -> list[str]:

@@ -165,7 +165,7 @@ def _compare_again(job: Job, tables: list[Table], first: list[Compared]) -> list
         one.table for one in first if second.get(one.table, one).source_checksum != one.source_checksum
     ]
     # Cassandra's rows also expire by themselves, so there the operator may accept the difference.
-    if written and isinstance(job.source, Transactional):
+    if written and addresses.parse(job.plan.source).kind != "cassandra":
         raise ImportProblem(
             f"not switched, because the source is still being written: {', '.join(written)} changed during the"
             " comparison. Stop its writers and switch again"
