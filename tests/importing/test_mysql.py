@@ -810,6 +810,7 @@ BLOG = """
         meta_key VARCHAR(255), meta_value LONGTEXT, KEY (post_id), KEY (meta_key(191)), KEY (meta_value(32)));
     CREATE TABLE wp_term_relationships (object_id BIGINT UNSIGNED DEFAULT 0, term_taxonomy_id BIGINT UNSIGNED DEFAULT 0,
         PRIMARY KEY (object_id, term_taxonomy_id), KEY (term_taxonomy_id));
+    CREATE TABLE wp_redirects (id INT PRIMARY KEY, url TEXT, KEY (url(191)));
     INSERT INTO wp_posts VALUES (1, 'hello', '2024-05-06 07:08:09'); INSERT INTO wp_postmeta VALUES (1, 1, 'lock', '1');
 """
 
@@ -823,7 +824,8 @@ def test_wordpress_moves_by_its_proposed_plan_from_a_read_only_server(database: 
         moving.run("follow", Lines(interrupt))
     db.run("""
         INSERT INTO wp_posts () VALUES (); INSERT INTO wp_term_relationships () VALUES ();
-        INSERT INTO wp_postmeta VALUES (2, 2, 'layout', REPEAT('é', 70000))
+        INSERT INTO wp_postmeta VALUES (2, 2, 'layout', REPEAT('é', 70000));
+        INSERT INTO wp_redirects VALUES (1, REPEAT('a', 70000))
     """)
     with db.setting("read_only", "ON"), db.setting(transactions, "ON"):
         outcome = moving.run("switch")

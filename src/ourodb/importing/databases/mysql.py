@@ -182,7 +182,7 @@ class MysqlSource:
             if column.is_long and any(index[0] == column.name for index in (*table.indexes, *table.unique))
         ]:
             yield (
-                f"No index is proposed for {', '.join(long)}: it would reject rows whose value has more than 64 KiB."
+                f"No index is proposed for {', '.join(long)}: it would reject rows whose value reaches 64 KiB."
                 " Add it to the plan if the values stay shorter."
             )
         folding = self._server.ask(

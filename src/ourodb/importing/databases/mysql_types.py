@@ -65,9 +65,8 @@ class Field(Struct, frozen=True):
 
     @property
     def is_long(self) -> bool:
-        """A ``text`` has less than 64 KiB in its own character set, which may be more in UTF-8."""
-        grows = self.kind == "text" and not self.charset.startswith(("utf8", "ascii"))
-        return grows or self.kind in ("mediumtext", "longtext", "json")
+        """The server may cut a ``text`` to 65,535 bytes, which is one more than an index takes."""
+        return self.kind in ("text", "mediumtext", "longtext", "json")
 
     @property
     def is_unsigned(self) -> bool:
