@@ -16,6 +16,9 @@ from tests.harness.files import read, read_all
 
 from ourodb import limits
 from ourodb.importing.files import numbers, times
+from ourodb.importing.files.options import Options
+from ourodb.importing.files.readings import reading
+from ourodb.importing.files.survey import ColumnSurvey, conclude
 from ourodb.importing.problems import ImportProblem
 
 
@@ -98,6 +101,32 @@ def test_one_message_asks_about_all_columns_of_all_files(tmp_path: Path) -> None
         "x": [(1, Decimal("1.25"), Decimal("2.5"), date(2024, 2, 1))],
         "y": [(1, date(2024, 2, 1), date(2024, 1, 13), date(2024, 1, 13))],
     }
+
+
+@pytest.mark.parametrize(
+    ("ids", "key"), [("1234", "id"), ("3412", "id"), ("1223", "ouro_row"), ("1213", "ouro_row")]
+)
+def test_a_key_is_unique_across_batches(
+    path: Path, monkeypatch: pytest.MonkeyPatch, ids: str, key: str
+) -> None:
+    monkeypatch.setattr(limits, "FILE_BATCH_ROWS_MAX", 2)
+    assert read(path, "id,a\n" + "".join(f"{one},x\n" for one in ids)).key == (key,)
+
+
+@pytest.mark.parametrize(
+    ("cql_type", "cells", "values"),
+    [
+        ("int", "+44|NA", [44, None]),
+        ("decimal", "3,7|1,250|NaN|", [Decimal("3.7"), Decimal("1.250"), None, None]),
+        ("double", "1.5|NaN", [1.5, nan]),
+    ],
+)
+def test_the_type_in_an_existing_table_is_evidence(cql_type: str, cells: str, values: list[Any]) -> None:
+    options = Options({"separator": ","}, "orders", "orders.csv", type_in_table=lambda _: cql_type)
+    survey = ColumnSurvey("a", options, is_typed=False)
+    survey.add(range(1, len(values) + 1), cells.split("|"))
+    conclude([survey], options, "line")
+    assert repr(list(map(reading(cql_type, "a", options, is_typed=False), cells.split("|")))) == repr(values)
 
 
 NUMBERS = "7|-7|+7|07|7.5|-7.5|7,5|7,05|7,25|1.250|1,250|5%|inf|9007199254740993|9223372036854775808|0|7\n8"

@@ -22,10 +22,17 @@ Values = Callable[[Sequence[SourceColumn]], Iterable[Sequence[Any]]]
 
 
 def with_key(
-    columns: Sequence[SourceColumn], possible: Iterable[str], rows: int, values: Values, options: Options
+    columns: Sequence[SourceColumn],
+    possible: Iterable[str],
+    rows: int,
+    values: Values,
+    options: Options,
+    *,
+    ascending: Sequence[str] = (),
 ) -> SourceTable:
     """Args:
     possible: the columns that aren't known to be unfit.
+    ascending: those whose numbers rise from row to row; they need no sorting.
     """
     counter = SourceColumn(ROW_NUMBER, "row number", "bigint", is_nullable=False)
     counted = SourceTable(options.table, (*columns, counter), (ROW_NUMBER,), rows)
@@ -37,7 +44,10 @@ def with_key(
     tried = [one for one in likely if one.name in names and one.cql_type in _TYPES][
         : limits.FILE_KEYS_TRIED_MAX
     ]
-    key = _unique(tried, values, options) if tried and rows else None
+    key = None
+    if tried and rows:
+        is_proven = tried[0].name in ascending and tried[0].cql_type == "bigint"
+        key = tried[0].name if is_proven else _unique(tried, values, options)
     if key:
         return SourceTable(options.table, tuple(columns), (key,), rows)
     options.note(

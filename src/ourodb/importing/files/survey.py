@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from itertools import product
+from operator import lt
 from typing import Final, TypeGuard
 
 from ourodb import limits
@@ -75,6 +76,7 @@ class ColumnSurvey:
     """Attributes:
     is_typed: as ``Rows.is_typed``.
     may_be_key: no cell was empty, long or seen twice in one batch.
+    is_ascending: each cell is a whole number above the one before, so none is repeated.
     words: those that may stand for null, each with its first line.
     has_blanks: a cell was empty.
     """
@@ -84,7 +86,9 @@ class ColumnSurvey:
         self.options = options
         self.is_typed = is_typed
         self.cells = self.values = 0
-        self.may_be_key = True
+        self.may_be_key = self.is_ascending = True
+        self._last: list[int] = []
+        self._type_in_table = options.type_in_table(name)
         self.has_blanks = False
         self.classes: set[type] = set()
         self.words: dict[str, int] = {}
@@ -119,10 +123,19 @@ class ColumnSurvey:
         if self.may_be_key:
             is_short = max(map(len, cells)) <= limits.FILE_KEY_CHARACTERS_MAX
             self.may_be_key = is_short and len(distinct) == len(cells)
+        self.is_ascending = self.is_ascending and self.may_be_key and self._ascends(texts)
         if distinct:
             for trial in self._trials:
                 if trial.misfits <= limits.FILE_MISFITS_MAX:
                     trial.add(distinct, line_of)
+
+    def _ascends(self, texts: Sequence[str]) -> bool:
+        try:
+            values = [*self._last, *map(int, texts)]
+        except ValueError:
+            return False
+        self._last = values[-1:]
+        return all(map(lt, values, values[1:]))
 
     @property
     def is_empty(self) -> bool:
@@ -134,7 +147,10 @@ class ColumnSurvey:
         trials = [
             trial
             for trial in self._trials
-            if trial.fits and trial.fits >= trial.misfits and trial.cql_type() and not trial.loss()
+            if trial.fits
+            and trial.fits >= trial.misfits
+            and trial.cql_type()
+            and (self._type_in_table or not trial.loss())
         ]
         if self.is_typed and Exact not in self.classes:
             trials = [
@@ -172,8 +188,9 @@ class ColumnSurvey:
         )
 
     def _nans(self, trial: Trial, evidence: Evidence) -> list[str]:
-        """NaN is a value in a file that writes null in another way."""
-        if self._given_nulls or not isinstance(trial, Numbers) or not evidence.spells_null:
+        """NaN is a value in a file that writes null in another way, and for a table whose column can hold it."""
+        is_value = self._type_in_table in ("float", "double") if self._type_in_table else evidence.spells_null
+        if self._given_nulls or not isinstance(trial, Numbers) or not is_value:
             return []
         return [word for word in self.words if word.lower() == "nan"]
 
@@ -184,7 +201,7 @@ class ColumnSurvey:
             flag = self.options.flag("decimal", "comma", self.name)
             return f"{shown(text)} in {line} {number} may be a list; {flag} reads it as one number"
         nans = self._nans(trial, evidence)
-        if nans and "precise" in trial.traits:
+        if nans and "precise" in trial.traits and not self._type_in_table:
             number, text = trial.traits["precise"]
             return f"only a double holds {nans[0]}, and that would round {shown(text)} in {line} {number}"
         words = [word for word in self.words if word not in nans and not evidence.is_null(word, self)]
@@ -290,7 +307,8 @@ class Evidence:
 
     def _may_have_lists(self, trial: Trial) -> TypeGuard[Numbers]:
         """Programs put semicolons between cells where the comma is the decimal mark."""
-        return isinstance(trial, Numbers) and trial.may_be_lists and self._separator != ";"
+        is_number = self._separator == ";" or trial.options.type_in_table(trial.column)
+        return isinstance(trial, Numbers) and trial.may_be_lists and not is_number
 
     def _is_unclear(self, trial: Trial) -> bool:
         return self._may_have_lists(trial) and not trial.has_amounts

@@ -33,7 +33,8 @@ class TextTable:
             return None
         columns = conclude(surveys, self._options, self._rows.line)
         possible = [one.name for one in surveys if one.may_be_key and one.cells == count]
-        return keys.with_key(columns, possible, count, self._values, self._options)
+        ascending = [one.name for one in surveys if one.is_ascending]
+        return keys.with_key(columns, possible, count, self._values, self._options, ascending=ascending)
 
     def _survey(self) -> tuple[list[ColumnSurvey], int]:
         rows, options = self._rows, self._options

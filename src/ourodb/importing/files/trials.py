@@ -55,6 +55,14 @@ Sample = tuple[int, str]
 """A line, and the cell there."""
 
 
+def _unmatched(pattern: str, texts: Collection[str]) -> list[str]:
+    """One match over the joined texts is cheaper than one for each."""
+    joined = "\n".join(texts) + "\n"
+    if joined.count("\n") == len(texts) and re.fullmatch(f"(?>(?:{pattern})\n)*", joined, re.ASCII):
+        return []
+    return list(filterfalse(re.compile(pattern, re.ASCII).fullmatch, texts))
+
+
 class Trial:
     """One type, tried on one column.
 
@@ -81,7 +89,7 @@ class Trial:
 
     def add(self, texts: Collection[str], line_of: Callable[[str], int]) -> None:
         if self.fits and (routine := self.routine()):
-            news = list(filterfalse(re.compile(routine, re.ASCII).fullmatch, texts))
+            news = _unmatched(routine, texts)
             self.fits += len(texts) - len(news)
             texts = news
         for text in texts:
