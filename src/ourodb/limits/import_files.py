@@ -18,6 +18,12 @@ FILE_TITLE_RECORDS_MAX: Final = 30
 FILE_FOOTER_RECORDS_MAX: Final = 10
 """Above the header and below the last row, without empty lines."""
 
+FILE_COMMENT_LINES_MIN: Final = 5
+"""So many comments at the top of a file are a block, which may have any length."""
+
+FILE_LEFT_OUT_RANGES_MAX: Final = 10_000
+"""The account of a file names so many ranges of empty lines, and as many others. It counts the rest."""
+
 FILE_COLUMNS_MAX: Final = 2_000
 FILE_MISFITS_MAX: Final = 100
 """The survey of a column gives up a type after so many values that don't fit it."""

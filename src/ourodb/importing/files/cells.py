@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol, TypeVar
 
 from ourodb import limits
+from ourodb.importing.accounts import Account
 from ourodb.importing.files.text import Place
 from ourodb.importing.source import ROW_NUMBER, Unreadable
 
@@ -48,6 +49,13 @@ class Rows(Protocol):
         """The first pass. It settles where the table ends; rows may be shorter while more columns turn up."""
 
     def rows(self, place: Place) -> Iterator[Record | Unreadable]: ...
+
+    def account(self, *, is_plain: bool) -> Account | None:
+        """None if the format's rows aren't lines.
+
+        Args:
+            is_plain: take each line below the header for a row, without reading it; the caller checks the sum.
+        """
 
     def place(self) -> Place | None:
         """After the row that ``rows`` gave last; None if the format can't go on in the middle."""

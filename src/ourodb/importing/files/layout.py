@@ -1,5 +1,8 @@
 """Finds the table in a text file or a sheet: below titles, above totals and notes, with or without a header.
 
+A line that could be a row is a row: the layout leaves out only what the file itself sets apart, by its shape, an empty
+line, a header below it, or a sum. ``headers`` judges the top of the table.
+
 Whatever is left out gets a note with its line and the option that takes it in. A record with too many or too few cells
 is rejected, since its values may stand in the wrong columns.
 """
@@ -9,14 +12,28 @@ from __future__ import annotations
 import re
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from itertools import pairwise
 from typing import Final, Protocol
 
 from ourodb import limits
-from ourodb.importing.files.cells import Record, distinct_names, filled, size_of
+from ourodb.importing.accounts import Account
+from ourodb.importing.files import numbers
+from ourodb.importing.files.cells import MISSING, Record, distinct_names, filled, size_of
+from ourodb.importing.files.headers import (
+    first_of_table,
+    has_units,
+    is_all_typed,
+    is_likely_header,
+    is_proven_header,
+    is_set_apart,
+    typed_columns,
+    usual_length,
+)
 from ourodb.importing.files.options import Options, shown
+from ourodb.importing.files.readings import outcomes, stripped
 from ourodb.importing.files.survey import NULL_WORDS, looks_typed
-from ourodb.importing.files.text import START, Place
+from ourodb.importing.files.text import COMMENT_MARKS, START, Place
 from ourodb.importing.source import Unreadable
 
 _TOTAL: Final = re.compile(
@@ -37,6 +54,12 @@ class Grid(Protocol):
 
     def place(self) -> Place | None: ...
 
+    def last_line(self) -> int:
+        """Of the record that ``records`` gave last."""
+
+    def count_lines(self) -> int:
+        """Without reading records."""
+
 
 def _text(cells: Sequence[str]) -> str:
     return shown(", ".join(cell.strip() for cell in cells if cell.strip()))
@@ -46,8 +69,20 @@ def _is_empty(cells: list[str] | Unreadable) -> bool:
     return not isinstance(cells, Unreadable) and not "".join(cells).strip()
 
 
-def _is_wordy(cells: Sequence[str]) -> bool:
-    return not any(looks_typed(cell) for cell in cells)
+def _is_rule(cells: Sequence[str]) -> bool:
+    return bool(_RULE.fullmatch("".join(cells))) and any(len(cell.strip()) > 2 for cell in cells)
+
+
+def _is_sentence(text: str) -> bool:
+    return bool(_REMARK.match(text)) or text.count(" ") >= 3
+
+
+def _amounts(cell: str) -> dict[str, Decimal]:
+    """The number for each decimal mark that can read the cell."""
+    found = outcomes(numbers.read_number, stripped(cell), numbers.MARKS)
+    return {
+        mark: number for mark, (number, _) in found.items() if number.is_finite() and number.adjusted() < 99
+    }
 
 
 class Layout:
@@ -60,18 +95,43 @@ class Layout:
         self._grid = grid
         self._options = options
         self._unreadable: tuple[int, Unreadable] | None = None
-        head = self._head(int(options.get("header_line") or 0))
-        self._refuse_width(_usual_length(head))
+        self._has_title = False
+        if options.marks_nulls and not options.is_planned:
+            options.found("blank_rows", "keep")
+        self._keeps_blanks = options.get("blank_rows") == "keep"
+        head = self._head(int(options.get("header_line") or self._last_comment()))
+        self._refuse_width(usual_length(head))
         self._header = self._find_header(head)
         first_line = int(options.get("first_line") or 0)
         body = [one for one in head if one[0] >= first_line] if self._header else self._head(first_line)
-        self._width = len(self._header) or _usual_length(body)
+        self._width = len(self._header) or usual_length(body)
         self._refuse_width(self._width)
         self._needed = max(filled(self._header), default=self._width - 1) + 1
         self._used = sorted(
             {index for _, cells in body for index in filled(cells)} | set(filled(self._header))
         )
-        self._typed = _typed_columns(body)
+        self._typed = typed_columns(body)
+        self._first_rows = body
+
+    def _last_comment(self) -> int:
+        """The last line of a block of comments at the top, which may be the header; 0 without such a block."""
+        widths: Counter[int] = Counter()
+        last = 0
+        for number, cells in self._grid.records(START):
+            if _is_empty(cells):
+                continue
+            text, width = (cells.text, 1) if isinstance(cells, Unreadable) else (cells[0], len(cells))
+            if text.startswith(COMMENT_MARKS):
+                widths[width] += 1
+                last = number
+                continue
+            if widths.total() < limits.FILE_COMMENT_LINES_MIN or set(widths) == {width}:
+                break
+            self._has_title = True
+            flag = self._options.flag("header_line", "N")
+            self._options.note(f"left out as comments: up to {self.line} {last - 1}; {flag} names the header")
+            return last
+        return 0
 
     def _refuse_width(self, width: int) -> None:
         if width > limits.FILE_COLUMNS_MAX:
@@ -83,8 +143,9 @@ class Layout:
         characters = 0
         for number, cells in self._grid.records(START):
             if isinstance(cells, Unreadable):
-                self._unreadable = self._unreadable or (number, cells)
-            elif number >= start and filled(cells):
+                if number >= start:
+                    self._unreadable = self._unreadable or (number, cells)
+            elif number >= start and (filled(cells) or (cells and self._keeps_blanks)):
                 head.append((number, cells))
                 characters += size_of((number, cells))
             if len(head) >= (
@@ -95,7 +156,12 @@ class Layout:
 
     def _find_header(self, head: list[Record]) -> list[str]:
         options, given = self._options, self._options.get("header_line")
-        start = _first_of_table(head) if head and given is None else 0
+        is_export = options.marks_nulls and len({len(cells) for _, cells in head}) == 1
+        start = 0
+        if given is None and not is_export and (written := [one for one in head if filled(one[1])]):
+            titles = first_of_table(written)
+            start = head.index(written[titles]) if titles else 0
+        self._has_title |= bool(start)
         if given is None and self._unreadable and (not head or self._unreadable[0] < head[start][0]):
             number, unreadable = self._unreadable
             raise options.problem(
@@ -113,12 +179,14 @@ class Layout:
             head = head[start:]
             given = options.found("header_line", head[0][0] if self._is_header(head) else 0)
         if not int(given):
-            options.found("first_line", head[0][0] if start else 1)
+            options.found("first_line", head[0][0] if self._has_title else 1)
             return []
         if not head or head[0][0] != int(given):
             raise options.problem(f"no header begins in {self.line} {given}; change the option header_line")
         if options.get("first_line") is None:
-            options.found("first_line", head[1 if self._is_subheader(head[1:]) else 0][0] + 1)
+            options.found(
+                "first_line", head[1 if not is_export and self._is_subheader(head[1:]) else 0][0] + 1
+            )
         return head[0][1]
 
     def _is_subheader(self, body: Sequence[Record]) -> bool:
@@ -128,10 +196,7 @@ class Layout:
         number, cells = body[0]
         if self._unreadable and int(self._options.get("header_line") or 0) < self._unreadable[0] < number:
             return False
-        words = {index for index in filled(cells) if cells[index].strip().lower() not in NULL_WORDS}
-        if not _RULE.fullmatch("".join(cells)) and not (
-            words and _is_wordy(cells) and words <= _typed_columns(body[1:])
-        ):
+        if not _is_rule(cells) and not has_units(body):
             return False
         self._options.note(
             f"left out as part of the header: {self.line} {number} ({_text(cells)});"
@@ -140,20 +205,12 @@ class Layout:
         return True
 
     def _is_header(self, head: Sequence[Record]) -> bool:
-        (number, first), body = head[0], head[1:]
-        typed = [index for index in filled(first) if looks_typed(first[index])]
-        names = [index for index in filled(first) if first[index].strip().lower() not in NULL_WORDS]
-        typed_below = _typed_columns(body)
-        if not typed and (typed_below or not body):
+        number, first = head[0]
+        is_header = is_proven_header(head)
+        if is_header and all(cell.strip() and not any(map(str.isdigit, cell)) for cell in first):
             return True
-        years = [int(first[index]) for index in typed if re.fullmatch(r"(?:19|20)\d\d", first[index])]
-        are_years = len(typed) == len(years) > 1 and len({b - a for a, b in pairwise(years)} - {0}) == 1
-        repeats = [
-            index for index in names if any(cells[index : index + 1] == [first[index]] for _, cells in body)
-        ]
-        is_header = (are_years or not typed) and (not repeats or any(cells == first for _, cells in body))
-        is_header = (
-            is_header or not set(typed) <= typed_below or bool(typed_below.intersection(names) - set(typed))
+        is_header = is_header or is_likely_header(
+            head, is_expected=self._options.get("null_mark") != "backslash"
         )
         flag = self._options.flag("header_line", 0 if is_header else number)
         self._options.note(
@@ -184,8 +241,11 @@ class Layout:
         width, options = self._width, self._options
         if len(cells) == width:
             return number, cells
+        if not cells:
+            return number, [MISSING if options.get("null_mark") == "unquoted" else ""]
         if len(cells) > width and filled(cells[width:]):
             advice = f"put values that hold the separator in quotes, or use {options.flag('separator', 'CHARACTER')}"
+            advice += f"; if the table begins further down, use {options.flag('header_line', 'N')}"
         elif len(cells) < self._needed and options.get("short_rows") != "fill":
             advice = f"if the last cells are null, use {options.flag('short_rows', 'fill')}"
         else:
@@ -196,11 +256,45 @@ class Layout:
     def _is_repeated_header(self, cells: list[str] | Unreadable) -> bool:
         return cells == self._header and len(self._used) > 1
 
+    def _is_blank_row(self, cells: list[str] | Unreadable) -> bool:
+        """Whether a record without values is a row. An empty line can be one only if there is one column."""
+        return self._keeps_blanks and isinstance(cells, list) and (len(cells) or 1) == self._width
+
+    def account(self, *, is_plain: bool) -> Account:
+        grid, options = self._grid, self._options
+        header, first, last = (
+            int(options.get(name) or 0) for name in ("header_line", "first_line", "last_line")
+        )
+        account = Account(options.label, grid.count_lines())
+        for position, (number, cells) in enumerate(grid.records(START)):
+            if not position and number == 2:
+                account.leave_out(1, 1, "naming the separator")
+            if is_plain and not last and number >= first and number > header:
+                account.rows = account.rest()
+                break
+            is_inside = first <= number <= (last or number)
+            if _is_empty(cells) and not (is_inside and self._is_blank_row(cells)) and number != header:
+                account.leave_out(number, grid.last_line(), "without a value" if cells else "empty")
+            elif is_inside and not self._is_repeated_header(cells):
+                account.rows += 1
+                account.continued += grid.last_line() - number
+            elif number == header:
+                account.header = number
+                account.continued += grid.last_line() - number
+            else:
+                outside = "above first_line" if number < first else "below last_line"
+                text = cells.text if isinstance(cells, Unreadable) else ", ".join(filter(None, cells))
+                account.leave_out(
+                    number, grid.last_line(), "the header again" if is_inside else outside, text[:60]
+                )
+        return account
+
     def rows(self, place: Place) -> Iterator[Record | Unreadable]:
         return (
             self._fitted(*record)
             for record in self._body(place)
-            if not _is_empty(record[1]) and not self._is_repeated_header(record[1])
+            if (not _is_empty(record[1]) or self._is_blank_row(record[1]))
+            and not self._is_repeated_header(record[1])
         )
 
     def place(self) -> Place | None:
@@ -210,7 +304,7 @@ class Layout:
         tail: deque[Record | tuple[int, Unreadable]] = deque()
         previous = repeated = repeats = empty = 0
         for record in self._body(START):
-            if _is_empty(record[1]):
+            if _is_empty(record[1]) and not self._is_blank_row(record[1]):
                 # An empty line is a null only if there is one column.
                 empty = empty or (record[0] if record[1] or self._width == 1 else 0)
                 continue
@@ -226,10 +320,12 @@ class Layout:
                 f"left out, since they repeat the header: {repeats:,}, first {self.line} {repeated}"
             )
         rest = list(tail)
-        if self._options.get("last_line") is None:
+        if self._options.get("last_line") is None and not self._options.is_planned:
             rest = self._without_footer(rest, has_rows=bool(previous))
         if rest and 0 < empty < rest[-1][0]:
-            self._options.note(f"rows without any value are left out; the first is {self.line} {empty}")
+            self._options.note(
+                f"rows without any value are left out; the first is {self.line} {empty}; {self._options.flag('blank_rows', 'keep')} keeps them"
+            )
         for record in rest:
             yield self._fitted(*record)
 
@@ -239,17 +335,30 @@ class Layout:
         gaps = [
             index + 1
             for index, ((number, cells), (following, _)) in enumerate(pairwise(tail))
-            if isinstance(cells, list) and _is_apart((number, cells), following)
+            if isinstance(cells, list) and is_set_apart((number, cells), following)
         ]
         gap = gaps[0] if gaps and len(gaps) * 2 < len(tail) + 2 else len(tail)
-        end, footer = len(tail), list[str]()
+        end, suspects = len(tail), list[Record]()
         while end > (0 if has_rows else 1):
-            cells = tail[end - 1][1]
-            if isinstance(cells, Unreadable) or not self._is_footer(cells, is_apart=end > gap):
+            number, cells = tail[end - 1]
+            if (
+                isinstance(cells, Unreadable)
+                or _is_empty(cells)
+                or not self._is_footer(cells, is_apart=end > gap)
+            ):
                 break
             end -= 1
-            footer.insert(0, f"{self.line} {tail[end][0]} ({_text(cells)})")
-        if footer:
+            suspects.insert(0, (number, cells))
+        above = [(number, cells) for number, cells in tail[:end] if isinstance(cells, list)]
+        while suspects and end < gap and self._could_be_row(suspects[0], above):
+            number, cells = suspects.pop(0)
+            above.append((number, cells))
+            end += 1
+            self._options.note(
+                f"{self.line} {number} ({_text(cells)}) is taken for a row; if it is a total or a note, use"
+                f" {self._options.flag('last_line', number - 1)}"
+            )
+        if footer := [f"{self.line} {number} ({_text(cells)})" for number, cells in suspects]:
             number = tail[end][0]
             self._options.found("last_line", number - 1)
             self._options.note(
@@ -257,6 +366,55 @@ class Layout:
                 f" {self._options.flag('last_line', 0)} takes them as rows"
             )
         return tail[:end]
+
+    def _could_be_row(self, record: Record, above: Sequence[Record]) -> bool:
+        """Of a record that looks like a total or a note, and follows the rows without an empty line."""
+        number, cells = record
+        present = filled(cells)
+        label = cells[present[0]].strip()
+        is_total = bool(_TOTAL.fullmatch(label))
+        if len(cells) != self._width and (
+            len(cells) > self._width or self._options.get("short_rows") != "fill"
+        ):
+            return not (is_total or _is_rule(cells) or _is_sentence(label)) and any(map(str.isdigit, label))
+        if self._options.marks_nulls:
+            return True
+        if _is_rule(cells):
+            return len(present) < len(self._used)
+        rows = [*(one for one in self._first_rows if one[0] < number), *above]
+        if self._has_title and (is_total or _REMARK.match(label)) and len(present) == 1:
+            return any(len(filled(other)) == 1 for _, other in rows)
+        if is_all_typed(rows, present[0]):
+            return not is_total and not (_is_sentence(label) and len(present) == 1)
+        return not is_total or not self._has_sum(record)
+
+    def _has_sum(self, total: Record) -> bool:
+        """Whether one of its numbers is the sum of the column above, which may have been rounded."""
+        wanted = {index: found for index in filled(total[1]) if (found := _amounts(total[1][index]))}
+        rests = {
+            (index, mark): amount for index in wanted for mark, amount in wanted[index].items() if amount
+        }
+        count = 0
+        for number, cells in self._body(START) if rests else ():
+            if number >= total[0]:
+                break
+            if (
+                isinstance(cells, Unreadable)
+                or len(cells) < self._needed
+                or _TOTAL.fullmatch(cells[0].strip())
+            ):
+                continue
+            count += 1
+            for index in wanted:
+                for mark, amount in _amounts(cells[index] if index < len(cells) else "").items():
+                    if (index, mark) in rests:
+                        rests[index, mark] -= amount
+        for (index, mark), rest in rests.items():
+            amount = wanted[index][mark]
+            rounding = Decimal(count).scaleb(int(amount.as_tuple().exponent)) / 2
+            if abs(rest) <= max(min(rounding, abs(amount) / 200), abs(amount) / 10**12):
+                return True
+        return False
 
     def _is_footer(self, cells: Sequence[str], *, is_apart: bool) -> bool:
         """Args:
@@ -266,7 +424,7 @@ class Layout:
         words = [index for index in present if not looks_typed(cells[index])]
         words = [index for index in words if cells[index].strip().lower() not in NULL_WORDS]
         first = cells[present[0]].strip()
-        if _RULE.fullmatch("".join(cells)):
+        if _is_rule(cells):
             return True
         if len(words) == 1 and _TOTAL.fullmatch(cells[words[0]].strip()):
             return len(self._used) > 1 and (words[0] == present[0] or is_apart)
@@ -275,79 +433,8 @@ class Layout:
         if words[0] != present[0] or present[0] > self._used[0]:
             return False
         is_misplaced = present[0] in self._typed
-        is_sentence = bool(_REMARK.match(first)) or first.count(" ") >= 3
+        is_sentence = _is_sentence(first)
         if len(present) == 1 and len(self._used) > 1:
             return is_misplaced or is_sentence or is_apart
         is_short = len(present) < len(self._used) or len(cells) != self._width
         return is_misplaced + is_sentence + is_apart + is_short >= 3 or (is_misplaced and is_sentence)
-
-
-def _usual_length(records: Sequence[Record]) -> int:
-    lengths = Counter(len(cells) for _, cells in records)
-    return max(lengths, key=lambda length: (lengths[length], length), default=0)
-
-
-def _typed_columns(records: Sequence[Record]) -> set[int]:
-    """Those in which most values are numbers, dates or the like."""
-    balance: Counter[int] = Counter()
-    for _, cells in records[: limits.FILE_TITLE_RECORDS_MAX]:
-        for index in filled(cells):
-            if cells[index].strip().lower() not in NULL_WORDS:
-                balance[index] += 1 if looks_typed(cells[index]) else -1
-    return {index for index, count in balance.items() if count > 0 or (count == 0 and len(records) > 1)}
-
-
-def _is_apart(record: Record, following: int) -> bool:
-    """Whether an empty line lies between a record and the line of the next."""
-    return following > record[0] + 1 + "".join(record[1]).count("\n")
-
-
-def _first_of_table(head: Sequence[Record]) -> int:
-    """The index of the first record that is no title."""
-    usual = _usual_length(head)
-    fullest = max(len(filled(cells)) for _, cells in head if len(cells) == usual)
-    top = head[: limits.FILE_TITLE_RECORDS_MAX + 3]
-    wordy = [_is_wordy(cells) for _, cells in top]
-    index = 0
-    while index < len(top) - 1 and _is_title(top[index:], wordy[index:], usual, fullest):
-        index += 1
-    return index
-
-
-def _is_title(records: Sequence[Record], wordy: Sequence[bool], usual: int, fullest: int) -> bool:
-    """A title has less in it than the table's rows, or is set apart from a header below it.
-
-    Args:
-        records: the one in question, and those below.
-        usual, fullest: the cells that most records have, and the most that are filled in one of those.
-    """
-    cells = records[0][1]
-    count = len(filled(cells))
-    is_apart = _is_apart(records[0], records[1][0])
-    if fullest == 1:
-        is_above_header = len(records) > 2 and wordy[1] and not _is_apart(records[1], records[2][0])
-        return is_above_header and (is_apart or not wordy[2])
-    if count == 1 and cells[0].strip() and fullest > 2:
-        return True
-    headers = [
-        at for at in range(1, len(records)) if wordy[at] and len(filled(records[at][1])) >= max(count, 2)
-    ]
-    if not headers:
-        return False
-    first = cells[filled(cells)[0]].strip()
-    is_label = first.endswith(":") or first.startswith(("#", "//")) or (not wordy[0] and count <= 2)
-    is_sparse = count * 2 < fullest or (count == 1 and bool(cells[0].strip()))
-    is_odd = is_label or is_sparse or is_apart or len(cells) < usual
-    if is_odd and any(len(filled(records[at][1])) > count for at in headers):
-        return True
-    # A row of words looks like a header too. A header has words where the rows have numbers or dates.
-    header = headers[0]
-    typed = _typed_columns(records[header + 1 :])
-    names = {
-        at for at in filled(records[header][1]) if records[header][1][at].strip().lower() not in NULL_WORDS
-    }
-    if not typed or not typed <= names:
-        return False
-    if not wordy[0]:
-        return is_odd and _is_apart(records[header - 1], records[header][0])
-    return is_odd or len(cells) != usual or (header == 1 and len(names) > count)

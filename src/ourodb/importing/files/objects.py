@@ -1,4 +1,4 @@
-"""Reads JSON: an object in each line, an array of objects, or an object with such an array in it.
+"""Reads JSON: an object in each line, an array of objects, an object with such an array in it, or one of ``frames``.
 
 Each key of the objects is a column. Numbers keep their digits, and nested values their JSON.
 """
@@ -15,16 +15,18 @@ from typing import Any, Final
 import msgspec
 
 from ourodb import limits
+from ourodb.importing.accounts import Account
+from ourodb.importing.files import frames
 from ourodb.importing.files.cells import MISSING, Exact, Nested, Record
 from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.options import Options, shown
-from ourodb.importing.files.text import START, Lines, Place, open_lines, printable, undecoded
+from ourodb.importing.files.text import START, Lines, Place, count_lines, open_lines, printable, undecoded
 from ourodb.importing.problems import ImportProblem
 from ourodb.importing.source import ROW_NUMBER, Unreadable
 
 _LINES: Final = "lines"
 _VALUES: Final = "values"
-"""The option ``records`` is one of these, or a dot and the key of the array."""
+"""The option ``records`` is one of these, one of ``frames.ORIENTS``, or a dot and the key of the array."""
 _SPACE: Final = re.compile(r"[\s\ufeff\x1e\x1a]*")
 _CHUNK_CHARACTERS: Final = 2**16
 
@@ -110,7 +112,7 @@ class _Document:
                 ):
                     raise self._options.problem(
                         f"the value in line {self.line} doesn't end within {limits.FILE_RECORD_CHARACTERS_MAX:,}"
-                        " characters; write one object for each row"
+                        " characters; write one object for each row, as pandas does with orient='records'"
                     ) from None
                 self._at += offset
                 raise self.broken(f"{error.msg}, at {shown(self._text[self._at : self._at + 30])}") from None
@@ -166,9 +168,9 @@ class Objects:
         self._is_surveying = False
         self._positions = {name: position for position, name in enumerate(wanted or ())}
         self._records = options.get("records") or options.found("records", self._find_records())
-        if self._records not in (_LINES, _VALUES) and not self._records.startswith("."):
+        if self._records not in (_LINES, _VALUES, *frames.ORIENTS) and not self._records.startswith("."):
             raise options.problem(
-                f"the option records has to be {_LINES}, {_VALUES}, or a path such as .data"
+                f"the option records has to be {_LINES}, {_VALUES}, {', '.join(frames.ORIENTS)}, or a path such as .data"
             )
 
     def _find_records(self) -> str:
@@ -179,15 +181,45 @@ class Objects:
         if start.startswith("["):
             return _VALUES
         whole = [line for line in head if line.startswith("{") and line.endswith("}")]
-        if (whole[:1] == head[:1] or not start.startswith("{")) and (len(whole) > 1 or is_named):
+        has_lines = (whole[:1] == head[:1] or not start.startswith("{")) and (len(whole) > 1 or is_named)
+        if has_lines and not _is_unfinished(head[0]):
             return _VALUES if re.search(r"\}\s*\{", head[0]) and len(whole) == 1 else _LINES
+        try:
+            return self._find_in_document()
+        except ImportProblem:
+            if has_lines and not re.match(r"[^\r\n]*(?:,\s*[\r\n]|[\r\n]\s*,)", start):
+                return _LINES  # Only the first line is broken.
+            raise
+
+    def _find_frame(self) -> str:
+        options = self._options
+        with open_lines(self._contents, options) as lines:
+            document = _Document(lines, options)
+            orients = frames.orients_of(document.value()[0]) if document.peek() else []
+        as_one = f"{options.flag('records', _VALUES)} makes the whole file one row"
+        if len(orients) > 1:
+            raise options.problem(
+                f"it is an object of objects; choose one:\n  {options.flag('records', 'columns')} makes each a column,"
+                f" as pandas means it\n  {options.flag('records', 'index')} makes each a row\n  {as_one}"
+            )
+        if orients:
+            options.note(f"it is read as pandas writes a table with orient={orients[0]!r}; {as_one}")
+        return orients[0] if orients else _VALUES
+
+    def _find_in_document(self) -> str:
         with open_lines(self._contents, self._options) as lines:
             document = _Document(lines, self._options)
             arrays = _arrays(document, "") if document.take("{") else iter(())
             paths = list(islice(arrays, 5))
             more = sum(1 for _ in arrays)
-            if not paths or document.peek():
+            if document.peek():
                 return _VALUES
+        if all(re.fullmatch(r"\..+\.\d+", path) for path in paths):
+            records = self._find_frame()
+            if records != _VALUES or not paths:
+                return records
+        if paths == [".schema.fields", ".data"]:  # As pandas writes it with orient="table".
+            paths.reverse()
         others = "".join(f"; {self._options.flag('records', path)} takes another" for path in paths[1:])
         others += f"; there are {more:,} more" if more else ""
         self._options.note(
@@ -216,12 +248,36 @@ class Objects:
                 yield from self._of_lines(self._lines)
                 return
             document = _Document(self._lines, self._options)
+            while self._records in frames.ORIENTS and document.peek():
+                yield from self._of_frame(document.line, *document.value())
             while document.peek():
                 for _ in [None] if self._records == _VALUES else self._at_arrays(document):
                     for _ in document.items("]") if document.take("[") else [None]:
                         document.peek()
                         yield self._row(document.line, *document.value())
                 document.take(",")
+
+    def account(self, *, is_plain: bool) -> Account | None:
+        if self._records != _LINES:
+            return None
+        account = Account(self._options.label, count_lines(self._contents, self._options))
+        if not is_plain:
+            with open_lines(self._contents, self._options) as lines:
+                for line in lines:
+                    if line.strip(" \t\r\n\x1e") in ("", ","):
+                        account.leave_out(lines.number, lines.number, "empty")
+        account.rows = account.rest()
+        return account
+
+    def _of_frame(self, line: int, frame: Any, text: str) -> Iterator[Record | Unreadable]:
+        rows = frames.rows_of(frame, self._records)
+        if rows is None:
+            raise self._options.problem(
+                f"the value in line {line} isn't a table by {self._records}; change the option records"
+            )
+        if reason := undecoded(text, self._options):
+            raise self._options.problem(reason)
+        return (self._row(line, row, ascii(row)) for row in rows)
 
     def _at_arrays(self, document: _Document) -> Iterator[None]:
         """Go through one of the file's values. There may be many, such as the pages of an answer."""
@@ -284,6 +340,15 @@ class Objects:
                 cells.append(MISSING)
             cells[positions[name]] = value if type(value) is str else _cell(value)
         return cells
+
+
+def _is_unfinished(line: str) -> bool:
+    """Whether it is the valid beginning of a longer value."""
+    try:
+        _DECODER.decode(line)
+    except (ValueError, ArithmeticError, RecursionError) as error:
+        return isinstance(error, json.JSONDecodeError) and 0 < len(line) == error.pos
+    return False
 
 
 def _name(key: str) -> str:

@@ -38,6 +38,11 @@ _VALUES: Final = {
     "separator": (r'[^\r\n"]|tab|space|none', "one character, tab, space or none"),
     "quote": ("double|single|none", "double, single or none"),
     "escape": ("doubled|backslash", "doubled or backslash"),
+    "written_by": ("sql|cqlsh|other", "postgresql, mysql, cqlsh or other"),
+    "null_mark": ("none|unquoted|backslash|word", "none, unquoted, backslash or word"),
+    "line_end": ("any|lf|crlf", "any, lf or crlf"),
+    "blank_rows": ("skip|keep", "skip or keep"),
+    "merged": ("all|labels|none", "all, labels or none"),
     "trim": _SWITCH,
     "header_line": _LINE,
     "first_line": _LINE,
@@ -59,6 +64,8 @@ _SYNONYMS: Final = {
     "quote": {'"': "double", "'": "single", "": "none"},
     "escape": {'"': "doubled", "\\": "backslash"},
     "decimal": {".": "point", "dot": "point", ",": "comma"},
+    "written_by": dict.fromkeys(("postgresql", "postgres", "mysql", "mariadb"), "sql"),
+    "null_mark": {"\\n": "backslash", "null": "word"},
     "header_line": {"none": "0"},
     "last_line": {"none": "0"},
     "skip": _YES_AND_NO,
@@ -118,6 +125,16 @@ class Options:
         if name == "type" and self.type_in_table(column) not in ("", *_SURVEYED):
             return "text"
         return None
+
+    @property
+    def is_planned(self) -> bool:
+        """The options come from a plan, so a missing one has its default."""
+        return self.get("checksum") is not None
+
+    @property
+    def marks_nulls(self) -> bool:
+        """The file tells null from the empty text, and its reader gives ``MISSING`` for null."""
+        return self.get("null_mark") not in (None, "none")
 
     def key(self, name: str, column: str = "") -> str:
         """A column that is called like its table keeps the prefix, or its options would hold for other columns."""

@@ -11,8 +11,11 @@ from typing import Any
 
 from python_calamine import CalamineError, CalamineWorkbook, PasswordError, SheetTypeEnum
 
+from ourodb.importing.files import numbers
 from ourodb.importing.files.cells import Exact, Record
 from ourodb.importing.files.contents import Contents
+from ourodb.importing.files.options import Options
+from ourodb.importing.files.readings import outcomes, stripped
 from ourodb.importing.files.text import Place
 from ourodb.importing.problems import ImportProblem
 
@@ -35,13 +38,37 @@ def sheet_names(contents: Contents) -> list[str]:
 
 
 class Sheet:
-    """A grid. Cells that are merged downward all get the value of the first."""
+    """A grid. A label that is merged downward holds for each of its rows, and an amount counts once.
+
+    A number in the first column, such as a year, is a label.
+    """
 
     line = "row"
 
-    def __init__(self, contents: Contents, name: str) -> None:
+    def __init__(self, contents: Contents, name: str, options: Options) -> None:
         with _workbook(contents) as workbook:
             self._sheet = workbook.get_sheet_by_name(name)
+        tops = [top + 1 for (top, _), (bottom, _) in self._sheet.merged_cell_ranges or () if bottom > top]
+        if tops and not options.is_planned and options.get("merged") is None:
+            options.found("merged", "labels")
+            options.note(
+                f"cells that are merged over rows: {len(tops):,}, first in row {min(tops)}. Each row gets such a text,"
+                f" date or first column, and only the top row another number; {options.flag('merged', 'all')} repeats"
+                f" numbers too, {options.flag('merged', 'none')} nothing"
+            )
+        self._merged = options.get("merged") or "all"
+        self._row = 0
+
+    def _is_repeated(self, column: int, cell: str) -> bool:
+        if self._merged == "labels":
+            return not column or not outcomes(numbers.read_number, stripped(cell), numbers.MARKS)
+        return self._merged == "all"
+
+    def count_lines(self) -> int:
+        return self._sheet.end[0] + 1 if self._sheet.end else 0
+
+    def last_line(self) -> int:
+        return self._row
 
     def records(self, place: Place) -> Iterator[Record]:
         sheet = self._sheet
@@ -59,9 +86,10 @@ class Sheet:
                 for column, (cell, bottom) in carried.items():
                     cells[column] = cell if index <= bottom else cells[column]
             for column, bottom in merged.get(index, ()):
-                if 0 <= column < len(cells):
+                if 0 <= column < len(cells) and self._is_repeated(column, cells[column]):
                     carried[column] = (cells[column], bottom)
-            yield index + 1, cells
+            self._row = index + 1
+            yield self._row, cells
 
     def place(self) -> Place | None:
         return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 import codecs
 import io
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import IO, Final
 
@@ -21,6 +21,7 @@ from ourodb.importing.files.options import Options, shown
 Place = tuple[int, int]
 """Where a stream goes on (``tell``), and how many lines lie before."""
 START: Final[Place] = (0, 0)
+COMMENT_MARKS: Final = ("#", "//", "%")
 
 _BOMS: Final = {
     codecs.BOM_UTF32_LE: "utf-32-le",
@@ -36,6 +37,19 @@ _NOT_WESTERN: Final = re.compile(
     r"[\udc00-\udcff¤¦¨¬¯¸ˆ˜ƒ†‡‹›]|[À-ÿ]{4}|[a-z][À-ÞŠŒŽŸ]|[A-Za-z][‚„…‰•¡-©«±-³¶¹-¿÷][a-z]|(?<![A-Za-z])[šžŸ]"
 )
 """What texts in other encodings look like when they are read as Windows-1252."""
+_WESTERN_ALPHABETS: Final = (
+    "àâæçéèêëîïôœùûüÿ", "äöüßé", "áéíóúñüºª", "áâãàçéêíóôõúüºª", "àèéìíïòóúùüç", "åäæéöøü", "áðéíóúýþæöø", "äõöüšž",
+)  # fmt: skip
+_EASTERN_ALPHABETS: Final = {
+    "cp1250": ("áäčďéěíĺľňóôöŕřšťúůüýž", "ąćęéłńóśźż", "áéíóöőúüű", "čćđšž", "ăâîşţ"),
+    "cp1254": ("âçğıİîöşûü",),
+    "cp1257": ("ąčęėįšųūž", "āčēģīķļņšūž"),
+}
+_MISPLACED: Final = re.compile(
+    r"[ìù]\w|^è[^r]|è[aeiouk]|õ(?!e)|iæ$|ñ(?![aeiouáéíóú])|\wþ|ý$|ý.*ý|[pt]øe|ã[^oes]|º\w"
+)
+"""Western languages have these letters, but hardly ever at these places of a word."""
+_WORD: Final = re.compile(r"[^\W\d_]{3,}")
 _SAMPLE_BYTES: Final = 2**16
 
 
@@ -87,6 +101,23 @@ def open_lines(contents: Contents, options: Options, place: Place = START) -> It
             raise options.problem(f"it isn't {encoding} ({error}); change the option encoding") from None
 
 
+def chunks(contents: Contents, options: Options) -> Iterator[str]:
+    """All of the text, in pieces that end with a line."""
+    with open_lines(contents, options) as lines:
+        while chunk := lines.stream.read(CHUNK_BYTES):
+            yield chunk + lines.stream.readline(limits.FILE_RECORD_CHARACTERS_MAX)
+
+
+def count_lines(contents: Contents, options: Options) -> int:
+    """Count the line ends without ``Lines``, so that the count can judge the readers."""
+    count, last = 0, "\n"
+    with contents.open() as binary:
+        stream = io.TextIOWrapper(binary, options.get("encoding") or "utf-8", _ERRORS)
+        while chunk := stream.read(CHUNK_BYTES):
+            count, last = count + chunk.count("\n"), chunk[-1]
+    return count + (last != "\n")
+
+
 def undecoded(text: str, options: Options) -> str:
     """Why the text isn't valid, or nothing."""
     found = None if text.isascii() else _UNDECODED.search(text)
@@ -133,7 +164,8 @@ def _wide_encoding(head: bytes) -> str:
 def _legacy_encoding(contents: Contents, options: Options) -> str:
     """Bytes don't tell these apart. Take Windows-1252 if all of the text looks right in it, and say so; else ask."""
     sample = bytearray()
-    first = odd = (0, b"")
+    used: set[int] = set()
+    first = odd = foreign = (0, b"")
     with contents.open() as stream:
         for number, line in enumerate(Lines(io.TextIOWrapper(stream, "latin-1", newline=""), 0, options), 1):
             if line.isascii():
@@ -143,6 +175,11 @@ def _legacy_encoding(contents: Contents, options: Options) -> str:
             if not odd[0] and _NOT_WESTERN.search(data.decode("windows-1252", _ERRORS)):
                 odd = (number, data)
             sample += data[: max(0, _SAMPLE_BYTES - len(sample))]
+            used.update(data)
+            if not foreign[0] and not _has_western_words(data.decode("windows-1252", _ERRORS)):
+                foreign = (number, data)
+    eastern = _eastern_encodings(bytes(byte for byte in sorted(used) if byte > 127))
+    odd = foreign if eastern and not odd[0] else odd
     if not odd[0]:
         options.note(
             f"it isn't UTF-8, and is read as Windows-1252; if line {first[0]} shouldn't read"
@@ -151,10 +188,30 @@ def _legacy_encoding(contents: Contents, options: Options) -> str:
         return "windows-1252"
     likely = [match.encoding for match in charset_normalizer.from_bytes(bytes(sample))][:3]
     readings: dict[str, str] = {}
-    for encoding in (*likely, "cp1252", "cp1250", "cp1251", "mac_roman", "cp850"):
+    for encoding in (*eastern, *likely, "cp1252", "cp1250", "cp1251", "mac_roman", "cp850"):
         readings.setdefault(_excerpt(odd[1], encoding), encoding)
     choices = "".join(f"\n  {options.flag('encoding', name)} reads {text}" for text, name in readings.items())
     raise options.problem(f"line {odd[0]} isn't UTF-8, and its encoding is unclear; choose one:{choices}")
+
+
+def _fits(text: str, alphabets: Iterable[str]) -> bool:
+    letters = {letter for letter in text if letter.isalpha() and not letter.isascii()}
+    return any(letters.issubset(alphabet + alphabet.upper()) for alphabet in alphabets)
+
+
+def _has_western_words(line: str) -> bool:
+    words = (word.lower() for word in _WORD.findall(line) if not word.isascii())
+    return all(_fits(word, _WESTERN_ALPHABETS) and not _MISPLACED.search(word) for word in words)
+
+
+def _eastern_encodings(used: bytes) -> list[str]:
+    """Those in which the bytes are the letters of one language, and differ from Windows-1252."""
+    return [
+        encoding
+        for encoding, alphabets in _EASTERN_ALPHABETS.items()
+        if (text := used.decode(encoding, "replace")) != used.decode("cp1252", "replace")
+        and _fits(text, alphabets)
+    ]
 
 
 def _excerpt(line: bytes, encoding: str) -> str:
