@@ -81,6 +81,8 @@ def print_outcome(outcome: Outcome, *, as_json: bool) -> int:
     elif outcome.tables and outcome.is_whole:
         total = sum(table.cluster_rows for table in outcome.tables)
         out.print(sentence(f"All rows are in the cluster: {total:,}, with equal checksums."))
+    for account in outcome.files:
+        say(harmless(account.summary()))
     if outcome.next_values:
         out.print(sentence("The next values of the source's sequences:"))
         for name, value in outcome.next_values.items():

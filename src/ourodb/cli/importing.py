@@ -143,7 +143,7 @@ def import_(
             _show(planned, goes_on=mode is not None, has_password=bool(password), as_json=json)
             if mode is None:
                 return 0
-            code = carry_out(planned.path, planned.plan, mode, password)
+            code = carry_out(planned.path, planned.plan, mode, password, notes=planned.report.all_notes())
             if saved and code == 0:
                 shutil.rmtree(saved.parent)
                 saved = None
@@ -288,6 +288,7 @@ def _carry_out(
     data: str | None,
     accepts_loss: bool,
     as_json: bool,
+    notes: list[str] | None = None,
 ) -> int:
     from ourodb.cli.import_progress import Progress, print_outcome
     from ourodb.importing.run import run
@@ -295,4 +296,6 @@ def _carry_out(
     access = _access(hosts, data)
     with Progress() as display:
         outcome = run(path, plan, access, display, password=password, mode=mode, accepts_loss=accepts_loss)
+    if as_json and notes:  # The outcome is the only document, so it carries the report's notes.
+        outcome.notes += notes
     return print_outcome(outcome, as_json=as_json)

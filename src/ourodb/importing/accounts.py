@@ -7,8 +7,10 @@ line ends, which knows no cells and no quotes, has to equal the compared rows an
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Protocol, runtime_checkable
 
 from ourodb import limits
+from ourodb.importing.plan import Table
 
 
 @dataclass
@@ -74,6 +76,29 @@ class Account:
         if more := self.left_out_lines - sum(one.last - one.first + 1 for one in shown):
             lines.append(f"and {more:,} more; see --json")
         return "\n    ".join(lines)
+
+
+@runtime_checkable
+class LineSource(Protocol):
+    def accounts(self, table: Table, *, is_plain: bool) -> list[Account | None]:
+        """For each of the table's files, as ``Rows.account``."""
+
+
+def balanced(source: LineSource, table: Table, rows: int) -> list[Account]:
+    """The accounts of a table's files. They are read once more only if they have more lines than rows.
+
+    Args:
+        rows: that were compared or rejected.
+    """
+    found = source.accounts(table, is_plain=True)
+    if None in found or sum(one.rows for one in found if one) != rows:
+        found = source.accounts(table, is_plain=False)
+    accounts = [one for one in found if one]
+    if accounts and None not in found:
+        accounts[-1].rows = rows - sum(one.rows for one in accounts[:-1])
+    for account in accounts:
+        account.unexplained = account.rest()
+    return accounts
 
 
 def _counted(count: int, noun: str) -> str:

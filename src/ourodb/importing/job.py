@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from ourodb import limits
+from ourodb.importing.accounts import Account
 from ourodb.importing.checksums import Sums
 from ourodb.importing.connections import Connections, Setup
 from ourodb.importing.plan import Table
@@ -74,6 +75,7 @@ class Outcome:
     is_switched: all rows have arrived, or the operator has accepted their loss.
     rejected, rejected_file, first_rejected: how many rows were rejected, where they are, and the first few.
     newer_than_plan: tables and columns of the source, which the cluster lacks.
+    files: what became of their lines.
     """
 
     tables: list[Compared]
@@ -85,10 +87,11 @@ class Outcome:
     rejected_file: str = ""
     first_rejected: list[dict[str, Any]] = field(default_factory=list)
     newer_than_plan: list[str] = field(default_factory=list)
+    files: list[Account] = field(default_factory=list)
 
     @property
     def is_whole(self) -> bool:
-        if self.rejected or self.newer_than_plan:
+        if self.rejected or self.newer_than_plan or any(account.unexplained for account in self.files):
             return False
         return self.is_live or all(table.is_equal for table in self.tables)
 

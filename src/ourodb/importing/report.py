@@ -148,6 +148,11 @@ class Report(Struct):
     queries: list[QueryReport]
     notes: list[str]
 
+    def all_notes(self) -> list[str]:
+        """With those of the columns."""
+        columns = [(table, column) for table in self.tables for column in table.columns if column.note]
+        return [*self.notes, *(f"{table.name}.{column.name}: {column.note}" for table, column in columns)]
+
 
 def report_of(
     plan: Plan, description: Description, proposals: Mapping[str, Proposal], parsed: Sequence[queries.Parsed]

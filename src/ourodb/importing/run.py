@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
-from ourodb.importing import addresses, appending, replaying, switching, tables
+from ourodb.importing import accounts, addresses, appending, replaying, switching, tables
 from ourodb.importing.additions import additions, advice
 from ourodb.importing.cluster import Access, Cluster, Host
 from ourodb.importing.comparing import Mend, compare, written_since
@@ -67,6 +67,7 @@ def run(
                 outcome = _run(job, mode, accepts_loss=accepts_loss)
             finally:
                 _mention_slot(job)
+            _account_for_lines(job, outcome)
             outcome.rejected = state.count_rejected()
             outcome.rejected_file = str(state.rejected_file) if outcome.rejected else ""
             outcome.first_rejected = state.first_rejected(_REJECTED_SHOWN)
@@ -129,6 +130,19 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
         outcome.notes.append(advice(job, outcome.newer_than_plan))
     job.end()
     return outcome
+
+
+def _account_for_lines(job: Job, outcome: Outcome) -> None:
+    if addresses.parse(job.plan.source).kind != "files":
+        return
+    planned = {table.name: table for table in job.plan.tables}
+    for one in outcome.tables:
+        assert isinstance(job.source, accounts.LineSource)
+        job.display.show(f"counting the lines of {one.table}")
+        table = planned[one.table]
+        # An append counts a row that the cluster has refused as missing too.
+        twice = min(one.missing, one.rejected) if table.append else 0
+        outcome.files += accounts.balanced(job.source, table, one.source_rows + one.rejected - twice)
 
 
 def _keep_to_cluster(job: Job, members: Mapping[bytes, Host]) -> None:

@@ -17,8 +17,8 @@ from ourodb.importing.problems import ImportProblem
 @pytest.mark.parametrize(
     ("data", "says"),
     [
-        ("1,Ann,unknown\n2,Bob,5\n3,Cy,6\n", "line 1 ('1, Ann, unknown') is taken for the header"),
-        ("1,Ann,5\n", "line 1 ('1, Ann, 5') is taken for the header"),
+        ("1,Ann,unknown\n2,Bob,5\n3,Cy,6\n", "line 1 ('1, Ann, unknown') is taken for a row"),
+        ("1,Ann,5\n", "line 1 ('1, Ann, 5') is taken for a row"),
         ("id,n\n1,2\n,\n3,4\n", "without any value are left out; the first is line 3"),
         ("n\n1\n2\n\n3\n", "without any value are left out; the first is line 4"),
         ("id,n\n1,2\nid,n\n3,4\nid,n\n5,6\n", "repeat the header: 2, first line 3"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
@@ -11,7 +12,9 @@ import xxhash
 from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.delimited import Delimited
 from ourodb.importing.files.layout import Layout
-from ourodb.importing.files.objects import Objects, is_json
+from ourodb.importing.files.objects import Objects
+from ourodb.importing.files.formats import text_format
+from ourodb.importing.accounts import Account
 from ourodb.importing.files.options import Options
 from ourodb.importing.files.sheet_checks import inspect
 from ourodb.importing.files.sheets import Sheet
@@ -58,6 +61,11 @@ class Entry:
     def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
         return self.open(types).read(types, span)
 
+    def account(self, *, is_plain: bool) -> Account | None:
+        with closing(self.contents):
+            table = None if self.contents.binary_format() == "parquet" else self.open()
+            return table.account(is_plain=is_plain) if isinstance(table, TextTable) else None
+
     def row_base(self) -> int:
         """The number before its first row, in a table that it shares with other files.
 
@@ -82,13 +90,13 @@ class Entry:
     def open(self, columns: Iterable[str] | None = None) -> _Table:
         contents, options = self.contents, self.options
         if self.sheet is not None:
-            return TextTable(Layout(Sheet(contents, self.sheet), options), options)
+            return TextTable(Layout(Sheet(contents, self.sheet, options), options), options)
         if contents.binary_format() == "parquet":
             from ourodb.importing.files.parquet import ParquetTable  # DuckDB takes a while to load.
 
             return ParquetTable(contents, options)
         if (
-            options.get("format") or options.found("format", "json" if is_json(contents, options) else "csv")
+            options.get("format") or options.found("format", text_format(contents, options))
         ) == "csv":
             return TextTable(Layout(Delimited(contents, options), options), options)
         wanted = [name for name in columns if name != ROW_NUMBER] if columns else None

@@ -96,7 +96,8 @@ def quoting_of(lines: Iterable[str], separator: str) -> Quoting:
         if not isinstance(cells, list):
             quoting.is_broken = True
             continue
-        is_header, width = len(cells) > width, max(width, len(cells))
+        is_header = len(cells) > width and not any(cell[:1].isdigit() for cell in cells)
+        width = max(width, len(cells))
         cells = cells or [""] * (width == 1)
         if len(cells) == width and any(line.count(delimiter) != width - 1 for line in taken):
             quoting.is_needed = True

@@ -84,6 +84,11 @@ def is_proven_header(head: Sequence[Record]) -> bool:
     return _has_series(head) or (bool(names) and (names[0] < typed[0] or len(names) > len(typed)))
 
 
+def _is_value(cell: str, below: Sequence[str]) -> bool:
+    """PostgreSQL's booleans, paths, versions and addresses name no column."""
+    return {cell, *below} == {"t", "f"} or bool(re.match(r"[A-Z]:\\|\\\\|\d+(?:\.\d+){2}", cell))
+
+
 def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
     """Of a first record that nothing proves to be one.
 
@@ -93,6 +98,8 @@ def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
     first, body = head[0][1], head[1:]
     names, typed = _names(first), typed_columns(body)
     if not names or not _is_wordy(first) or any(cell is MISSING for cell in first[1:]):
+        return False
+    if any(_is_value(first[index], _values(body, index)) for index in names):
         return False
     if not is_expected:
         are_names = [all(map(_IDENTIFIER.fullmatch, filter(None, cells))) for _, cells in head if any(cells)]

@@ -223,7 +223,10 @@ class Layout:
         return distinct_names(self._header or [""] * self._width)
 
     def unnamed(self) -> list[str]:
-        named = filled(self._header)
+        if self._options.marks_nulls:
+            return []
+        # Without a header, only the columns at the edges may come from a margin or from a last separator.
+        named = filled(self._header) or range(min(self._used, default=0), max(self._used, default=0))
         return [name for index, name in enumerate(self.columns()) if index not in named]
 
     def _body(self, place: Place) -> Iterator[Record | tuple[int, Unreadable]]:
@@ -386,7 +389,8 @@ class Layout:
             return any(len(filled(other)) == 1 for _, other in rows)
         if is_all_typed(rows, present[0]):
             return not is_total and not (_is_sentence(label) and len(present) == 1)
-        return not is_total or not self._has_sum(record)
+        # A file with a title is a report, and a report's total may count rows that it doesn't show.
+        return not is_total or not ((self._has_title and label.lower() != "average") or self._has_sum(record))
 
     def _has_sum(self, total: Record) -> bool:
         """Whether one of its numbers is the sum of the column above, which may have been rounded."""

@@ -58,7 +58,7 @@ def reading(cql_type: str, column: str, options: Options, *, is_typed: bool) -> 
     nulls = {word.strip() for word in (options.get("nulls", column) or "").split("|")}
     parse = _parser(cql_type, column, options)
     if parse is None:
-        if is_typed:
+        if is_typed or options.marks_nulls:
             nulls.discard("")
             return lambda cell: None if cell is MISSING or cell in nulls else str(cell)
         nulls.add("")

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import islice, pairwise
 from typing import Final
 
 from ourodb import limits
@@ -18,6 +19,7 @@ from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.dialects import CHARACTERS, Dialect
 from ourodb.importing.files.evidence import QUOTED_NULLS, Quoting, marks_of, quoting_of
 from ourodb.importing.files.options import Options
+from ourodb.importing.files.survey import NULL_WORDS, looks_typed
 from ourodb.importing.files.text import chunks, open_lines
 
 _SEPARATORS: Final = ("tab", ";", "|", ",", "\x1f", "\x01", "~", "^")
@@ -89,6 +91,8 @@ class _WholeFile:
         writer = options.get("written_by") or self._writer()
         quote = options.get("quote") or self._quote(writer)
         null_mark = options.get("null_mark") or self._null_mark(writer, quote)
+        if head.separator == "none" and '""' in marks.cells:
+            options.found("blank_rows", "keep")
         if writer != "other":
             line_end = marks.line_end if writer == "sql" else "any"
             return Dialect(head.separator, quote, "backslash", False, writer, null_mark, line_end)
@@ -110,12 +114,13 @@ class _WholeFile:
             return "other"
         if "\\N" in marks.cells:
             if self._has_tabs:
-                return "other" if self._is_csv else "sql"
+                is_other = self._is_csv or (not marks.has_bare_feeds and self._has_blank_numbers())
+                return "other" if is_other else "sql"
             is_enclosed = bool(self._quoting.needless) and escapes <= set('\\"0')
             return "sql" if escapes and (is_enclosed or not (self._is_csv or marks.has_drive)) else "other"
         if marks.has_drive:
             return "other"
-        if self._has_tabs:
+        if self._has_tabs or (self._head.separator == "none" and escapes):
             return self._writer_of_tabs()
         if escapes and marks.fits_cqlsh and not self._quoting.needless:
             return "cqlsh"
@@ -133,7 +138,8 @@ class _WholeFile:
         if not (marks.escapes or has_null) or self._is_csv:
             return "other"
         if not marks.escapes:
-            return "sql" if self._quote("sql") == "none" and self._is_even("sql") else "other"
+            is_sql = self._quote("sql") == "none" and self._is_even("sql") and not self._has_blank_numbers()
+            return "sql" if is_sql else "other"
         if has_null or marks.escapes & {"\\", '"'}:
             return "sql"
         if not marks.has_bare_feeds or self._quote("sql") != "none":
@@ -143,6 +149,15 @@ class _WholeFile:
             f"\n  {options.flag('escape', 'backslash')} reads one character, as PostgreSQL and MySQL mean it"
             f"\n  {options.flag('escape', 'doubled')} keeps the backslash"
         )
+
+    def _has_blank_numbers(self) -> bool:
+        """Whether a column of numbers or dates has an empty cell, where a database would write its null."""
+        kinds: dict[int, set[str]] = {}
+        with open_lines(self._contents, self._options) as lines:
+            for line in islice(lines, 1, None):
+                for index, cell in enumerate(line.rstrip("\r\n").split(self._head.delimiter)):
+                    kinds.setdefault(index, set()).add("0" if cell.lstrip("-")[:1].isdigit() else cell[:1])
+        return any(found - {"N"} == {"0", ""} for found in kinds.values())
 
     def _has_escaped_breaks(self) -> bool:
         """Whether a backslash before a separator or a line break is an escape, and not the end of a value."""
@@ -162,7 +177,7 @@ class _WholeFile:
 
     def _quote(self, writer: str) -> str:
         """A writer of CSV quotes the values that need it, or all of a column. Other quotes belong to the values."""
-        if writer == "cqlsh" or (writer == "other" and not self._has_tabs):
+        if writer == "cqlsh" or (writer == "other" and (not self._has_tabs or self._is_csv)):
             return "double"
         if '"' in self._marks.escapes:
             return "double" if writer == "sql" else self._head.quote
@@ -215,7 +230,7 @@ def _of_head(head: Sequence[str], options: Options) -> Dialect:
     quotes = ["double"]
     if len(re.findall(r"(?:^|[,;|\t]) ?'[^'\n]*'(?=[,;|\t\r]|$)", text, re.MULTILINE)) > text.count('"') // 2:
         quotes.append("single")
-        if text.lstrip().startswith("'") or text.count("'") >= len(head):
+        if (text.lstrip().startswith("'") or text.count("'") >= len(head)) and not _has_bare_words(head):
             quotes.reverse()
     if "\t" in text and '"' in text:
         quotes.append("none")
@@ -231,9 +246,24 @@ def _of_head(head: Sequence[str], options: Options) -> Dialect:
     ]
     if "\\" in text:
         dialects += [replace(dialect, written_by="sql") for dialect in dialects]
-    best = max(dialects, key=lambda dialect: _score(dialect, head))
+    best = max(dialects, key=lambda dialect: (_score(dialect, head), _typed_length(dialect, head)))
     is_padded = options.get("trim") == "true" if options.get("trim") else _is_padded(best, head)
     return replace(best, trim=is_padded, written_by="other")
+
+
+def _has_bare_words(head: Sequence[str]) -> bool:
+    """Whether text stands outside single quotes below the first line, so that those may belong to the values."""
+    cells = re.split(r"[,;|\t\r\n]", re.sub(r"'[^'\n]*'", "", "".join(head[1:] or head)))
+    words = (cell.strip() for cell in cells if any(map(str.isalpha, cell)))
+    return any(word.lower() not in NULL_WORDS and not looks_typed(word) for word in words)
+
+
+def _typed_length(dialect: Dialect, head: Sequence[str]) -> int:
+    """Of two separators that split evenly, the right one leaves numbers and dates. A tab is hardly ever a value's."""
+    if dialect.separator == "tab":
+        return limits.FILE_RECORD_CHARACTERS_MAX
+    cells = head[0].split(dialect.delimiter, limits.FILE_COLUMNS_MAX) if head else []
+    return sum(len(cell) for cell in cells if looks_typed(cell))
 
 
 def _score(dialect: Dialect, head: Sequence[str]) -> float:
@@ -263,4 +293,8 @@ def _is_padded(dialect: Dialect, head: Sequence[str]) -> bool:
     separator = dialect.delimiter
     lines = [re.sub(r'"[^"]*"', "x", line) for line in head if separator in line]
     padded = [line for line in lines if f"{separator} " in line or f" {separator}" in line]
-    return bool(lines) and len(padded) >= 0.9 * len(lines)
+    pieces = [pair for line in lines for pair in pairwise(line.split(separator))]
+    is_general = 2 * sum(left.endswith(" ") or right.startswith(" ") for left, right in pieces) > len(pieces)
+    is_aligned = len(lines) > 2 and len({line.rindex(separator) for line in lines}) == 1
+    is_in_header = bool(padded) and padded[0] == lines[0] and not any(map(str.isdigit, lines[0]))
+    return (is_general or is_aligned or is_in_header) and len(padded) >= 0.9 * len(lines)

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ourodb import limits
+from ourodb.importing.accounts import Account
 from ourodb.importing.addresses import Address
 from ourodb.importing.files import contents as file_contents
 from ourodb.importing.files import partitions, union
@@ -189,6 +190,9 @@ class FileSource:
             refuse_change()
             yield batch
         refuse_change()
+
+    def accounts(self, table: Table, *, is_plain: bool) -> list[Account | None]:
+        return [entry.account(is_plain=is_plain) for entry in self._entries_of(table)]
 
     def log(self, name: str, tables: Sequence[Table], folder: str) -> Log:
         raise ImportProblem("files have no log of changes; import them without --follow and --switch")

@@ -16,7 +16,7 @@ from typing import Final, TypeGuard
 from ourodb import limits
 from ourodb.importing.files import numbers, readings, times
 from ourodb.importing.files.ambiguity import Ambiguity, Question
-from ourodb.importing.files.cells import Exact, Missing, Nested
+from ourodb.importing.files.cells import MISSING, Exact, Missing, Nested
 from ourodb.importing.files.options import Options, shown
 from ourodb.importing.files.trials import Lists, Moments, Numbers, Times, Trial, Truths, Uuids
 from ourodb.importing.source import SourceColumn
@@ -89,7 +89,7 @@ class ColumnSurvey:
         self.may_be_key = self.is_ascending = True
         self._last: list[int] = []
         self._type_in_table = options.type_in_table(name)
-        self.has_blanks = False
+        self.has_blanks = self._has_empty_text = False
         self.classes: set[type] = set()
         self.words: dict[str, int] = {}
         given = options.get("nulls", name)
@@ -113,6 +113,8 @@ class ColumnSurvey:
         distinct = dict.fromkeys(texts)
         if "" in distinct:
             self.has_blanks = True
+            if self.options.marks_nulls and not self._has_empty_text:
+                self._has_empty_text = any(not cell and cell is not MISSING for cell in cells)
             del distinct[""]
         for word in list(filter((self._given_nulls or _NULLS_IN_ANY_CASE).__contains__, distinct)):
             if self._given_nulls or type(word) is str:
@@ -196,6 +198,8 @@ class ColumnSurvey:
 
     def _objection(self, trial: Trial, evidence: Evidence, line: str) -> str:
         """Why the rest of the table speaks against a type that all cells fit."""
+        if self._has_empty_text and self._given_nulls is None and not self._type_in_table:
+            return "it has the empty text, which isn't how this file writes null"
         if evidence.has_lists(trial):
             number, text = trial.traits["comma"]
             flag = self.options.flag("decimal", "comma", self.name)
@@ -278,7 +282,7 @@ class Evidence:
         typed = [(one, one.best) for one in surveys if one.best and not one.best.misfit and not one.is_typed]
         self._nulls = {word for one, _ in typed for word in one.words}
         self._has_blank_nulls = any(one.has_blanks for one, _ in typed)
-        self._has_marks = any(Missing in one.classes and not one.is_typed for one in surveys)
+        self._has_marks = options.marks_nulls
         self.is_export = self._has_marks or any(
             "\\N" in one.words and self._is_usual("\\N", one) for one in surveys
         )

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
+from ourodb.importing.accounts import Account
 from ourodb.importing.files import keys
 from ourodb.importing.files.cells import MISSING, Record, Rows, batches, size_of
 from ourodb.importing.files.column_readings import ColumnReading
@@ -71,6 +72,9 @@ class TextTable:
     def _values(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
         for batch in self.read({column.name: column.cql_type for column in columns}, (0, -1, *START)):
             yield from (row for row in batch if not isinstance(row, Unreadable))
+
+    def account(self, *, is_plain: bool) -> Account | None:
+        return self._rows.account(is_plain=is_plain)
 
     def spans(self, rows_each: int) -> list[Span]:
         starts = [(0, START)]
