@@ -1,8 +1,8 @@
 r"""Splits lines into cells, as the program that wrote them meant it.
 
 Python's ``csv`` splits CSV: it knows the line of each record, and goes on after a broken one. The text formats of
-PostgreSQL (COPY) and MySQL (``-B``, INTO OUTFILE) share one reader, since no escape that one writes means something else
-to the other. cqlsh escapes twice: it spells a line break as ``\n``, and its CSV writer doubles that backslash.
+PostgreSQL (COPY) and MySQL (``-B``, INTO OUTFILE) share one reader, since no escape that one writes means something
+else to the other. cqlsh escapes twice: it spells a line break as ``\n``, and its CSV writer doubles that backslash.
 
 Source: PostgreSQL's manual, "COPY, File Formats"; MySQL's, "LOAD DATA, Field and Line Handling"; cqlshlib/copyutil.py.
 """

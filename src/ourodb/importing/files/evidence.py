@@ -1,7 +1,7 @@
 """What a whole file shows of the program that wrote it: its escapes, its marks for null, and its use of quotes.
 
-``Marks`` searches chunks of text, and runs for every file. ``Quoting`` looks at each cell, so it runs only where the marks
-leave a question.
+``Marks`` searches chunks of text, and runs for every file. ``Quoting`` looks at each cell, so it runs only where the
+marks leave a question.
 """
 
 from __future__ import annotations

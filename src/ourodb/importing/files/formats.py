@@ -23,9 +23,7 @@ _BANNER: Final = re.compile(r"^-- (?:PostgreSQL database|MySQL|MariaDB) (?:clust
 _HTML: Final = re.compile(
     r"<(?:!doctype html|html|head|body|table(?=[^<]*<(?:t[rhb]|c[ao][pl])))[\s>]", re.IGNORECASE
 )
-_MARKUP: Final = re.compile(
-    r"<(?:\?xml|!doctype|!--|html|meta )|<([\w:.-]+)(?:\s[^<>]*)?>\s*<", re.IGNORECASE
-)
+_MARKUP: Final = re.compile(r"<(?:\?xml|!doctype|!--|html|meta )|<[\w:.-]+(?:\s[^<>]*)?>\s*<", re.IGNORECASE)
 _POSTGRESQL: Final = "ouro import postgresql://USER@HOST/DATABASE"
 _RESTORES: Final = {
     "PostgreSQL|FROM stdin": f"psql -d DATABASE -f FILE, then {_POSTGRESQL}",
@@ -56,7 +54,7 @@ def _refuse_foreign(start: str, options: Options) -> None:
         ways = [way for sign, way in _RESTORES.items() if re.search(sign, start)] or _RESTORES.values()
         listed = "".join(f"\n  {way}" for way in ways)
         raise options.problem(f"it is a SQL dump; restore it, and import the database:{listed}\n{otherwise}")
-    if _MARKUP.match(start):
+    if _MARKUP.match(start) and ("</" in start or "/>" in start or start[1] in "!?"):
         name, call = (
             ("HTML", "read_html(FILE)[0]") if _HTML.search(start[:4096]) else ("XML", "read_xml(FILE)")
         )

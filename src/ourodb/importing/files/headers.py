@@ -21,7 +21,8 @@ _YEAR: Final = re.compile(r"(?:19|20)\d\d")
 _IDENTIFIER: Final = re.compile(r"[a-z][A-Za-z_]*")
 _CODE: Final = re.compile(r"[<>~]?\d+[A-Z]?|[A-Z]+-?\d{3,}|\S+@\S+\.\w+|https?://\S+")
 _UNIT: Final = re.compile(
-    r"[(\[].*[)\]]|\D*[%°€$£¥µ²³/].{0,6}|in \w+|[kcmn]?[gmlst]|[kMGh]?(?:Wh?|Pa|Hz|V)|h|min|pcs|years|days|EUR|USD|GBP|CHF"
+    r"[(\[].*[)\]]|\D*[%°€$£¥µ²³/].{0,6}|in \w+|[kcmn]?[gmlst]|[kMGh]?(?:Wh?|Pa|Hz|V)"
+    r"|h|min|pcs|years|days|EUR|USD|GBP|CHF"
 )
 _NAMES_LIKE_NULLS: Final = ("Na", "na", "nat", "NAT", "nil", "missing", "Missing")
 
@@ -96,7 +97,7 @@ def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
         is_expected: the format has a header as a rule; COPY's text and INTO OUTFILE have none.
     """
     first, body = head[0][1], head[1:]
-    names, typed = _names(first), typed_columns(body)
+    names, typed = _names(first), typed_columns(body).intersection(range(len(first)))
     if not names or not _is_wordy(first) or any(cell is MISSING for cell in first[1:]):
         return False
     if any(_is_value(first[index], _values(body, index)) for index in names):

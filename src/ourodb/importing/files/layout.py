@@ -327,7 +327,8 @@ class Layout:
             rest = self._without_footer(rest, has_rows=bool(previous))
         if rest and 0 < empty < rest[-1][0]:
             self._options.note(
-                f"rows without any value are left out; the first is {self.line} {empty}; {self._options.flag('blank_rows', 'keep')} keeps them"
+                f"rows without any value are left out; the first is {self.line} {empty};"
+                f" {self._options.flag('blank_rows', 'keep')} keeps them"
             )
         for record in rest:
             yield self._fitted(*record)
@@ -380,7 +381,7 @@ class Layout:
             len(cells) > self._width or self._options.get("short_rows") != "fill"
         ):
             return not (is_total or _is_rule(cells) or _is_sentence(label)) and any(map(str.isdigit, label))
-        if self._options.marks_nulls:
+        if self._options.marks_nulls and not self._has_title:
             return True
         if _is_rule(cells):
             return len(present) < len(self._used)

@@ -112,7 +112,7 @@ class _Document:
                 ):
                     raise self._options.problem(
                         f"the value in line {self.line} doesn't end within {limits.FILE_RECORD_CHARACTERS_MAX:,}"
-                        " characters; write one object for each row, as pandas does with orient='records'"
+                        " characters; write one object for each row (in pandas, orient='records')"
                     ) from None
                 self._at += offset
                 raise self.broken(f"{error.msg}, at {shown(self._text[self._at : self._at + 30])}") from None
@@ -170,7 +170,8 @@ class Objects:
         self._records = options.get("records") or options.found("records", self._find_records())
         if self._records not in (_LINES, _VALUES, *frames.ORIENTS) and not self._records.startswith("."):
             raise options.problem(
-                f"the option records has to be {_LINES}, {_VALUES}, {', '.join(frames.ORIENTS)}, or a path such as .data"
+                f"the option records has to be {_LINES}, {_VALUES}, {', '.join(frames.ORIENTS)},"
+                " or a path such as .data"
             )
 
     def _find_records(self) -> str:

@@ -295,6 +295,6 @@ def _is_padded(dialect: Dialect, head: Sequence[str]) -> bool:
     padded = [line for line in lines if f"{separator} " in line or f" {separator}" in line]
     pieces = [pair for line in lines for pair in pairwise(line.split(separator))]
     is_general = 2 * sum(left.endswith(" ") or right.startswith(" ") for left, right in pieces) > len(pieces)
-    is_aligned = len(lines) > 2 and len({line.rindex(separator) for line in lines}) == 1
+    is_aligned = len(lines) > 2 and len({line.rfind(separator) for line in lines}) == 1
     is_in_header = bool(padded) and padded[0] == lines[0] and not any(map(str.isdigit, lines[0]))
     return (is_general or is_aligned or is_in_header) and len(padded) >= 0.9 * len(lines)
