@@ -61,7 +61,7 @@ def test_the_whole_file_tells_its_dialect(
 
 
 def test_an_escape_that_nothing_proves_is_asked_for(path: Path) -> None:
-    with pytest.raises(ImportProblem, match="(?s)escape=backslash.*escape=doubled"):
+    with pytest.raises(ImportProblem, match=r"(?s)escape=backslash.*escape=doubled"):
         read(path, "1\ta\\nb\n")
     assert read(path, options={"escape": "backslash"}).rows == [(1, "a\nb")]
     assert read(path, options={"escape": "doubled"}).rows == [(1, "a\\nb")]
@@ -153,7 +153,7 @@ def test_an_array_with_an_object_in_each_line_is_one_document(path: Path) -> Non
         ('\ufeff<?xml version="1.0"?>\n<a/>', "is XML"),
         ("<crew>\n <one/>\n</crew>", "is XML"),
         ("\n<!DOCTYPE html>\n<p>", "is HTML"),
-        ("<table><tr><td>1", "is HTML"),
+        ("<table><tr><td>1</table>", "is HTML"),
     ],
 )
 def test_other_formats_are_named(path: Path, data: str | bytes, says: str) -> None:

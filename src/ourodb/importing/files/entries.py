@@ -9,12 +9,12 @@ from typing import Final, Protocol
 
 import xxhash
 
+from ourodb.importing.accounts import Account
 from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.delimited import Delimited
+from ourodb.importing.files.formats import text_format
 from ourodb.importing.files.layout import Layout
 from ourodb.importing.files.objects import Objects
-from ourodb.importing.files.formats import text_format
-from ourodb.importing.accounts import Account
 from ourodb.importing.files.options import Options
 from ourodb.importing.files.sheet_checks import inspect
 from ourodb.importing.files.sheets import Sheet
@@ -95,9 +95,7 @@ class Entry:
             from ourodb.importing.files.parquet import ParquetTable  # DuckDB takes a while to load.
 
             return ParquetTable(contents, options)
-        if (
-            options.get("format") or options.found("format", text_format(contents, options))
-        ) == "csv":
+        if (options.get("format") or options.found("format", text_format(contents, options))) == "csv":
             return TextTable(Layout(Delimited(contents, options), options), options)
         wanted = [name for name in columns if name != ROW_NUMBER] if columns else None
         return TextTable(Objects(contents, options, wanted), options)

@@ -386,10 +386,10 @@ class Layout:
         if _is_rule(cells):
             return len(present) < len(self._used)
         rows = [*(one for one in self._first_rows if one[0] < number), *above]
-        if self._has_title and (is_total or _REMARK.match(label)) and len(present) == 1:
-            return any(len(filled(other)) == 1 for _, other in rows)
         if is_all_typed(rows, present[0]):
             return not is_total and not (_is_sentence(label) and len(present) == 1)
+        if self._has_title and (is_total or _REMARK.match(label)) and len(present) == 1:
+            return any(len(filled(other)) == 1 for _, other in rows)
         # A file with a title is a report, and a report's total may count rows that it doesn't show.
         return not is_total or not ((self._has_title and label.lower() != "average") or self._has_sum(record))
 

@@ -116,8 +116,11 @@ class _WholeFile:
             if self._has_tabs:
                 is_other = self._is_csv or (not marks.has_bare_feeds and self._has_blank_numbers())
                 return "other" if is_other else "sql"
+            if not escapes:
+                is_sql = marks.has_bare_feeds and not self._is_csv and self._is_even("sql")
+                return "sql" if is_sql and not self._has_blank_numbers() else "other"
             is_enclosed = bool(self._quoting.needless) and escapes <= set('\\"0')
-            return "sql" if escapes and (is_enclosed or not (self._is_csv or marks.has_drive)) else "other"
+            return "sql" if is_enclosed or not (self._is_csv or marks.has_drive) else "other"
         if marks.has_drive:
             return "other"
         if self._has_tabs or (self._head.separator == "none" and escapes):
@@ -185,7 +188,11 @@ class _WholeFile:
         is_mixed = bool(quoting.needless & quoting.bare)
         if writer == "sql":
             is_enclosed = quoting.needless or quoting.is_needed
-            is_text = quoting.is_broken or (self._has_tabs and (is_mixed or quoting.words))
+            is_text = (
+                quoting.is_broken
+                or (self._has_tabs and quoting.words)
+                or (is_mixed and not quoting.is_needed)
+            )
             return "double" if is_enclosed and not is_text else "none"
         if quoting.is_needed:
             return self._head.quote
