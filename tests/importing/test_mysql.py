@@ -431,6 +431,27 @@ def test_a_user_is_told_each_privilege_that_is_missing(database: Make, tmp_path:
 
 
 @pytest.mark.thorough
+def test_the_switch_refuses_a_writer_whose_statements_are_logged(
+    database: Make, node: Any, tmp_path: Path
+) -> None:
+    db = database(TABLE)
+    moving = Import(tmp_path, [node], Plan(db.server.url(db.name), new_name(), tuple(db.tables.values())))
+    with pytest.raises(KeyboardInterrupt):
+        moving.run("follow", Lines(interrupt))
+    insert = "SET binlog_format = 'STATEMENT'; INSERT INTO t VALUES ({}, 'c')"
+    db.run(insert.format(3))
+    late = [insert.format(4)]
+    with pytest.raises(ImportProblem, match="still being written"):
+        moving.run(
+            "switch", Lines(lambda text, _: text.startswith("comparing") and late and db.run(late.pop()))
+        )
+    db.run("CREATE TABLE june (id INT); CREATE VIEW few AS SELECT 1")
+    assert moving.run("switch").newer_than_plan == ["june"]
+    assert moving.run("switch", accepts_loss=True).is_switched
+    assert sorted(row["id"] for row in moving.cql("SELECT JSON id FROM ks.t")) == [1, 2, 3, 4]
+
+
+@pytest.mark.thorough
 def test_the_switch_mends_what_cascades_have_changed(database: Make, node: Any, tmp_path: Path) -> None:
     db = database("""
         CREATE TABLE p (id INT PRIMARY KEY); INSERT INTO p VALUES (1), (2), (3);
