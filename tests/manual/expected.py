@@ -221,6 +221,13 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro follow": Does(after=(SOME_SALES_HAVE_GONE_BACK,)),
         "shop.py close": Does(before=("python demo/shop.py stop", "! grep Traceback market-demo/log *.log")),
     },
+    "docs/export.md": {
+        "ouro export sales.sales": Does("Exported 2 rows to paid.parquet"),
+        "SELECT town": Does("^Graz,7.00"),
+        "ouro import paid.parquet": Does("All rows are in the cluster: 2,"),
+        "import pandas": Does("19.50"),
+        "import duckdb": Does("19.50"),
+    },
     "docs/import-files.md": {
         "which is the day": Does("line 4, column Day: '01/02/2024' is ambiguous", code=2),
         "date_order=dmy": Does(r"left\s+out\s+as\s+totals"),

@@ -24,6 +24,7 @@ from ourodb.cli.arguments import HERE, AsJson, Commands, Data, with_port
 from ourodb.cli.backup.commands import backup_job, backup_probe, backup_scheduled
 from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.credentials import current
+from ourodb.cli.exporting import export
 from ourodb.cli.folding import folding, refuse, set_encoding_errors
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
@@ -470,3 +471,4 @@ application.command(hidden=True)(backup_probe)
 application.command(hidden=True)(backup_scheduled)
 application.command()(restore)
 application.command("import")(import_)
+application.command()(export)

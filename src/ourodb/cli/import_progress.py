@@ -24,15 +24,16 @@ _NUMBERS: Final = ("source rows", "cluster rows", "rejected")
 
 
 class Progress:
-    """The ``Display`` of an import, while the context is entered."""
+    """The ``Display`` of an import or an export, while the context is entered."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_bar: bool = True) -> None:
+        self._has_bar = has_bar
         self._bar: Bar | None = None
         self._last_line = ""
         self._last_line_s = time.monotonic()
 
     def __enter__(self) -> Progress:
-        if sys.stderr.isatty():
+        if self._has_bar and sys.stderr.isatty():
             self._bar = Bar("connecting", is_transient=True).__enter__()
         return self
 

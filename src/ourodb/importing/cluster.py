@@ -6,7 +6,7 @@ Every statement that is sent here can be repeated: reads, changes of the schema,
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from ipaddress import ip_address
@@ -19,6 +19,7 @@ from ourodb.bench.options import BenchError, LoginRefused, LoginWanted
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import decode_response, encode_execute, encode_query, read_specs
+from ourodb.cql.wire.columns import ColumnSpec
 from ourodb.cql.wire.envelopes import Envelope
 from ourodb.cql.wire.primitives import Reader
 from ourodb.cql.wire.requests import QueryParameters
@@ -72,6 +73,9 @@ class Page(NamedTuple):
     start: int
     rows: int
     width: int
+    specs: tuple[ColumnSpec, ...] = ()
+    is_in_columns: bool = False
+    """Only on a link that has asked for ``codes.IN_COLUMNS``."""
 
     def cells(self) -> list[list[bytes | None]]:
         reader = Reader(self.body[self.start :])
@@ -81,12 +85,12 @@ class Page(NamedTuple):
 class Link(Client):
     """A connection to one node."""
 
-    def __init__(self, access: Access, host: Host) -> None:
+    def __init__(
+        self, access: Access, host: Host, name: str = "OuroDB import", startup: Mapping[str, str] = STARTUP
+    ) -> None:
         """Raises as ``Client``."""
         login = (access.user, access.password)
-        super().__init__(
-            host, VERSION, "", login, _HANDSHAKE_SECONDS, "OuroDB import", STARTUP, trust=access.trust
-        )
+        super().__init__(host, VERSION, "", login, _HANDSHAKE_SECONDS, name, startup, trust=access.trust)
         self.socket.settimeout(limits.IMPORT_SILENCE_SECONDS_MAX)
 
     def page(self, statement: str, parameters: QueryParameters) -> tuple[Page, bytes | None]:
@@ -107,10 +111,9 @@ class Link(Client):
             return Page(b"", 0, 0, 0), None
         shape, width = reader.int32(), reader.int32()
         state = reader.nullable_bytes() if shape & codes.ROWS_MORE_PAGES else None
-        if not shape & codes.ROWS_NO_METADATA:
-            read_specs(reader, shape, width)
+        specs = () if shape & codes.ROWS_NO_METADATA else read_specs(reader, shape, width)
         rows = reader.int32()
-        return Page(body, reader.offset, rows, width), state
+        return Page(body, reader.offset, rows, width, specs, bool(shape & codes.ROWS_IN_COLUMNS)), state
 
     def first_rows(self, statement: str, each: Sequence[QueryParameters]) -> list[list[bytes | None] | None]:
         """Run a SELECT with each of the parameters, all at once. Raises as ``query``."""
@@ -160,7 +163,7 @@ class Cluster:
         failures = []
         for host in self.hosts:
             try:
-                self._link = Link(self.access, host)
+                self._link = self.open_link(host)
                 return
             except LoginWanted as error:
                 raise Refused(f"{error}; {login}") from None
@@ -169,6 +172,9 @@ class Cluster:
             except BenchError as error:
                 failures.append(str(error))
         raise ImportProblem(f"{self._name} can't be reached: {failures[0]}; {address}")
+
+    def open_link(self, host: Host) -> Link:
+        return Link(self.access, host)
 
     def members(self) -> dict[bytes, Host]:
         """Return the addresses of all nodes by their ids, and use all of them from now on."""
@@ -209,8 +215,14 @@ class Cluster:
         """Run a statement without a result."""
         self.texts(statement)
 
-    def pages(self, statement: str, values: Sequence[bytes | None] = ()) -> Iterator[Page]:
-        """Give pages of about IMPORT_BATCH_BYTES_MAX; Cassandra doesn't bound a page's bytes by itself."""
+    def pages(
+        self, statement: str, values: Sequence[bytes | None] = (), *, skips_metadata: bool = False
+    ) -> Iterator[Page]:
+        """Give pages of about IMPORT_BATCH_BYTES_MAX; Cassandra doesn't bound a page's bytes by itself.
+
+        Args:
+            skips_metadata: only the first page has ``specs``.
+        """
         parameters = QueryParameters(self._level, False, list(values), page_size=_PAGE_ROWS_MIN)
         while True:
             page, parameters.paging_state = self.attempt(
@@ -219,6 +231,7 @@ class Cluster:
             yield page
             if parameters.paging_state is None:
                 return
+            parameters.skip_metadata = skips_metadata
             fitting = limits.IMPORT_BATCH_BYTES_MAX * max(page.rows, 1) // len(page.body)
             parameters.page_size = max(1, min(fitting, 16 * parameters.page_size, _PAGE_ROWS_MAX))
 
@@ -235,7 +248,7 @@ class Cluster:
         tries = 0
         while True:
             try:
-                self._link = self._link or Link(self.access, self.hosts[0])
+                self._link = self._link or self.open_link(self.hosts[0])
                 return ask(self._link)
             except REFUSALS as error:
                 raise Refused(f"{self._name} refuses {what:.300}: {error.message}", error) from None

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from graphlib import TopologicalSorter
 from typing import Final
 
-from ourodb.cql.types import parse_type
+from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN, parse_type
 from ourodb.cql.types.identifiers import quote_identifier
-from ourodb.importing.cluster import Cluster
+from ourodb.importing.cluster import Cluster, listed, qualified
 from ourodb.importing.plan import Column, Table
 from ourodb.importing.values import column_type
 
@@ -16,6 +17,7 @@ MERGE: Final = "merge"
 
 OF_TABLE: Final = "WHERE keyspace_name = ? AND table_name = ?"
 
+_SAMPLE_ROWS: Final = 2_000
 _KINDS: Final = ("partition_key", "clustering", "static", "regular")
 _decode_texts: Final = parse_type("list<text>").decode
 
@@ -60,8 +62,22 @@ def create_types(cluster: Cluster, keyspace: str) -> list[str]:
         name: [one for one in fields if any(its.references_udt("", one) for its in uses[name])]
         for name in fields
     }
-    statements = []
-    for name in TopologicalSorter(needs).static_order():
-        inside = ", ".join(f"{quote_identifier(field)} {type_}" for field, type_ in fields[name])
-        statements.append(f"CREATE TYPE {quote_identifier(name)} ({inside})")
-    return statements
+    return [create_type(name, fields[name]) for name in TopologicalSorter(needs).static_order()]
+
+
+def create_type(name: str, fields: Sequence[tuple[str, str]]) -> str:
+    inside = ", ".join(f"{quote_identifier(field)} {type_}" for field, type_ in fields)
+    return f"CREATE TYPE {quote_identifier(name)} ({inside})"
+
+
+def estimate_rows(cluster: Cluster, keyspace: str, layout: Table) -> int:
+    """Tokens are spread evenly, so the token of the last of the first rows tells which share they are."""
+    name = qualified(keyspace, layout.name)
+    tokens = list(
+        cluster.rows(f"SELECT token({listed(layout.partition_key)}) FROM {name} LIMIT {_SAMPLE_ROWS}")
+    )
+    partitioner = cluster.texts("SELECT partitioner FROM system.local")[0][0]
+    if len(tokens) < _SAMPLE_ROWS or "Murmur3" not in partitioner:
+        return len(tokens)
+    last = int.from_bytes(tokens[-1][0] or b"", signed=True)
+    return _SAMPLE_ROWS * (TOKEN_MAX - TOKEN_MIN) // max(last - TOKEN_MIN, 1)

@@ -22,6 +22,7 @@ from ourodb.limits.cluster import (
     PEER_QUEUE_BYTES_MAX,
     RAFT_ENTRY_BYTES_MAX,
 )
+from ourodb.limits.exporting import *  # noqa: F403
 from ourodb.limits.following import *  # noqa: F403
 from ourodb.limits.health import *  # noqa: F403
 from ourodb.limits.import_files import *  # noqa: F403

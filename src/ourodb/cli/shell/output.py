@@ -20,6 +20,7 @@ from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.json_text import to_json
 from ourodb.cql.wire.column_types import type_of
 from ourodb.cql.wire.columns import ColumnSpec
+from ourodb.exporting import csv_fields
 
 Row = Sequence[bytes | None]
 
@@ -29,13 +30,8 @@ _CONTROL: Final = r"\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-
 _steering = re.compile(f"[{_CONTROL}]")
 _not_in_a_line = re.compile(rf"[\\\t\n{_CONTROL}]")
 _SHORT_CODES: Final = {"\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
-_PLAIN_NAME: Final = re.compile(
-    r"(?!(true|false)$|(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*_?\d)[a-z_]\w*",
-    re.IGNORECASE | re.ASCII,
-)
 _CQL_WORD: Final = re.compile(r"""( *)(\n|(?:'[^']*'|"[^"]*"|\$\$.*?\$\$|/\*.*?\*/|[^ \n])+)""", re.DOTALL)
 """Blanks, and then a line's end or a word with all that is quoted in it."""
-_CSV_QUOTED: Final = re.compile(r'[",\r\n]|^\s|\s$|^$')
 
 
 def text_of(type_: CqlType, value: bytes) -> str:
@@ -135,27 +131,17 @@ class Csv(Output):
         return self._cell(name)
 
     def _cell(self, text: str) -> str:
-        return _quoted(text) if _CSV_QUOTED.search(text) else text
+        return csv_fields.field(text)
 
 
 class CsvOfTexts(Csv):
-    """CSV for spreadsheets, which would otherwise evaluate formulas and reformat numbers and dates.
-
-    An apostrophe before a value makes it text. Quotes keep a value whole where the separator isn't the comma.
-
-    Source: OWASP, "CSV Injection".
-    """
+    """CSV for spreadsheets, which would otherwise evaluate formulas and reformat numbers and dates."""
 
     def _name(self, name: str) -> str:
-        """Leave a column name unescaped if no spreadsheet can misread it: programs find columns by name."""
-        return super()._cell(name) if _PLAIN_NAME.fullmatch(name) else self._cell(name)
+        return csv_fields.spreadsheet_name(name)
 
     def _cell(self, text: str) -> str:
-        return _quoted(f"'{text}")
-
-
-def _quoted(text: str) -> str:
-    return '"' + text.replace('"', '""') + '"'
+        return csv_fields.spreadsheet_field(text)
 
 
 class Table(Output):

@@ -37,7 +37,7 @@ from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.codes import Consistency
 from ourodb.importing.addresses import Address
 from ourodb.importing.cluster import Access, Cluster, Refused, listed, qualified
-from ourodb.importing.layouts import MERGE, create_types, fields_of, layout_of
+from ourodb.importing.layouts import MERGE, create_types, estimate_rows, fields_of, layout_of
 from ourodb.importing.plan import Column, Table
 from ourodb.importing.problems import ImportProblem, SourceAway
 from ourodb.importing.source import Description, Leftover, Log, Part, Row, SourceColumn, SourceTable
@@ -48,7 +48,6 @@ from ourodb.trust import Trust
 _PORT: Final = 9042
 _OPTIONS: Final = ("consistency", MERGE, "tls_ca", "tls_cert", "tls_key")
 _LEVELS: Final = ("ONE", "LOCAL_ONE", "QUORUM", "LOCAL_QUORUM", "ALL")
-_SAMPLE_ROWS: Final = 2_000
 _PARTS_MAX: Final = 100_000
 _FAILING_SECONDS_MAX: Final = 5
 _TOKENS: Final = TOKEN_MAX - TOKEN_MIN
@@ -141,7 +140,7 @@ class CassandraSource:
 
     def parts(self, table: Table, rows_each: int) -> list[Part]:
         layout = self._layout(table)
-        rows = self._estimate(layout)
+        rows = estimate_rows(self._cluster, self._keyspace, layout)
         count = min(rows // rows_each + 1, _PARTS_MAX)
         if count == 1:
             return [Part("", rows)]
@@ -194,7 +193,13 @@ class CassandraSource:
             for one in layout.columns
         ]
         layout = replace(layout, indexes=tuple(indexes))
-        return SourceTable(name, tuple(columns), layout.primary_key, self._estimate(layout), layout=layout)
+        return SourceTable(
+            name,
+            tuple(columns),
+            layout.primary_key,
+            estimate_rows(self._cluster, self._keyspace, layout),
+            layout=layout,
+        )
 
     def _layout(self, table: Table) -> Table:
         """Return the source's table. Cells are copied as they are, so the plan must leave their types alone."""
@@ -219,19 +224,6 @@ class CassandraSource:
                 " From cassandra://, a plan can rename columns, leave them out, and reorder a key; make it anew"
             )
         return layout
-
-    def _estimate(self, layout: Table) -> int:
-        """Tokens are spread evenly, so the token of the last of the first rows tells which share they are."""
-        name = qualified(self._keyspace, layout.name)
-        tokens = list(
-            self._cluster.rows(
-                f"SELECT token({listed(layout.partition_key)}) FROM {name} LIMIT {_SAMPLE_ROWS}"
-            )
-        )
-        partitioner = self._cluster.texts("SELECT partitioner FROM system.local")[0][0]
-        if len(tokens) < _SAMPLE_ROWS or "Murmur3" not in partitioner:
-            return len(tokens)
-        return _SAMPLE_ROWS * _TOKENS // max(_number(tokens[-1][0]) - TOKEN_MIN, 1)
 
     def _tells_elements(self, layout: Table) -> bool:
         name = next((one.name for one in layout.columns if column_type(one.type).is_multicell), None)
