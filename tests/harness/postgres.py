@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.harness import conda
 from tests.harness.guard import GUARD
 from tests.harness.nodes import START_SECONDS_MAX, free_port
 
@@ -30,6 +31,7 @@ SETTINGS = {
     "dynamic_shared_memory_type": "mmap",
     "wal_level": "logical",
     "max_replication_slots": "50",
+    "max_prepared_transactions": "5",
     "shared_preload_libraries": "pg_stat_statements",
     "shared_buffers": "32MB",
     "full_page_writes": "off",
@@ -62,7 +64,8 @@ class Postgres:
         settings: may be changed while it doesn't run.
     """
 
-    def __init__(self, port: int | None = None, **settings: str) -> None:
+    def __init__(self, port: int | None = None, programs: Path | None = None, **settings: str) -> None:
+        self.programs = programs or PROGRAMS[-1].parent
         self.port = port or free_port()
         self.settings = {**SETTINGS, **settings}
         self.process: subprocess.Popen[bytes] | None = None
@@ -115,7 +118,7 @@ class Postgres:
     def _launch(self, program: str, *arguments: object) -> subprocess.Popen[bytes]:
         with (self.folder / "log").open("ab") as log:
             return subprocess.Popen(
-                [*self._before, PROGRAMS[-1].with_name(program), *map(str, arguments)],
+                [*self._before, self.programs / program, *map(str, arguments)],
                 cwd="/",
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -172,7 +175,7 @@ class Postgres:
     def load(self, database: str, dump: Path) -> None:
         """Have psql run a file; its first error fails the test."""
         command = [
-            PROGRAMS[-1].with_name("psql"),
+            self.programs / "psql",
             "-qX",
             "-v",
             "ON_ERROR_STOP=1",
@@ -191,3 +194,15 @@ def postgres() -> Iterator[Postgres]:
         pytest.skip("PostgreSQL isn't installed")
     with Postgres() as server:
         yield server
+
+
+@pytest.fixture(scope="session")
+def postgres_18() -> Iterator[Postgres]:
+    with Postgres(programs=conda.programs("postgresql")) as server:
+        yield server
+
+
+@pytest.fixture(params=["postgres", pytest.param("postgres_18", marks=pytest.mark.thorough)])
+def each_postgres(request: pytest.FixtureRequest) -> Postgres:
+    """Debian's shared server, and that of version 18."""
+    return request.getfixturevalue(request.param)

@@ -57,6 +57,10 @@ class Database:
         self.tables = {one.name: planned(one) for one in self.description.tables}
         self.log: Log | None = None
 
+    @property
+    def version(self) -> int:
+        return int(self.run("SHOW server_version_num")[0][0]) // 10_000
+
     def run(self, statements: str) -> list[tuple[Any, ...]]:
         return self.server.run(self.name, statements)
 
@@ -77,11 +81,11 @@ class Database:
 
 
 @pytest.fixture
-def database(postgres: Postgres, tmp_path: Path) -> Iterator[Callable[..., Database]]:
+def database(each_postgres: Postgres, tmp_path: Path) -> Iterator[Callable[..., Database]]:
     made: list[Database] = []
 
     def make(statements: str, encoding: str = "UTF8") -> Database:
-        made.append(Database(postgres, tmp_path, statements, encoding))
+        made.append(Database(each_postgres, tmp_path, statements, encoding))
         return made[-1]
 
     yield make
@@ -258,12 +262,12 @@ def test_large_rows_come_in_small_batches(
     assert max(map(len, db.source.read(table, *db.source.parts(table, 100)))) == 4
 
 
-def test_row_security_stops_the_copy(database: Callable[..., Database], postgres: Postgres) -> None:
+def test_row_security_stops_the_copy(database: Callable[..., Database]) -> None:
     db = database(
         """CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); ALTER TABLE t ENABLE ROW LEVEL SECURITY;
         CREATE POLICY few ON t USING (id = 1); CREATE ROLE clerk LOGIN PASSWORD 's3 cr@t'; GRANT SELECT ON t TO clerk"""
     )
-    address = postgres.url(db.name, "clerk")
+    address = db.server.url(db.name, "clerk")
     with (
         closing(open_source(address, "wr0ng")) as source,
         pytest.raises(ImportProblem, match="PASSWORD") as refused,
@@ -337,8 +341,9 @@ def test_a_new_key_keeps_large_and_generated_values(database: Callable[..., Data
     db.begin()
     db.run("UPDATE t SET id = 2")
     db.run("UPDATE t SET id = 3")
+    is_logged = identity == "FULL" and db.version >= 18
     assert [(one.old, one.new) for one in db.changes()] == [
-        ({"id": 1}, None),
+        ({"id": 1}, {"id": 2, "body": body, "twice": 4} if is_logged else None),
         ({"id": 2}, {"id": 3, "body": body, "twice": 6}),
     ]
 
@@ -362,11 +367,9 @@ def test_the_source_can_still_write_tables_that_are_not_followed(database: Calla
 
 
 @pytest.mark.thorough
-def test_the_log_has_what_was_open_or_not_on_disk(
-    database: Callable[..., Database], postgres: Postgres
-) -> None:
+def test_the_log_has_what_was_open_or_not_on_disk(database: Callable[..., Database]) -> None:
     db = database("CREATE TABLE t (id int PRIMARY KEY)")
-    with closing(postgres.connect(db.name)) as writer:
+    with closing(db.server.connect(db.name)) as writer:
         writer.cursor().execute("SET synchronous_commit = off; BEGIN; INSERT INTO t VALUES (1)")
         beginning = threading.Thread(target=db.begin)
         beginning.start()
@@ -379,13 +382,13 @@ def test_the_log_has_what_was_open_or_not_on_disk(
 
 
 def test_all_is_confirmed_before_psycopg2_could_confirm_it(
-    database: Callable[..., Database], postgres: Postgres, monkeypatch: pytest.MonkeyPatch
+    database: Callable[..., Database], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It confirms keepalives by itself after a change that lies before the position which it was told."""
     monkeypatch.setattr(limits, "IMPORT_REACHED_S", 1000)
     db = database("CREATE TABLE t (id int PRIMARY KEY)")
     db.begin()
-    with closing(postgres.connect(db.name)) as early:
+    with closing(db.server.connect(db.name)) as early:
         early.cursor().execute("BEGIN; INSERT INTO t VALUES (3)")
         db.run("INSERT INTO t VALUES (1)")
         db.changes()

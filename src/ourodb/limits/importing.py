@@ -61,6 +61,15 @@ IMPORT_CATALOG_S: Final = 2.0
 IMPORT_COMMIT_WAIT_S: Final = 5.0
 """A switch waits so long for the source's open transactions to end."""
 
+IMPORT_GUARD_S: Final = 1.0
+"""The import checks so often that it doesn't hold up PostgreSQL's writes."""
+
+IMPORT_GUARD_LOCK_MS: Final = 2_000
+"""A change of the publication waits so long for a lock. By default, autovacuum gives way after one second."""
+
+IMPORT_SCHEMA_CHECK_SHARE: Final = 0.02
+"""A follower reads PostgreSQL's catalog more often than it has to, if that takes at most this share of its time."""
+
 IMPORT_SCHEMA_CHECK_S: Final = 30
 """Followed tables are compared with the source's catalog so often, since a dropped table sends no change."""
 

@@ -2,11 +2,13 @@
 
 | module | its part |
 | --- | --- |
-| ``postgresql_session`` | the connection and its errors |
+| ``postgresql_session`` | the connection and its errors; ``postgresql_charset`` reads its text |
 | ``postgresql_catalog`` | tables, keys and types |
 | ``postgresql_types`` | what each type becomes, and its values |
 | ``postgresql_description`` | what the report says |
 | ``postgresql_log`` | the slot and its stream; ``postgresql_publication`` says of which tables, ``pgoutput`` decodes |
+| ``postgresql_guard`` | the publication, which must not block the source's writes |
+| ``postgresql_migrations`` | changes that the log doesn't tell |
 """
 
 from __future__ import annotations
@@ -62,11 +64,16 @@ class PostgresqlSource:
         while True:
             rest = f"FROM {relation.only} WHERE {_between(relation.key, start, None)}"
             found = self._session.rows(
-                f"SELECT {selected(relation.key)} {rest} ORDER BY {_places(relation.key)} OFFSET {rows_each} LIMIT 1",
+                f"{relation.key_path} SELECT {selected(relation.key)} {rest}"
+                f" ORDER BY {_places(relation.key)} OFFSET {rows_each} LIMIT 1",
                 types,
             )
             end = found[0] if found else None
-            rows = rows_each if end else self._session.value(f'SELECT count(*) AS "?" {rest}')
+            rows = (
+                rows_each
+                if end
+                else self._session.value(f'{relation.key_path} SELECT count(*) AS "?" {rest}')
+            )
             parts.append(Part(json.dumps([relation.key, start, end]), rows))
             if end is None:
                 return parts
@@ -81,7 +88,7 @@ class PostgresqlSource:
         query = f"SELECT {selected(names)} FROM {relation.only} WHERE {_between(*json.loads(part.bounds))}"
         number_at = table.source_columns.index(ROW_NUMBER) if len(names) < len(table.source_columns) else None
         count = 0
-        for batch in self._batches(query, types, is_numbered=number_at is not None):
+        for batch in self._batches(relation.key_path, query, types, is_numbered=number_at is not None):
             rows = [
                 [None if value is None else one(value) for one, value in zip(parse, row, strict=False)]
                 for row in batch
@@ -93,7 +100,7 @@ class PostgresqlSource:
             yield rows
 
     def _batches(
-        self, query: str, types: Sequence[int], *, is_numbered: bool
+        self, key_path: str, query: str, types: Sequence[int], *, is_numbered: bool
     ) -> Iterator[list[tuple[bytes, ...]]]:
         """The size of one batch decides about the rows of the next."""
         session = self._session
@@ -104,7 +111,7 @@ class PostgresqlSource:
             else ""
         )
         session.raw(
-            f"BEGIN READ ONLY; SET LOCAL cursor_tuple_fraction = 1; {order} DECLARE part CURSOR FOR {query}"
+            f"BEGIN READ ONLY; SET LOCAL cursor_tuple_fraction = 1; {order} {key_path} DECLARE part CURSOR FOR {query}"
         )
         wanted = 4
         try:
@@ -130,15 +137,62 @@ class PostgresqlSource:
                     JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
                     WHERE classid = 'pg_class'::regclass AND refclassid = classid AND objid = seqrelid
                         AND deptype IN ('a', 'i')
-                ), {NAME}), seqrelid::regclass::text, seqincrement
+                ), {NAME}), seqrelid, seqrelid::regclass::text, seqincrement
             FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = relnamespace
             WHERE {OWN_SCHEMAS} AND has_sequence_privilege(seqrelid, 'SELECT')
                 AND has_schema_privilege(n.oid, 'USAGE') ORDER BY 1"""
         )
-        return {
-            name: int(self._session.value(f"SELECT last_value::numeric + is_called::int * {step} FROM {sql}"))
-            for name, sql, step in found
-        }
+        return {name: self._next_value(*sequence) for name, *sequence in found}
+
+    def _next_value(self, oid: int, sql: str, step: int) -> int:
+        """The sequence's first value beyond all that its columns hold: rows may have come with their own numbers."""
+        session = self._session
+        value = int(session.value(f'SELECT last_value::numeric + is_called::int * {step} AS "?" FROM {sql}'))
+        for table, column in session.rows(
+            rf"""SELECT attrelid::regclass::text, quote_ident(attname) FROM (
+                SELECT refobjid, refobjsubid FROM pg_depend
+                    WHERE classid = 'pg_class'::regclass AND refclassid = classid AND objid = {oid}
+                UNION SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
+                    WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = {oid}
+                        AND pg_get_expr(adbin, adrelid) ~ '^\(?nextval\(.*::regclass\)(\)::\w+)?$'
+            ) AS filled (attrelid, attnum) JOIN pg_attribute USING (attrelid, attnum)
+            JOIN pg_class c ON c.oid = attrelid JOIN pg_type t ON t.oid = atttypid
+            WHERE typoutput = ANY ('{{int2out, int4out, int8out, numeric_out}}'::regproc[])
+                AND relkind IN ('r', 'p') AND relpersistence <> 't' AND has_schema_privilege(relnamespace, 'USAGE')
+                AND has_column_privilege(attrelid, attnum::int2, 'SELECT') AND NOT row_security_active(attrelid)"""
+        ):
+            last = session.value(
+                f"""SELECT {"max" if step > 0 else "min"}({column}) AS "?" FROM {table}
+                WHERE {column} BETWEEN {-(2**63)} AND {2**63 - 1}"""
+            )
+            if last is not None:
+                value += max(0, (int(last) - value) // step + 1) * step
+        return value
+
+    def open_transactions(self, tables: Sequence[Table]) -> list[str]:
+        """A writer holds its table's lock to its end, and every user sees all locks.
+
+        A table that the catalog doesn't show yet is one that the transaction has created.
+        """
+        catalog = Catalog(self._session, [table.source for table in tables])
+        oids = [one.oid for relation in catalog.tables.values() for one in (relation, *relation.leaves)]
+        found = self._session.rows(
+            f"""WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
+            SELECT DISTINCT pid, usename, (
+                SELECT gid FROM locks own JOIN pg_prepared_xacts ON transaction = own.transactionid
+                WHERE own.pid IS NULL AND own.virtualtransaction = held.virtualtransaction LIMIT 1)
+            FROM locks held LEFT JOIN pg_stat_activity USING (pid)
+            WHERE locktype = 'relation' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+                AND mode NOT IN ('AccessShareLock', 'ShareUpdateExclusiveLock', 'ShareLock', 'SIReadLock')
+                AND (relation = ANY (ARRAY{oids}::oid[]) OR NOT EXISTS (SELECT FROM pg_class WHERE oid = relation))
+            ORDER BY 1, 3"""
+        )
+        return [
+            f"the transaction of process {pid}, of the user {user} (pg_stat_activity shows it)"
+            if pid
+            else f"the prepared transaction {gid!r} (COMMIT PREPARED or ROLLBACK PREPARED ends it)"
+            for pid, user, gid in found
+        ]
 
     def close(self) -> None:
         self._session.close()

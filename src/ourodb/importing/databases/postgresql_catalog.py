@@ -15,10 +15,20 @@ from ourodb.importing.databases.postgresql_session import Session, identifier, l
 from ourodb.importing.problems import ImportProblem
 
 DEFAULT_SCHEMA: Final = "public"
-OWN_SCHEMAS: Final = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'ouro_follow')"
+OWN_SCHEMAS: Final = (
+    "n.nspname !~ '^(pg_|ouro_import_[0-9a-f]+$)' AND n.nspname NOT IN ('information_schema', 'ouro_follow')"
+)
 """Those of users; ``ouro follow`` keeps its positions in the last one."""
 NAME: Final = f"CASE n.nspname WHEN '{DEFAULT_SCHEMA}' THEN '' ELSE n.nspname || '.' END || c.relname"
 """Of the relation ``c`` in the schema ``n``, as plans have it."""
+
+
+def with_partitions(tables: str) -> str:
+    """A WITH clause: ``members`` has the tables that a query selects, and their partitions. It waits for no lock."""
+    return f"""WITH RECURSIVE members (top, oid) AS (
+        SELECT oid, oid FROM ({tables}) AS tops (oid)
+        UNION SELECT top, inhrelid FROM members JOIN pg_inherits ON inhparent = members.oid
+            JOIN pg_class part ON part.oid = inhrelid AND relispartition)"""
 
 
 @dataclass(frozen=True)
@@ -43,6 +53,7 @@ class Attribute(NamedTuple):
     modifier: int
     declared: str
     is_generated: bool
+    is_virtual: bool
 
 
 @dataclass
@@ -51,6 +62,8 @@ class Relation:
     sql: its quoted name.
     kind, identity: ``relkind`` and ``relreplident``.
     key: columns of a unique index that has every row; empty without one.
+    unique_keys: those of all such indexes.
+    key_path: a statement after which the key's operators are found, to the end of the transaction.
     identity_columns: what the log has of an old row.
     is_deferrable: two rows may have the same key until their transaction ends.
     leaves: the tables that store its rows.
@@ -65,6 +78,8 @@ class Relation:
     rows: int
     attributes: dict[str, Attribute] = field(default_factory=dict)
     key: tuple[str, ...] = ()
+    unique_keys: list[tuple[str, ...]] = field(default_factory=list)
+    key_path: str = ""
     identity_columns: tuple[str, ...] = ()
     has_primary_key: bool = False
     is_deferrable: bool = False
@@ -115,14 +130,10 @@ class Catalog:
         return self._types[oid]
 
     def _read_relations(self, wanted: str) -> None:
+        named = f"""SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND {NAME} IN ({wanted})"""
         found = self._session.rows(
-            f"""WITH named AS (
-                SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-                WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND {NAME} IN ({wanted})
-            ), members (top, oid) AS (
-                SELECT oid, oid FROM named
-                UNION SELECT oid, relid::oid FROM named, pg_partition_tree(oid) WHERE isleaf
-            )
+            f"""{with_partitions(named)}
             SELECT top, c.oid, {NAME}, nspname, relname, relkind, relreplident, relpersistence = 'p',
                 (CASE WHEN reltuples > 0 THEN reltuples ELSE pg_stat_get_live_tuples(c.oid) END)::bigint
             FROM members JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
@@ -143,7 +154,7 @@ class Catalog:
         names: dict[int, dict[int, str]] = defaultdict(dict)
         for oid, number, name, *rest in self._session.rows(
             f"""SELECT attrelid, attnum, attname, atttypid, atttypmod, format_type(atttypid, atttypmod),
-                attgenerated <> ''
+                attgenerated <> '', attgenerated = 'v'
             FROM pg_attribute WHERE attrelid IN ({oids}) AND attnum > 0 AND NOT attisdropped ORDER BY 1, 2"""
         ):
             names[oid][number] = name
@@ -154,8 +165,10 @@ class Catalog:
         return names
 
     def _read_keys(self, oids: str, names: dict[int, dict[int, str]]) -> None:
-        for oid, numbers, is_primary, is_identity, is_immediate in self._session.rows(
-            f"""SELECT indrelid, (indkey::int2[])[0:indnkeyatts - 1], indisprimary, indisreplident, indimmediate
+        for oid, numbers, is_primary, is_identity, is_immediate, schemas in self._session.rows(
+            f"""SELECT indrelid, (indkey::int2[])[0:indnkeyatts - 1], indisprimary, indisreplident, indimmediate,
+                (SELECT string_agg(opcnamespace::regnamespace::text, ', ') FROM pg_opclass
+                    WHERE oid = ANY (indclass) AND opcnamespace <> 'pg_catalog'::regnamespace)
             FROM pg_index
             WHERE indrelid IN ({oids}) AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
                 AND NOT EXISTS (
@@ -164,7 +177,9 @@ class Catalog:
             ORDER BY indisprimary DESC, indnkeyatts, indexrelid"""
         ):
             relation, columns = self._relations[oid], tuple(names[oid][number] for number in numbers)
+            relation.unique_keys.append(columns)
             if not relation.key:
+                relation.key_path = f"SET LOCAL search_path = {DEFAULT_SCHEMA}, {schemas};" if schemas else ""
                 relation.key, relation.has_primary_key = columns, is_primary
                 relation.is_deferrable = not is_immediate
             if is_immediate and {"d": is_primary, "i": is_identity}.get(relation.identity):

@@ -8,7 +8,7 @@ from typing import Any
 
 from ourodb import limits
 from ourodb.importing.databases.postgresql_catalog import DEFAULT_SCHEMA, NAME, OWN_SCHEMAS, Catalog, Relation
-from ourodb.importing.databases.postgresql_publication import server_needs, why_unfollowed
+from ourodb.importing.databases.postgresql_publication import server_needs, why_left_out
 from ourodb.importing.databases.postgresql_session import Session, identifier
 from ourodb.importing.databases.postgresql_types import oddity, proposed
 from ourodb.importing.databases.reflection import reflect
@@ -117,7 +117,7 @@ def _queries(session: Session, notes: list[str]) -> tuple[Query, ...]:
         )
         return ()
     try:
-        found = session.raw(
+        found = session.rows(
             rf"""SELECT query, sum(calls)::bigint FROM {schema}.pg_stat_statements
             WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
                 AND query ~* '^(\s|/\*.*?\*/|--[^\n]*\n|\()*(select|with|update|delete)\M'
@@ -134,7 +134,7 @@ def _queries(session: Session, notes: list[str]) -> tuple[Query, ...]:
         notes.append(
             "This user sees only its own queries; GRANT pg_read_all_stats shows it those of all users."
         )
-    return tuple(Query(text.decode(session.codec, "replace"), calls) for text, calls in found)
+    return tuple(Query(text.encode(errors="replace").decode(), calls) for text, calls in found)
 
 
 def _leftovers(session: Session) -> Iterator[Leftover]:
@@ -171,11 +171,11 @@ def _notes(session: Session, catalog: Catalog) -> Iterator[str]:
     if needs := list(server_needs(session)):
         yield "Before --follow, run this in the source as a superuser: " + "\n".join(needs)
     for relation in catalog.tables.values():
-        if relation.key and (reason := why_unfollowed(relation, relation.key)):
+        if relation.key and (reason := why_left_out(session, relation, relation.key)):
             yield f"--follow leaves {relation.name} out, because {reason}; --switch mends it."
         elif relation.kind == "p":
             yield (
-                f"{relation.name} has the rows of all its partitions. --follow doesn't notice one that is attached,"
+                f"{relation.name} has the rows of all its partitions. --follow doesn't follow one that is attached,"
                 " detached or dropped; --switch mends that."
             )
     yield (

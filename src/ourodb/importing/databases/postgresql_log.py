@@ -3,41 +3,49 @@
 The slot keeps the server's log from the last confirmed position on, over restarts too. Changes go on as they arrive,
 so a transaction may have any size. A position is the end of a commit, or a point up to which there was nothing to send.
 
-The log leaves out generated columns, and large values that an update didn't touch. These come from the old row if the
-log has it, and else from the table as it is now. That value may be newer than the change, but then a later change
+The log may leave out generated columns, and large values that an update didn't touch. These come from the old row if
+the log has it, and else from the table as it is now. That value may be newer than the change, but then a later change
 follows, and the last change of a row finds its last value.
 
-The log has no DDL. So ``begin`` stores the tables' columns, and the stream stops when it meets others.
+The log has no DDL. So ``begin`` stores the tables' columns, and the stream stops when it meets others. If a
+migration has rewritten values, the log counts as lost.
 """
 
 from __future__ import annotations
 
 import json
 import select
+import threading
 import time
+import weakref
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
+import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
 from ourodb import limits
 from ourodb.importing.addresses import Address
 from ourodb.importing.databases import pgoutput
 from ourodb.importing.databases.postgresql_catalog import Catalog, Relation
+from ourodb.importing.databases.postgresql_guard import Publication, watch
+from ourodb.importing.databases.postgresql_migrations import is_rewritten, partition_notices, versions
 from ourodb.importing.databases.postgresql_publication import (
+    could_be_standby,
     followed,
     key_columns,
     members,
     server_needs,
     table_needs,
+    why_left_out,
 )
 from ourodb.importing.databases.postgresql_session import Session, identifier, literal, selected
 from ourodb.importing.databases.postgresql_types import parsers
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged
-from ourodb.importing.source import Change, Reached, Truncated
+from ourodb.importing.source import Change, Event, Notice, Reached, Truncated
 
 PREFIX: Final = "ouro_import_"
 """Of the names of slots and publications."""
@@ -58,6 +66,13 @@ class PostgresqlLog:
         self._keys = key_columns(tables)
         self._schema_path = folder / "postgresql.json"
         self._stream: _Stream | None = None
+        self._watch()
+
+    def _watch(self) -> None:
+        """The thread ends with ``drop``, or with this object."""
+        ended = threading.Event()
+        self._end_watch = weakref.finalize(self, ended.set)
+        threading.Thread(target=watch, args=(self._address, self._name, ended), daemon=True).start()
 
     def begin(self) -> str:
         self.drop()
@@ -74,7 +89,7 @@ class PostgresqlLog:
             catalog = Catalog(session, self._keys)
             for table in self._tables:
                 catalog.table(table.source, table.source_columns)
-            keys = followed(catalog, self._keys)
+            keys = followed(session, catalog, self._keys)
             if needs := [*server_needs(session), *table_needs(session, catalog, keys)]:
                 raise ImportProblem(
                     "to follow this source, run this in it as a superuser, and import again:\n  "
@@ -83,9 +98,18 @@ class PostgresqlLog:
             published = dict.fromkeys(
                 f"ONLY {one.sql}" for name in keys for one in members(session, catalog.tables[name])
             )
-            tables = f"FOR TABLE {', '.join(published)}" if published else ""
+            marks = versions(session, catalog)
+            schema = {
+                name: _schema_of(session, catalog.tables[name]) | {"versions": marks[name]} for name in keys
+            }
+            left_out = {
+                name: why_left_out(session, catalog.tables[name], key)
+                for name, key in self._keys.items()
+                if name not in keys
+            }
             # The publication comes first: the slot reads the catalog as it was at each change.
-            session.wait_for(f"CREATE PUBLICATION {self._name} {tables}")
+            Publication(session, self._name).create(published)
+            self._watch()
             position: str = session.wait_for(
                 f"SELECT lsn::text FROM pg_create_logical_replication_slot('{self._name}', 'pgoutput')"
             )
@@ -93,16 +117,26 @@ class PostgresqlLog:
             xid = session.value("SELECT txid_current()")
             while session.value(f"SELECT txid_snapshot_xmin(txid_current_snapshot()) <= {xid}"):
                 time.sleep(_PAUSE_S)
-        schema = {name: _schema_of(catalog.tables[name]) for name in keys}
-        self._schema_path.write_text(json.dumps({"keys": self._keys, "schema": schema}))
+        self._schema_path.write_text(json.dumps({"keys": self._keys, "schema": schema, "left_out": left_out}))
         return position
 
-    def changes(self, position: str, *, until_now: bool = False) -> Iterator[Change | Truncated | Reached]:
+    def changes(self, position: str, *, until_now: bool = False) -> Iterator[Event]:
         with (
             closing(Session(self._address)) as session,
             closing(Session(self._address, LogicalReplicationConnection)) as replication,
         ):
-            decoder = _Decoder(session, self._tables, self._stored_schema(session))
+            stored = self._stored(session)
+            publication = Publication(session, self._name)
+            decoder = _Decoder(session, publication, self._tables, stored["schema"])
+            if not until_now:
+                if not publication.has_trigger():
+                    yield Notice(
+                        "While this import doesn't run, migrate no table's key, replica identity or generated"
+                        " columns: the source could refuse its updates until the import runs again. Only an import"
+                        " that a superuser has begun prevents that."
+                    )
+                for name, reason in stored.get("left_out", {}).items():
+                    yield Notice(f"Only --switch brings the changes of {name}, because {reason}.")
             # This commit also flushes those of sessions that don't wait for the disk.
             marker = f"SELECT pg_logical_emit_message(true, '{self._name}', '')::text"
             end = _number(session.value(marker)) if until_now else None
@@ -113,10 +147,14 @@ class PostgresqlLog:
                 self._stream = _Stream(session, cursor, decoder, _number(position))
                 try:
                     yield from self._stream.events(end)
+                except psycopg2.Error:
+                    # The server fails the stream if the publication is gone.
+                    decoder.check_source()
+                    raise
                 finally:
                     self._stream = None
 
-    def _stored_schema(self, session: Session) -> dict[str, Any]:
+    def _stored(self, session: Session) -> dict[str, Any]:
         """Raises LogLost unless the slot, the publication and the plan are still those of ``begin``."""
         slot = session.value(
             f"SELECT to_json(s)::text FROM pg_replication_slots s WHERE slot_name = '{self._name}'"
@@ -133,7 +171,7 @@ class PostgresqlLog:
             raise LogLost(f"{self._schema_path} can't be read") from None
         if stored["keys"] != self._keys:
             raise LogLost("the plan has other tables or keys now")
-        return dict(stored["schema"])
+        return dict(stored)
 
     def logged_tables(self) -> list[str]:
         return list(json.loads(self._schema_path.read_text())["schema"])
@@ -143,13 +181,15 @@ class PostgresqlLog:
             self._stream.confirm(_number(position))
 
     def drop(self) -> None:
+        """The publication goes first, since it may block writes and the slot's removal may wait."""
+        self._end_watch()
         with closing(Session(self._address)) as session:
-            if session.value(f"SELECT true FROM pg_replication_slots WHERE slot_name = '{self._name}'"):
-                # The server may not have noticed yet that the slot's last reader has gone.
-                with closing(Session(self._address, LogicalReplicationConnection)) as replication:
-                    replication.wait_for(f"DROP_REPLICATION_SLOT {self._name} WAIT")
-            if session.value(f"SELECT true FROM pg_publication WHERE pubname = '{self._name}'"):
-                session.rows(f"DROP PUBLICATION {self._name}")
+            Publication(session, self._name).drop()
+            slot = f"FROM pg_replication_slots WHERE slot_name = '{self._name}'"
+            # The server may not have noticed yet that the slot's last reader has gone.
+            while session.value(f"SELECT active {slot}"):
+                time.sleep(_PAUSE_S)
+            session.rows(f"SELECT pg_drop_replication_slot(slot_name) {slot}")
         self._schema_path.unlink(missing_ok=True)
 
 
@@ -168,10 +208,10 @@ class _Stream:
         self._decoder = decoder
         self._position = self._confirmed = self._to_tell = position
         self._told = 0
-        self._tell_at = self._reached_at = self._checked_at = time.monotonic()
+        self._tell_at = self._reached_at = self._check_at = self._guarded_at = time.monotonic()
         self._source_end, self._committed_s = self._source_now()
 
-    def events(self, end: int | None) -> Iterator[Change | Truncated | Reached]:
+    def events(self, end: int | None) -> Iterator[Event]:
         cursor, decoder = self._cursor, self._decoder
         is_inside = has_news = False
         while end is None or self._position < end:
@@ -196,15 +236,27 @@ class _Stream:
             stale = () if is_inside else decoder.take_stale()
             if stale or is_urgent or time.monotonic() > self._reached_at + limits.IMPORT_REACHED_S:
                 has_news = False
+                self._check()
+                yield from decoder.take_notices()
                 yield self._reached(stale)
                 self._reached_at = time.monotonic()
         decoder.check_schema()
+        yield from decoder.take_notices()
         yield Reached(_text(self._position), 0)
 
-    def _reached(self, stale: tuple[str, ...]) -> Reached:
-        if time.monotonic() > self._checked_at + limits.IMPORT_SCHEMA_CHECK_S:
+    def _check(self) -> None:
+        now = time.monotonic()
+        if now < self._guarded_at + limits.IMPORT_GUARD_S:
+            return
+        if now < self._check_at:
+            self._decoder.check_source()
+        else:
             self._decoder.check_schema()
-            self._checked_at = time.monotonic()
+            pause_s = (time.monotonic() - now) / limits.IMPORT_SCHEMA_CHECK_SHARE
+            self._check_at = now + min(pause_s, limits.IMPORT_SCHEMA_CHECK_S)
+        self._guarded_at = time.monotonic()
+
+    def _reached(self, stale: tuple[str, ...]) -> Reached:
         is_behind = self._position < self._source_end
         self._source_end, now_s = self._source_now()
         if not is_behind:
@@ -234,10 +286,14 @@ class _Decoder:
         xid: of the transaction that is being read.
     """
 
-    def __init__(self, session: Session, tables: Sequence[Table], schema: Mapping[str, Any]) -> None:
+    def __init__(
+        self, session: Session, publication: Publication, tables: Sequence[Table], schema: Mapping[str, Any]
+    ) -> None:
         self.xid = 0
         self._visible_xid = 0
         self._session = session
+        self._publication = publication
+        self._notices: list[Notice] = []
         self._schema = schema
         self._keys = key_columns(tables)
         self._stale: dict[str, None] = {}
@@ -250,14 +306,43 @@ class _Decoder:
                 relation = self._catalog.table(table.source, table.source_columns)
                 self._targets[table.source][table.name] = parsers(session, self._catalog, relation, table)
 
+    def check_source(self) -> None:
+        """Raises SchemaChanged or LogLost if following would hold up the source's writes, or has missed some."""
+        if table := self._publication.unfit_table():
+            raise SchemaChanged(
+                f"the source's table {table} has lost its primary key or replica identity, or has a generated"
+                " column in that identity which isn't published"
+            )
+        if not self._publication.is_active():
+            raise LogLost("the publication was dropped, or suspended while a table had no replica identity")
+        if could_be_standby(self._session):
+            raise LogLost("the source's synchronous_standby_names matches the import now")
+
+    def take_notices(self) -> list[Notice]:
+        notices, self._notices = self._notices, []
+        return notices
+
     def check_schema(self) -> None:
-        """Read the catalog anew. Raises SchemaChanged."""
+        """Read the catalog anew. Raises SchemaChanged and LogLost."""
+        self._read_catalog()
+        self.check_source()
+        for name, now in versions(self._session, self._catalog).items():
+            if is_rewritten(self._schema[name].get("versions", {}), now):
+                # That migration may have committed after the catalog was read.
+                self._read_catalog()
+                raise LogLost(f"a migration has rewritten values of {name}, which the log doesn't tell")
+        self._notices = list(partition_notices(self._session, self._catalog, self._schema))
+
+    def _read_catalog(self) -> None:
         self._catalog = Catalog(self._session, self._schema)
         for name, stored in self._schema.items():
             relation = self._catalog.tables.get(name)
             if relation is None or relation.oid != stored["oid"]:
                 raise SchemaChanged(f"the source's table {name} was dropped or renamed")
-            _compare(name, stored["columns"], _schema_of(relation)["columns"])
+            _compare(name, stored["columns"], _columns_of(relation))
+            key = set(stored.get("key", relation.key))
+            if not any(key.issuperset(one) for one in relation.unique_keys):
+                raise SchemaChanged(f"the source's table {name} has lost its key")
             self._roots |= {leaf.oid: relation for leaf in relation.leaves}
 
     def take(
@@ -290,11 +375,15 @@ class _Decoder:
         if relation is None:
             # This partition has been dropped or detached since.
             return
-        fields = {one.name.decode(self._session.codec, "surrogateescape"): one for one in shape.fields}
+        fields = {self._session.charset.decode(one.name): one for one in shape.fields}
         stored = self._schema[relation.name]["columns"]
         _compare(
             relation.name,
-            {name: type_ for name, type_ in stored.items() if not relation.attributes[name].is_generated},
+            {
+                name: type_
+                for name, type_ in stored.items()
+                if name in fields or not relation.attributes[name].is_generated
+            },
             {name: [one.type_oid, one.modifier] for name, one in fields.items()},
         )
         identity = [name for name, one in fields.items() if one.is_identity]
@@ -337,13 +426,12 @@ class _Decoder:
     ) -> dict[str, Any] | None:
         """None if the table has no row of that key any more: a later change deletes it, or brings its new key."""
         self._wait_until_visible()
-        codec = self._session.codec
-        tests = " AND ".join(
-            f"{identifier(name)} = {literal(row[name].decode(codec, 'surrogateescape'))}"
-            for name in relation.key
-        )
+        decode = self._session.charset.decode
+        tests = " AND ".join(f"{identifier(name)} = {literal(decode(row[name]))}" for name in relation.key)
         types = [self._catalog.type_of(relation.attributes[name].type_oid).oid for name in missing]
-        found = self._session.raw(f"SELECT {selected(missing)} FROM {relation.only} WHERE {tests}", types)
+        found = self._session.raw(
+            f"{relation.key_path} SELECT {selected(missing)} FROM {relation.only} WHERE {tests}", types
+        )
         return row | dict(zip(missing, found[0], strict=True)) if found else None
 
     def _wait_until_visible(self) -> None:
@@ -359,6 +447,7 @@ class _Decoder:
             ):
                 self._visible_xid = self.xid
             else:
+                self.check_source()
                 time.sleep(_PAUSE_S)
 
 
@@ -366,9 +455,18 @@ def _parsed(parse: Any, printed: bytes | None) -> Any:
     return None if printed is None else parse(printed)
 
 
-def _schema_of(relation: Relation) -> dict[str, Any]:
-    columns = {name: [one.type_oid, one.modifier] for name, one in relation.attributes.items()}
-    return {"oid": relation.oid, "columns": columns}
+def _schema_of(session: Session, relation: Relation) -> dict[str, Any]:
+    return {
+        "oid": relation.oid,
+        "columns": _columns_of(relation),
+        "key": relation.key,
+        "leaves": [leaf.oid for leaf in relation.leaves],
+        "is_whole": any(one is relation for one in members(session, relation)),
+    }
+
+
+def _columns_of(relation: Relation) -> dict[str, list[int]]:
+    return {name: [one.type_oid, one.modifier] for name, one in relation.attributes.items()}
 
 
 def _compare(table: str, before: Mapping[str, Any], now: Mapping[str, Any]) -> None:

@@ -6,6 +6,7 @@ publishes only tables that have one, and it never alters a table itself.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
@@ -14,6 +15,8 @@ from ourodb.importing.databases.postgresql_session import Session, identifier
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem
 
+GENERATED_SINCE: Final = 180_000
+"""The first version that publishes stored generated columns, and demands those of a replica identity."""
 _ROOTS_SINCE: Final = 130_000
 """The first version that publishes a partitioned table as a whole."""
 
@@ -40,12 +43,41 @@ def why_unfollowed(relation: Relation, key: Collection[str]) -> str:
     return ""
 
 
-def followed(catalog: Catalog, keys: dict[str, list[str]]) -> dict[str, list[str]]:
+def why_left_out(session: Session, relation: Relation, key: Collection[str]) -> str:
+    """Empty unless only the switch can bring the changes of this table, which has a key."""
+    if reason := why_unfollowed(relation, relation.key):
+        return reason
+    for leaf in relation.leaves:
+        needs_full = not set(key) <= set(leaf.identity_columns)
+        if (needs_full or leaf.identity == "f") and any(one.is_virtual for one in leaf.attributes.values()):
+            return "the source would refuse its updates, with REPLICA IDENTITY FULL and a virtual generated column"
+        if needs_full and (other := _partial_publication(session, leaf)):
+            return (
+                f"the source would refuse its updates, with REPLICA IDENTITY FULL and the publication {other}"
+            )
+    return ""
+
+
+def _partial_publication(session: Session, leaf: Relation) -> str:
+    """One that lacks columns of the table. ``to_json`` gives null for what an older server's catalog doesn't have."""
+    has_generated = any(one.is_generated for one in leaf.attributes.values())
+    family = f"SELECT {leaf.oid}::oid UNION SELECT relid FROM pg_partition_ancestors({leaf.oid})"
+    found = session.value(
+        f"""SELECT pubname FROM pg_publication p WHERE (pubupdate OR pubdelete) AND (
+            EXISTS (SELECT FROM pg_publication_rel r
+                WHERE prpubid = p.oid AND prrelid IN ({family}) AND to_json(r) ->> 'prattrs' IS NOT NULL)
+            OR {has_generated} AND to_json(p) ->> 'pubgencols' = 'n'
+                AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) WHERE relid IN ({family})))"""
+    )
+    return found or ""
+
+
+def followed(session: Session, catalog: Catalog, keys: dict[str, list[str]]) -> dict[str, list[str]]:
     """Leave out the tables that the report names. Raises ImportProblem if only the plan's key is the obstacle."""
     found: dict[str, list[str]] = {}
     for name, key in keys.items():
         relation = catalog.tables[name]
-        if relation.key and why_unfollowed(relation, relation.key):
+        if relation.key and why_left_out(session, relation, key):
             continue
         if reason := why_unfollowed(relation, key):
             raise ImportProblem(
@@ -63,6 +95,18 @@ def members(session: Session, relation: Relation) -> list[Relation]:
     return relation.leaves
 
 
+def could_be_standby(session: Session) -> bool:
+    """Whether the server could have its commits wait for the import, in place of a real standby.
+
+    Source: SyncRepGetStandbyPriority in PostgreSQL's src/backend/replication/syncrep.c.
+    """
+    [(setting, own)] = session.rows(
+        "SELECT current_setting('synchronous_standby_names'), current_setting('application_name')"
+    )
+    names = re.findall(r'"((?:[^"]|"")*)"|([^\s,()"]+)', setting.lower())
+    return any((bare or quoted.replace('""', '"')) in ("*", own.lower()) for quoted, bare in names)
+
+
 def server_needs(session: Session) -> Iterator[str]:
     """What the server and the user lack for following any table, as statements with comments."""
     [(level, is_standby, may_replicate, may_create, user, database)] = session.rows(
@@ -76,6 +120,18 @@ def server_needs(session: Session) -> Iterator[str]:
         yield "-- this server is a standby: name its primary in the plan"
     if level != "logical":
         yield "ALTER SYSTEM SET wal_level = logical; -- and restart the server"
+    if could_be_standby(session):
+        yield (
+            "-- synchronous_standby_names matches the import, so commits would wait for it: have that setting list"
+            " the standbys by their names, without *, and reload the server"
+        )
+    for setting, used in (
+        ("max_replication_slots", "pg_replication_slots"),
+        ("max_wal_senders", "pg_stat_replication"),
+    ):
+        [(count, most)] = session.rows(f"SELECT count(*), current_setting('{setting}')::int FROM {used}")
+        if count >= most:
+            yield f"ALTER SYSTEM SET {setting} = {most + 1}; -- on the standbys first, and restart the servers"
     if not may_replicate:
         yield f"ALTER ROLE {identifier(user)} REPLICATION;"
     if not may_create:

@@ -6,7 +6,6 @@ values are printed, whatever the role or the database has set: queries and the r
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +16,7 @@ import psycopg2
 import psycopg2.extensions
 
 from ourodb.importing.addresses import Address
+from ourodb.importing.databases.postgresql_charset import Charset
 from ourodb.importing.problems import ImportProblem, SourceAway
 
 VERSION_MIN: Final = 12
@@ -35,7 +35,8 @@ _SETTINGS: Final = """
     SET bytea_output = hex; SET standard_conforming_strings = on; SET array_nulls = on; SET search_path = public;
     SET statement_timeout = 0; SET lock_timeout = 0; SET idle_in_transaction_session_timeout = 0;
     SET default_transaction_isolation = 'read committed'; SET synchronous_commit = local;
-    SET row_security = off
+    SET row_security = off; SET jit = off; SET default_transaction_read_only = off;
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('transaction_timeout', 'idle_session_timeout')
 """
 """With ``row_security`` off, a query fails if a policy could hide rows from it."""
 
@@ -54,6 +55,10 @@ _REFUSALS: Final = (
     ("certificate|SSL was required", "check sslmode and sslrootcert in the address"),
 )
 """libpq gives no SQLSTATE for a connection that fails; these words tell a refusal from an absence."""
+
+
+class Locked(ImportProblem):
+    """A statement has waited for a lock as long as it was allowed to."""
 
 
 def identifier(name: str) -> str:
@@ -76,7 +81,7 @@ class Session:
         self.address = address
         self._factory = factory
         self._connection: Any = None
-        self._codec = ""
+        self._charset: Charset | None = None
 
     def connect(self, encoding: str) -> Any:
         """Open a further connection, which commits each statement."""
@@ -119,29 +124,40 @@ class Session:
         return str(self.connection.get_parameter_status("server_encoding"))
 
     @property
-    def codec(self) -> str:
-        """The database's encoding, as Python calls it. SQL_ASCII takes any bytes, and is read as UTF-8."""
-        if not self._codec:
-            name = "UTF8" if self.encoding == "SQL_ASCII" else self.encoding
+    def charset(self) -> Charset:
+        if self._charset is None:
+            if self.encoding == "MULE_INTERNAL":
+                raise ImportProblem("the encoding MULE_INTERNAL can't be read; convert the database to UTF8")
+            self._charset = Charset(self.encoding, self._convert)
+        return self._charset
+
+    def _convert(self, character: bytes, source: str, target: str) -> bytes | None:
+        """A savepoint keeps a failure from ending the transaction of an open cursor."""
+        with self.guarded(), self.connection.cursor() as cursor:
+            is_inside = (
+                self.connection.get_transaction_status() != psycopg2.extensions.TRANSACTION_STATUS_IDLE
+            )
+            query = f"SELECT convert(decode('{character.hex()}', 'hex'), '{source}', '{target}')"
             try:
-                self._codec = codecs.lookup(psycopg2.extensions.encodings[name]).name
-            except LookupError:
-                raise ImportProblem(
-                    f"the encoding {name} can't be read; convert the database to UTF8"
-                ) from None
-        return self._codec
+                cursor.execute(f"SAVEPOINT conversion; {query}" if is_inside else query)
+                converted = bytes(cursor.fetchone()[0])
+            except psycopg2.DataError:
+                converted = None
+            if is_inside:
+                cursor.execute("ROLLBACK TO conversion; RELEASE conversion")
+            return converted
 
     def raw(self, statement: str, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
         """Run a statement. Its texts, and its values of these types, come as the bytes that the server prints."""
         with self.guarded(), self.connection.cursor() as cursor:
             cursor.string_types = dict.fromkeys((*_TEXT_TYPES, *types), psycopg2.extensions.BYTES)
-            cursor.execute(statement.encode(self.codec, "surrogateescape"))
+            cursor.execute(self.charset.encode(statement))
             return list(cursor.fetchall()) if cursor.description is not None else []
 
     def rows(self, statement: str, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
         """As ``raw``, with strings that give the same bytes again in a statement."""
         return [
-            tuple(one.decode(self.codec, "surrogateescape") if isinstance(one, bytes) else one for one in row)
+            tuple(self.charset.decode(one) if isinstance(one, bytes) else one for one in row)
             for row in self.raw(statement, types)
         ]
 
@@ -173,7 +189,8 @@ class Session:
             reason = _reason(error)
             if error.pgcode is None or error.pgcode.startswith(_PASSING):
                 raise SourceAway(f"{self.address.text}: {reason}") from None
-            raise ImportProblem(f"{self.address.text}: {reason}{_advice(error)}") from None
+            kind = Locked if error.pgcode == "55P03" else ImportProblem
+            raise kind(f"{self.address.text}: {reason}{_advice(error)}") from None
 
     def close(self) -> None:
         if self._connection is not None:

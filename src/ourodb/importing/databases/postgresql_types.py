@@ -139,7 +139,7 @@ def _parser(session: Session, type_: Type, target: CqlType, *, is_encoded: bool)
         return _bytea
     if target == types.BLOB or (is_encoded and target == types.TEXT):
         return bytes
-    text = partial(_text, session.codec)
+    text = session.charset.text
     if target in (types.TEXT, types.ASCII):
         return text
     if type_.element is not None and target.parts:
@@ -149,13 +149,6 @@ def _parser(session: Session, type_: Type, target: CqlType, *, is_encoded: bool)
     if type_.name == "date" and target == types.DATE:
         return _date
     return _PARSERS.get(type_.name, text)
-
-
-def _text(codec: str, printed: bytes) -> str | bytes:
-    try:
-        return printed.decode(codec)
-    except UnicodeDecodeError:
-        return printed
 
 
 def _bytea(printed: bytes) -> bytes:
