@@ -80,9 +80,9 @@ class Shop(Import):
 
 @pytest.mark.parametrize("consistency", ["global", pytest.param("eventual", marks=pytest.mark.thorough)])
 def test_the_log_alone_brings_all_changes(
-    tmp_path: Path, node: NodeProcess, postgres: Postgres, consistency: str
+    tmp_path: Path, node: NodeProcess, each_postgres: Postgres, consistency: str
 ) -> None:
-    shop = Shop(tmp_path, node, postgres, consistency)
+    shop = Shop(tmp_path, node, each_postgres, consistency)
     with shop.following() as run:
         shop.sql(
             "TRUNCATE orders; INSERT INTO orders (customer, total) SELECT 1, n FROM generate_series(1, 500) n"
@@ -120,9 +120,9 @@ def test_a_source_that_crashes_or_restarts_loses_nothing(
 
 @pytest.mark.thorough
 def test_a_changed_schema_and_a_lost_log_are_mended(
-    tmp_path: Path, node: NodeProcess, postgres: Postgres
+    tmp_path: Path, node: NodeProcess, each_postgres: Postgres
 ) -> None:
-    shop = Shop(tmp_path, node, postgres)
+    shop = Shop(tmp_path, node, each_postgres)
     with shop.following() as run:
         shop.sql("ALTER TABLE orders ADD note text; DELETE FROM orders WHERE id = 1")
         with pytest.raises(ImportProblem, match=r"has a new column note.*shop.toml.*same command"):

@@ -125,12 +125,13 @@ def server_needs(session: Session) -> Iterator[str]:
             "-- synchronous_standby_names matches the import, so commits would wait for it: have that setting list"
             " the standbys by their names, without *, and reload the server"
         )
-    for setting, used in (
-        ("max_replication_slots", "pg_replication_slots"),
-        ("max_wal_senders", "pg_stat_replication"),
+    for setting, used, things in (
+        ("max_replication_slots", "pg_replication_slots", "replication slots"),
+        ("max_wal_senders", "pg_stat_replication", "WAL senders"),
     ):
         [(count, most)] = session.rows(f"SELECT count(*), current_setting('{setting}')::int FROM {used}")
         if count >= most:
+            yield f"-- all {things} are in use: free one, or"
             yield f"ALTER SYSTEM SET {setting} = {most + 1}; -- on the standbys first, and restart the servers"
     if not may_replicate:
         yield f"ALTER ROLE {identifier(user)} REPLICATION;"
