@@ -12,12 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.following.feeds import Feed, cql, follow, scan
+from tests.following.feeds import Feed, cql, follow, new_keyspace, scan
 from tests.harness.nodes import NodeProcess
 from tests.harness.postgres import Postgres
 
 from ourodb.cli.application import run
 from ourodb.cli.follow_run import _planned
+from ourodb.following.postgresql.omissions import omissions
 from ourodb.following.postgresql.sink import Postgresql
 from ourodb.following.sink import Away, FollowProblem
 from ourodb.importing import addresses, plan_file
@@ -183,10 +184,10 @@ def test_a_first_scan_removes_most_rows_only_by_force(old: Old, rescans: bool) -
 
 def test_a_row_whose_key_does_not_fit_stops_waiting_when_it_is_deleted(old: Old) -> None:
     old.run("CREATE TABLE codes (code varchar(2) PRIMARY KEY); INSERT INTO codes VALUES ('ab')")
-    feed, keys = Feed("codes", {"code": "text"}), ["abc", "\0"]
+    feed, keys = Feed("codes", {"code": "text"}), ["abc", "\0", "ab "]
     sink = old.sink(feed)
     sink.write([feed.batch(*map(feed.put, keys))])
-    assert sink.waiting == 2
+    assert sink.waiting == 3
     sink.write([feed.batch(*map(feed.delete, keys))])
     assert (old.run("SELECT * FROM codes"), sink.waiting) == ([("ab",)], 0)
 
@@ -215,6 +216,9 @@ def test_of_two_tables_of_one_source_the_wider_one_comes_back(old: Old) -> None:
     assert list(old.positions) == [wide.table]
     assert _planned(plan, old.said.append) == ["shop.users"]
     assert [said.partition(":")[0] for said in old.said] == ["shop.ids is left out"] * 2
+    both = {ids.table: True, wide.table: True}
+    assert not omissions(plan, both, [wide.table])
+    assert "without mail" in omissions(plan, both, [ids.table])[wide.table]
 
 
 def test_a_follower_outlives_its_connection_but_not_a_successor(old: Old) -> None:
@@ -267,6 +271,113 @@ def test_what_cannot_work_is_refused_with_advice(old: Old) -> None:
     old.run("CREATE PUBLICATION ouro_import_1 FOR TABLE users")
     with pytest.raises(FollowProblem, match="--switch"):
         old.sink(feed)
+
+
+@pytest.mark.parametrize(
+    ("declared", "cql_type", "first", "second"),
+    [
+        ("citext", "text", "Heron", "heron"),
+        ("text COLLATE blind", "text", "Heron", "heron"),
+        ("char(4)", "text", "a   ", "a"),
+        ("bpchar", "text", "a ", "a"),
+        ("numeric", "decimal", "1.0", "1.00"),
+        ("numeric(5,2)", "decimal", "1.001", "1.002"),
+        ("float8", "double", 0.0, -0.0),
+        ("timestamp(0)", "timestamp", "2024-01-01T00:00:00.100Z", "2024-01-01T00:00:00.200Z"),
+        ("macaddr", "text", "08:00:2b:01:02:03", "08-00-2B-01-02-03"),
+    ],
+)
+def test_of_two_keys_that_are_one_there_the_second_waits(
+    old: Old, declared: str, cql_type: str, first: Any, second: Any
+) -> None:
+    old.run(f"""{"CREATE EXTENSION citext;" if declared == "citext" else ""}
+        CREATE COLLATION blind (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+        CREATE TABLE birds (name {declared} PRIMARY KEY, n int)""")
+    feed = Feed("birds", {"name": cql_type, "n": "int"})
+    for said, numbers, waiting in [
+        ([feed.put(first, 1), feed.put(second, 2)], [1], 1),
+        ([feed.delete(second)], [1], 0),
+        ([feed.put(second, 3)], [1], 1),
+        ([feed.put(first, 4)], [4], 1),
+        ([feed.delete(first)], [3], 0),
+        ([feed.put(first, 5), feed.delete(second), MARK], [5], 0),
+        ([scan("begin", 5), feed.put(second, 6), scan("end", 5)], [6], 0),
+        ([feed.delete(second)], [], 0),
+    ]:
+        sink = old.sink(feed)
+        sink.write([feed.batch(*said)])
+        assert "a row of shop.birds waits" in old.said[0]
+        sink.finish()
+        assert ([n for (n,) in old.run("SELECT n FROM birds")], sink.waiting) == (numbers, waiting), said
+    assert old.run("SELECT * FROM ouro_follow.claims") == []
+
+
+def test_a_read_only_database_with_types_of_another_schema_and_its_own_characters(old: Old) -> None:
+    database = old.server.new_database(
+        """CREATE SCHEMA "Far"; CREATE EXTENSION ltree SCHEMA "Far"; CREATE TYPE "Far".side AS ENUM ('l');
+        CREATE DOMAIN hand AS "Far".side;
+        CREATE TABLE paths (path "Far".ltree, hand hand, sign text UNIQUE, PRIMARY KEY (path, hand))""",
+        encoding="EUC_JP",
+    )
+    old.run(f"ALTER DATABASE {database} SET default_transaction_read_only = on")
+    feed = Feed("paths", {"path": "text", "hand": "text", "sign": "text"}, key=("path", "hand"))
+    sink = old.sink(feed, url=old.server.url(database))
+    sink.write(
+        [feed.batch(feed.put("a.b", "l", "\uff5e\u2460"), feed.put("a", "l", ""), feed.put("c", "l", "😀"))]
+    )
+    sink.write([feed.batch(feed.delete("a", "l"))])
+    found = old.server.run(database, "SELECT encode(convert_to(sign, 'EUC_JP'), 'hex') FROM paths")
+    assert (found, sink.waiting) == ([("a1c1ada1",)], 1)
+
+
+def test_no_sequence_stays_behind_rows_that_no_event_has_named(old: Old) -> None:
+    old.run("""CREATE SEQUENCE down INCREMENT -1; CREATE SEQUENCE few MAXVALUE 50;
+        CREATE TABLE users (id serial, a int DEFAULT nextval('down'), b numeric(5,1) DEFAULT nextval('few'));
+        INSERT INTO users VALUES (7, -4, 20), (3, 9, 60)""")
+    old.sink(users()).finish()
+    assert old.run("INSERT INTO users DEFAULT VALUES RETURNING *") == [(8, -5, 21)]
+
+
+def test_a_new_column_does_not_vanish_behind_one_that_the_plan_has_renamed(old: Old) -> None:
+    old.run(USERS)
+    feed = Feed("users", {"id": "int", "address": "text", "mail": "text"})
+    table = Table("users", "users", ("id",), ("id",), (Column("address", "text", "mail"),))
+    with pytest.raises(FollowProblem, match="both address and mail"):
+        old.sink(feed, plan=Plan("", "shop", (table,))).write([feed.batch(feed.put(1, "a", "b"))])
+
+
+@pytest.mark.thorough
+def test_the_exit_code_answers_for_all_tables_that_were_asked_for(
+    old: Old, node: NodeProcess, tmp_path: Path, capfd: Any
+) -> None:
+    old.run("CREATE TABLE things (id int PRIMARY KEY); INSERT INTO things VALUES (0), (1)")
+    path = there_and_back(old.server, old.name, node, tmp_path, str, "SELECT * FROM things ORDER BY id")
+    keyspace, back = plan_file.read(path).keyspace, ("--plan", path, "--to", old.server.url(old.name))
+    old.run("CREATE TABLE later (id int PRIMARY KEY)")
+    cql(node, f"CREATE TABLE {keyspace}.later (id int PRIMARY KEY)")
+    assert [follow(node, *back, *names) for names in ([], [keyspace], [f"{keyspace}.things"])] == [1, 1, 0]
+    assert "later is left out: the plan doesn't have it" in capfd.readouterr().err
+    cql(node, f"ALTER TABLE {keyspace}.later WITH cdc = true")
+    assert [follow(node, *back), follow(node, *back, keyspace)] == [1, 0]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("declared", ["numeric", "numeric(5,2)"])
+def test_decimals_that_are_one_key_of_the_cluster_are_one_row(
+    old: Old, node: NodeProcess, declared: str
+) -> None:
+    old.run(f"CREATE TABLE sizes (id int, size {declared}, n int, PRIMARY KEY (id, size))")
+    keyspace = new_keyspace(
+        node, "CREATE TABLE sizes (id int, size decimal, n int, PRIMARY KEY (id, size)) WITH cdc = true"
+    )
+    for statement, rows in [
+        ("UPDATE {}.sizes SET n = 1 WHERE id = 1 AND size = 1.50", [(1,)]),
+        ("UPDATE {}.sizes SET n = 2 WHERE id = 1 AND size = 1.5", [(2,)]),
+        ("DELETE FROM {}.sizes WHERE id = 1 AND size = 1.500", []),
+    ]:
+        cql(node, statement.format(keyspace))
+        assert follow(node, keyspace, "--to", old.server.url(old.name)) == 0
+        assert old.run("SELECT n FROM sizes") == rows
 
 
 # Import, and back
@@ -340,7 +451,8 @@ def there_and_back(
     assert run(["import", str(path), "--switch", "--hosts", f"{node.host}:{node.port}"]) == 0
     before = server.run(database, rows)
     server.run(database, "DELETE FROM things WHERE id > 0; UPDATE things SET id = -1")
-    assert follow(node, "--plan", path, "--to", server.url(database)) == 0
+    has_keyless = len(plan_file.read(path).tables) > 1
+    assert follow(node, "--plan", path, "--to", server.url(database)) == int(has_keyless)
     assert server.run(database, rows) == before
     return path
 

@@ -97,6 +97,14 @@ class AdminPorts:
         prefixes = tuple(f"{quote_identifier(listing['keyspace'])}." for listing in listings)
         return any(one.startswith(prefixes) for one in others) or any(str(one) in others for one in tables)
 
+    def listed(self, names: Sequence[str], *, asks_again: bool) -> dict[Table, bool]:
+        """The tables of the keyspaces among these names, and whether each has cdc = true. Raises FollowProblem."""
+        has_cdc = {}
+        for written in [name.strip() for name in names if name.strip() in self._listings]:
+            listing = self._ask({"keyspace": written}) if asks_again else self._listings[written]
+            has_cdc |= {Table(listing["keyspace"], name): is_on for name, is_on in listing["tables"].items()}
+        return has_cdc
+
     def watch(self, names: Sequence[str], say: Say, stop: threading.Event) -> None:
         """The work of a thread: tell of tables that the keyspaces among these names get after ``tables``."""
         keyspaces = [name.strip() for name in names if name.strip() in self._listings]

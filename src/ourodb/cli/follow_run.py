@@ -12,7 +12,7 @@ import sqlite3
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +26,7 @@ from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.following.debezium import as_debezium_json
 from ourodb.following.follower import Follower, Progress
 from ourodb.following.lines import Lines, ReaderGone
+from ourodb.following.postgresql.omissions import omissions
 from ourodb.following.posts import Posts
 from ourodb.following.sink import FollowProblem, Say, Sink, SinkChanged, Table
 from ourodb.importing import addresses, plan_file
@@ -76,7 +77,7 @@ class Asked:
 
 
 def run(asked: Asked, *, quiet: bool, as_json: bool) -> int:
-    """Returns 0; 1 if rows wait in PostgreSQL; 2 after an error; 130 if it was stopped before it had caught up."""
+    """Returns 0; 1 if PostgreSQL may lack rows; 2 after an error; 130 if it was stopped before it had caught up."""
     is_printing = asked.to in ("", "-")
     # The lag would stand among the rows of a pipe or a file.
     is_closed = is_printing and sys.stdout is None
@@ -151,6 +152,9 @@ def _follow_tables(
             display.say("without --position FILE, the next start doesn't go on where this one ends")
         follower = Follower(nodes, sink, display.say, display.show, _FORMATS[asked.form])
         watched = asked.names or ([quote_identifier(plan.keyspace)] if plan else [])
+        named = dict.fromkeys(tables, True)
+        if kind == "postgresql":
+            _left_out(plan, named | nodes.listed(watched, asks_again=False), stored, display.say)
         threading.Thread(target=nodes.watch, args=(watched, display.say, follower.stop), daemon=True).start()
         with _stopped_by_signals(follower.stop, is_signalled):
             has_caught_up = follower.run(
@@ -162,7 +166,23 @@ def _follow_tables(
     display.end(follower.progress)
     if not asked.waits and not has_caught_up:
         return INTERRUPTED
+    if kind == "postgresql":
+        # A signal ends the follower even while no node answers.
+        listed = nodes.listed(watched, asks_again=not asked.waits)
+        if left_out := _left_out(plan, named | listed, stored, display.say):
+            display.say(
+                f"PostgreSQL may lack rows of {left_out}; to go back without them, name only the other tables"
+            )
+            return 1
     return 1 if follower.progress.waiting else 0
+
+
+def _left_out(plan: Plan | None, asked: dict[Table, bool], followed: Collection[Table], say: Say) -> str:
+    """Tell why tables don't go back to PostgreSQL, and return their names."""
+    reasons = omissions(plan, asked, followed)
+    for table, reason in reasons.items():
+        say(f"{table} is left out: {reason}")
+    return ", ".join(map(str, reasons))
 
 
 def _check(asked: Asked, kind: str) -> None:

@@ -52,7 +52,7 @@ FOLLOW_KAFKA_READ_SECONDS_MAX: Final = 90.0
 FOLLOW_IDLE_SECONDS: Final = 5.0
 """While no row changes, a URL, Kafka or PostgreSQL gets the positions this often."""
 
-FOLLOW_WATCH_SECONDS: Final = 30.0
+FOLLOW_WATCH_SECONDS: Final = 5.0
 """How often a follower of a keyspace looks for new tables."""
 
 FOLLOW_SAVE_SECONDS: Final = 1.0

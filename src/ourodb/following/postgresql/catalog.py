@@ -30,8 +30,8 @@ _COLUMNS: Final = """
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
     WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped ORDER BY attnum"""
 _SEQUENCES: Final = """
-    SELECT attname, seqrelid::regclass::text, seqmax FROM pg_attribute, pg_sequence
-    WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped AND seqincrement > 0 AND seqrelid IN (
+    SELECT attname, seqrelid::regclass::text, seqmin, seqmax, seqincrement > 0 FROM pg_attribute, pg_sequence
+    WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped AND seqrelid IN (
         SELECT refobjid FROM pg_attrdef a JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = a.oid
         WHERE (adrelid, adnum) = (attrelid, attnum) AND refclassid = 'pg_class'::regclass
         UNION SELECT objid FROM pg_depend
@@ -39,6 +39,11 @@ _SEQUENCES: Final = """
             AND (refobjid, refobjsubid) = (attrelid, attnum))"""
 _TYPE: Final = """
     SELECT t.typname, t.typbasetype, CASE WHEN t.typcategory = 'A' THEN t.typelem ELSE 0 END, t.typdelim, t.typrelid
+    FROM pg_type t WHERE t.oid = %s"""
+_EQUALITY: Final = """
+    SELECT typbasetype, format_type(t.oid, -1), coalesce((
+        SELECT format('OPERATOR(%%s.=)', oprnamespace::regnamespace) FROM pg_operator
+        WHERE (oprname, oprleft, oprright, oprnamespace) = ('=', t.oid, t.oid, typnamespace)), '=')
     FROM pg_type t WHERE t.oid = %s"""
 _UNIQUE: Final = """
     SELECT ARRAY(
@@ -79,6 +84,16 @@ class Attribute(NamedTuple):
     default: str
 
 
+class Serial(NamedTuple):
+    """A column that counts by a sequence, with the bounds of that sequence."""
+
+    column: str
+    sequence: str
+    least: int
+    greatest: int
+    ascends: bool
+
+
 class Type(NamedTuple):
     """A type; that of a domain is its base.
 
@@ -110,10 +125,17 @@ def attributes(cursor: Any, oid: int) -> list[Attribute]:
     return [Attribute(*row) for row in cursor.fetchall()]
 
 
-def sequences(cursor: Any, oid: int) -> list[tuple[str, str, int]]:
-    """The columns that count upward by a sequence, each with that sequence and its greatest value."""
+def sequences(cursor: Any, oid: int) -> list[Serial]:
     cursor.execute(_SEQUENCES, (oid,))
-    return list(cursor.fetchall())
+    return [Serial(*row) for row in cursor.fetchall()]
+
+
+def equality(cursor: Any, oid: int, left: str, right: str) -> str:
+    """SQL that compares two values of a type as its indexes do. Its operator may be outside the search path."""
+    cursor.execute(_EQUALITY, (oid,))
+    base, name, operator = cursor.fetchone()
+    # A domain over an enum has no operator without the cast.
+    return equality(cursor, base, left, right) if base else f"{left}::{name} {operator} {right}::{name}"
 
 
 def unique_keys(cursor: Any, oid: int) -> list[set[str]]:

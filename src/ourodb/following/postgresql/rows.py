@@ -2,6 +2,8 @@
 
 Rows are matched by the cluster's whole primary key, which may have more columns than PostgreSQL's. A row that the
 application moves to another partition is then two events, in any order: the new row waits until the old one is deleted.
+The same holds for keys that only PostgreSQL takes for equal, as 'Otter' and 'otter' in ``citext``: a key matches only
+the row that spells it alike.
 
 A statement takes all its rows as one JSON text. If PostgreSQL refuses it, its halves are tried, down to single rows.
 Columns that the cluster lacks keep their values, and have their defaults in a new row. PostgreSQL computes the
@@ -13,14 +15,17 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
+import msgspec
 import psycopg2
 from psycopg2.extensions import encodings
 
 from ourodb import limits
 from ourodb.errors import InvalidRequest
-from ourodb.following.postgresql import catalog, literals
+from ourodb.following.postgresql import catalog, claims, literals, sequences
 from ourodb.following.postgresql.catalog import Attribute, Relation
 from ourodb.following.sink import FollowProblem, Table
 from ourodb.importing.databases.postgresql_session import identifier
@@ -32,7 +37,7 @@ _PASSING: Final = ("08", "25", "40", "53", "55", "57", "58")
 _NO_PERMISSION: Final = "42501"
 _CONFLICTS: Final = ("23505", "23P01")
 """A unique or an exclusion constraint."""
-_COUNT: Final = re.compile(r"[0-9]{1,19}")
+_VARCHAR: Final = re.compile(r"character varying\((\d+)\)")
 _ROWS: Final = "\0"
 """Stands for the rows in a statement; no name can hold it."""
 _DUMP: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
@@ -47,6 +52,9 @@ class _Field(NamedTuple):
 
     Attributes:
         text: gives its literal, or None, from a row of the feed.
+        is_faithful: PostgreSQL stores different values differently.
+        is_spelled: values that PostgreSQL takes for equal, but prints differently, are different keys of the cluster.
+        is_raw: its literals stand for bytes in the server's encoding.
     """
 
     attribute: Attribute
@@ -54,6 +62,9 @@ class _Field(NamedTuple):
     name: str
     is_key: bool
     text: Callable[[Mapping[str, Any]], str | None]
+    is_faithful: bool
+    is_spelled: bool
+    is_raw: bool
 
 
 def may_pass(error: psycopg2.Error) -> bool:
@@ -66,6 +77,11 @@ def may_pass(error: psycopg2.Error) -> bool:
 def reason_of(error: psycopg2.Error) -> str:
     """On one line."""
     return " ".join((error.diag.message_primary or str(error)).split())
+
+
+def id_of(key: bytes) -> str:
+    """The hash of an event's key in JSON, which may be too long for an index."""
+    return blake2b(key, digest_size=16).hexdigest()
 
 
 class Rows:
@@ -95,22 +111,23 @@ class Rows:
                 f"{table} has static columns, which PostgreSQL lacks; follow the other tables"
             )
         fields = self._fields_of(table, described, {one.name: one for one in planned}, attributes)
+        if self._encoding != "SQL_ASCII" and not any(one.is_raw for one in fields):
+            # The server converts the text: Python's tables differ from its own.
+            self._encoding, self._codec = "UTF8", "utf-8"
         self._fields = [one for one in fields if one.is_key or not one.attribute.is_generated]
         self._key = [one for one in fields if one.is_key]
         self._check_key(table)
         self._fields.sort(key=lambda one: not one.is_key)
-        self._match = " AND ".join(
-            f"t.{identifier(one.attribute.name)} = e.c{n}" for n, one in enumerate(self._key)
-        )
+        self._match = " AND ".join(self._matches(one, f"e.c{n}") for n, one in enumerate(self._key))
         self._delete = (
             f"DELETE FROM {relation.own_rows} t USING {_recordset(self._key)} e WHERE {self._match}"
         )
         self._put, self._swap = self._puts(attributes)
         by_column = {one.attribute.name: one.name for one in fields}
         self._sequences = [
-            (by_column[column], sequence, greatest)
-            for column, sequence, greatest in catalog.sequences(cursor, relation.oid)
-            if column in by_column
+            (by_column[serial.column], serial)
+            for serial in catalog.sequences(cursor, relation.oid)
+            if serial.column in by_column
         ]
         # What fails without rows is no row's fault.
         cursor.execute(self._filled(f"{self._delete}; {self._put}", []))
@@ -125,6 +142,10 @@ class Rows:
         # PostgreSQL has no row under a key that it can't hold, so such a deletion is done.
         gone = self._records(events, "before", self._key, {})
         rows = self._records(events, "after", self._fields, refused)
+        for number in self._denied(events, gone):
+            if gone.pop(number, None) is None:
+                rows.pop(number, None)
+                refused[number] = claims.REASON
         if seen:
             keys = self._records(events, "after", self._key, {})
             self._in_halves(
@@ -139,7 +160,8 @@ class Rows:
         if len(conflicts) > 1:
             for number in self._swapped(conflicts):
                 del refused[number]
-        self._move_sequences([event["after"] for event in events if event["after"]])
+        for name, serial in self._sequences:
+            sequences.move_past(self._cursor, serial, (one["after"][name] for one in events if one["after"]))
         return refused
 
     def create_seen(self, seen: str) -> None:
@@ -177,10 +199,26 @@ class Rows:
                 wanted = catalog.type_of(self._cursor, attribute.type_oid)
                 place = literals.Place(zone_of(column.zone), column.encoding, self._codec, money_point)
                 micros = finer.get(column.source, "") if found.cql_name == "timestamp" else ""
-                text = _text_of(column.name, literals.writer(found, wanted, place), micros)
-                fields.setdefault(
-                    attribute.name, _Field(attribute, wanted, column.name, column.name in key, text)
+                write = literals.writer(found, wanted, place)
+                if column.name in key and (varchar := _VARCHAR.fullmatch(attribute.declared)):
+                    write = partial(_uncut, write, int(varchar[1]))
+                field = _Field(
+                    attribute,
+                    wanted,
+                    column.name,
+                    column.name in key,
+                    _text_of(column.name, write, micros),
+                    is_faithful=not column.zone and claims.is_faithful(found.cql_name, attribute.declared),
+                    is_spelled=_is_spelled(found.cql_name, wanted, column.name in described["partition_key"]),
+                    is_raw=(bool(column.encoding) or "blob" in found.cql_name)
+                    and (wanted.element or wanted).name != "bytea",
                 )
+                first = fields.setdefault(attribute.name, field)
+                if first is not field and not (first.name in planned and field.name in planned):
+                    raise FollowProblem(
+                        f"both {first.name} and {field.name} of {table} would go to the column {attribute.name} of"
+                        f" {self._relation.name}; give each a source of its own in the --plan"
+                    )
         return list(fields.values())
 
     def _attribute(self, table: Table, column: Column, attributes: Sequence[Attribute]) -> Attribute:
@@ -205,6 +243,26 @@ class Rows:
             )
 
     # Statements
+
+    def _matches(self, field: _Field, value: str) -> str:
+        column = f"t.{identifier(field.attribute.name)}"
+        is_equal = catalog.equality(self._cursor, field.attribute.type_oid, column, value)
+        # The text of a row has the database's collation, which is deterministic, and keeps trailing spaces.
+        return f"{is_equal} AND ROW({column})::text = ROW({value})::text" if field.is_spelled else is_equal
+
+    def _denied(self, events: Sequence[Event], gone: Mapping[int, bytes]) -> list[int]:
+        """Claim the rows of these events. Returns the numbers of those whose row is another key's."""
+        if all(one.is_faithful for one in self._key):
+            return []
+        printed = f"convert_to(ROW({self._keys('e')})::text, getdatabaseencoding())"
+        query = f"SELECT n, left(encode(sha256({printed}), 'hex'), 32) FROM {_recordset(self._key)} e"
+        found: list[tuple[int, str]] = []
+        self._in_halves(query, {**gone, **self._records(events, "after", self._key, {})}, {}, found)
+        claimed = {
+            number: claims.Claim(stored, id_of(msgspec.json.encode(events[number]["key"])), number in gone)
+            for number, stored in found
+        }
+        return sorted(claims.settle(self._cursor, self._relation.name, claimed))
 
     def _keys(self, alias: str) -> str:
         return ", ".join(f"{alias}.c{n}" for n in range(len(self._key)))
@@ -239,13 +297,13 @@ class Rows:
             ) e WHERE (SELECT count(*) FROM ouro_old) >= 0"""
         returned = ", ".join(identifier(one.attribute.name) for one in self._key)
         skipping = f"""{before}, ouro_new AS ({insert} ON CONFLICT DO NOTHING RETURNING {returned})
-            SELECT n FROM ouro_changed e WHERE ({self._keys("e")}) NOT IN (SELECT * FROM ouro_new)"""
+            SELECT n FROM ouro_changed e WHERE NOT EXISTS (SELECT FROM ouro_new t WHERE {self._match})"""
         return before + insert, skipping
 
     def _records(
         self, events: Sequence[Event], side: str, fields: Sequence[_Field], refused: Refused
     ) -> dict[int, bytes]:
-        """The events' rows on this side, as objects of JSON in the server's encoding."""
+        """The events' rows on this side, as objects of JSON."""
         records = {}
         names = [f"c{n}" for n in range(len(fields))]
         for number, event in enumerate(events):
@@ -277,13 +335,21 @@ class Rows:
             return error
         return None
 
-    def _in_halves(self, statement: str, records: Mapping[int, bytes], refused: Refused) -> dict[int, bytes]:
-        """Run it for all rows that it takes. Returns those that only conflict with another row."""
+    def _in_halves(
+        self, statement: str, records: Mapping[int, bytes], refused: Refused, found: list[Any] | None = None
+    ) -> dict[int, bytes]:
+        """Run it for all rows that it takes. Returns those that only conflict with another row.
+
+        Args:
+            found: gets the result of a query.
+        """
         conflicts = {}
         parts = [list(records)] if records else []
         while parts:
             part = parts.pop()
             error = self._attempt(self._filled(statement, [records[number] for number in part]))
+            if error is None and found is not None:
+                found += self._cursor.fetchall()
             self._cursor.execute("RELEASE attempt")
             if error is not None and len(part) > 1:
                 parts += [part[len(part) // 2 :], part[: len(part) // 2]]
@@ -307,15 +373,20 @@ class Rows:
                 break
         return []
 
-    def _move_sequences(self, rows: Sequence[Mapping[str, Any]]) -> None:
-        """An application that comes back must not draw a key that the cluster has given out."""
-        for name, sequence, greatest in self._sequences:
-            values = [int(text) for row in rows if _COUNT.fullmatch(text := str(row[name]))]
-            if value := max((one for one in values if one <= greatest), default=0):
-                self._cursor.execute(
-                    f"SELECT setval(tableoid, {value}) FROM {sequence}"
-                    f" WHERE last_value < {value} OR last_value = {value} AND NOT is_called"
-                )
+
+def _is_spelled(cql_type: str, wanted: catalog.Type, is_partition_key: bool) -> bool:
+    """1.0 and 1.00 are two partitions, but one row of a partition."""
+    if (wanted.element or wanted).name == "numeric":
+        return cql_type in ("text", "ascii") or ("decimal" in cql_type and is_partition_key)
+    return wanted.name not in ("int2", "int4", "int8", "uuid", "date", "timestamp", "timestamptz")
+
+
+def _uncut(write: Callable[..., str], length_max: int, *parts: Any) -> str:
+    """PostgreSQL cuts the spaces beyond a length without an error, which would give the key of another row."""
+    text = write(*parts)
+    if len(text) > length_max and text.endswith(" "):
+        raise ValueError(f"value too long for type character varying({length_max})")
+    return text
 
 
 def _fault(error: Exception) -> str:

@@ -15,7 +15,6 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from hashlib import blake2b
 from itertools import groupby
 from typing import Any, Final
 
@@ -24,9 +23,9 @@ import psycopg2
 from psycopg2.extras import execute_values
 
 from ourodb import limits
-from ourodb.following.postgresql import catalog
+from ourodb.following.postgresql import catalog, claims, sequences
 from ourodb.following.postgresql.catalog import SCHEMA, Attribute, Relation
-from ourodb.following.postgresql.rows import Event, Rows, may_pass, reason_of
+from ourodb.following.postgresql.rows import Event, Rows, id_of, may_pass, reason_of
 from ourodb.following.sink import Away, Batch, Events, FollowProblem, Say, Table
 from ourodb.importing.addresses import Address
 from ourodb.importing.databases.postgresql_session import Session, identifier
@@ -37,7 +36,7 @@ from ourodb.importing.source import ROW_NUMBER
 # A follower that is paused within a transaction mustn't keep its successor out for ever.
 _SESSION: Final = """
     SET application_name = 'ouro follow'; SET xmloption = content; SET jit = off; RESET synchronous_commit;
-    SET idle_in_transaction_session_timeout = '60s'"""
+    SET idle_in_transaction_session_timeout = '60s'; SET default_transaction_read_only = off"""
 _OWN_TABLES: Final = f"""
     CREATE TABLE IF NOT EXISTS {SCHEMA}.positions (
         target text PRIMARY KEY, number serial, relation oid, source text, owner bigint, position text,
@@ -45,6 +44,7 @@ _OWN_TABLES: Final = f"""
     CREATE TABLE IF NOT EXISTS {SCHEMA}.waiting (
         target text, id uuid, key text, reason text, tried timestamptz, event text, columns text,
         PRIMARY KEY (target, id));
+    CREATE TABLE IF NOT EXISTS {claims.TABLE} (target text, stored text, key text, PRIMARY KEY (target, stored));
     CREATE TABLE IF NOT EXISTS {SCHEMA}.removed (target text, at timestamptz, old text)"""
 _TAKE_OVER: Final = f"""
     INSERT INTO {SCHEMA}.positions AS old (target, relation, source, owner, position) VALUES (%s, %s, %s, 1, '')
@@ -147,10 +147,20 @@ class Postgresql:
             target.has_mark |= bool(batch.mark)
 
     def finish(self) -> None:
-        """Try the waiting rows once more."""
+        """Try the waiting rows once more, move the sequences past all rows, and tell of the rows that were removed."""
         for target in self._targets.values():
             target.due_s = 0.0
         self.write([Batch(table) for table, target in self._targets.items() if target.waiting])
+        with self._transaction() as cursor:
+            for target in self._targets.values():
+                self._reflect(target)
+                sequences.move_past_rows(cursor, target.relation)
+            cursor.execute(
+                f"SELECT target, count(*) FROM {SCHEMA}.removed WHERE target = ANY(%s) GROUP BY 1 ORDER BY 1",
+                ([target.relation.name for target in self._targets.values()],),
+            )
+            if removed := ", ".join(f"{count:,} of {name}" for name, count in cursor.fetchall()):
+                self._say(f"{SCHEMA}.removed keeps rows that the cluster lacked: {removed}")
 
     def close(self) -> None:
         if self._cursor is not None:
@@ -302,18 +312,28 @@ class Postgresql:
         if target.waiting:
             self._cursor.execute(
                 f"DELETE FROM {SCHEMA}.waiting WHERE target = %s AND id = ANY(%s::uuid[])",
-                (name, [_id(key) for key in keys]),
+                (name, [id_of(key) for key in keys]),
             )
             target.waiting -= self._cursor.rowcount
         refused = rows.apply(events, target.seen if target.scan and is_new else "")
         described = _ascii(json.loads(columns)) if refused else ""
         waiting = [
-            (name, _id(keys[at]), _ascii(events[at]["key"]), _ascii(why)[1:-1], _ascii(events[at]), described)
+            (
+                name,
+                id_of(keys[at]),
+                _ascii(events[at]["key"]),
+                _ascii(why)[1:-1],
+                _ascii(events[at]),
+                described,
+            )
             for at, why in refused.items()
         ]
         template = "(%s, %s, %s, %s, clock_timestamp(), %s, %s)"
         execute_values(self._cursor, f"INSERT INTO {SCHEMA}.waiting VALUES %s", waiting, template)
         target.waiting += len(waiting)
+        if refused and is_new:
+            reason = _ascii(refused[min(refused)])[1:-1].replace('\\"', '"')
+            self._say(f"a row of {target.table} waits in {SCHEMA}.waiting: {reason}")
 
     def _try_waiting(self, target: _Target) -> None:
         began_s = time.monotonic()
@@ -343,7 +363,8 @@ class Postgresql:
 
     def _begin_scan(self, target: _Target, columns: bytes, version: int) -> None:
         """The scan sends all rows again, so none has to wait. An empty table has nothing to be deleted."""
-        self._cursor.execute(f"DELETE FROM {SCHEMA}.waiting WHERE target = %s", (target.relation.name,))
+        for own in (f"{SCHEMA}.waiting", claims.TABLE):
+            self._cursor.execute(f"DELETE FROM {own} WHERE target = %s", (target.relation.name,))
         target.waiting = 0
         self._cursor.execute(
             f"DROP TABLE IF EXISTS {target.seen}; SELECT EXISTS (SELECT FROM {target.relation.own_rows})"
@@ -385,11 +406,6 @@ class Postgresql:
         self._cursor.execute(
             f"UPDATE {SCHEMA}.positions SET scan = %s WHERE target = %s", (version, target.relation.name)
         )
-
-
-def _id(key: bytes) -> str:
-    """A key may be too long for an index."""
-    return blake2b(key, digest_size=16).hexdigest()
 
 
 def _ascii(value: Any) -> str:
