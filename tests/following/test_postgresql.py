@@ -517,3 +517,15 @@ def test_a_table_of_cql_goes_into_the_nearest_types(
     assert "1 refused by PostgreSQL" in capfd.readouterr().err
     found = postgres.run(database, "SELECT (home).*, (pair).*, tags, prices FROM people")
     assert found == [(5, 'a, "b"', None, "c", ["x", "y"], {"tea": 2})]
+
+
+@pytest.mark.thorough
+def test_each_version_computes_its_generated_columns(each_postgres: Postgres) -> None:
+    old, feed = Old(each_postgres, each_postgres.new_database()), users()
+    kind = "VIRTUAL" if int(old.run("SHOW server_version_num")[0][0]) >= 180_000 else "STORED"
+    old.run(f"""CREATE TABLE users (id int PRIMARY KEY, mail text GENERATED ALWAYS AS (id::text) {kind});
+        INSERT INTO users VALUES (1), (2)""")
+    sink = old.sink(feed)
+    sink.write([feed.batch(scan("begin", 5), feed.put(1, "1"), feed.put(3, None), scan("end", 5))])
+    sink.close()
+    assert old.run(ALL_USERS) == [(1, "1"), (3, "3")]

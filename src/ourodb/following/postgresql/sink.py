@@ -36,7 +36,7 @@ from ourodb.importing.source import ROW_NUMBER
 # A follower that is paused within a transaction mustn't keep its successor out for ever.
 _SESSION: Final = """
     SET application_name = 'ouro follow'; SET xmloption = content; SET jit = off; RESET synchronous_commit;
-    SET idle_in_transaction_session_timeout = '60s'; SET default_transaction_read_only = off"""
+    SET idle_in_transaction_session_timeout = '60s'"""
 _OWN_TABLES: Final = f"""
     CREATE TABLE IF NOT EXISTS {SCHEMA}.positions (
         target text PRIMARY KEY, number serial, relation oid, source text, owner bigint, position text,
