@@ -101,7 +101,7 @@ def batches(items: Iterable[T], size: Callable[[T], int]) -> Iterator[list[T]]:
 
 def size_of(record: Record | Unreadable) -> int:
     """Empty cells take memory too."""
-    return len(record.text) if isinstance(record, Unreadable) else sum(map(len, record[1])) + len(record[1])
+    return len(record.text) if isinstance(record, Unreadable) else len(",".join(record[1])) + 1
 
 
 def filled(cells: Sequence[str]) -> list[int]:

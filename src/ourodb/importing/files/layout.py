@@ -293,12 +293,12 @@ class Layout:
         return account
 
     def rows(self, place: Place) -> Iterator[Record | Unreadable]:
-        return (
-            self._fitted(*record)
-            for record in self._body(place)
-            if (not _is_empty(record[1]) or self._is_blank_row(record[1]))
-            and not self._is_repeated_header(record[1])
-        )
+        width, header = self._width or None, self._header
+        for number, cells in self._body(place):
+            if type(cells) is list and len(cells) == width and cells[0].strip() and cells != header:
+                yield number, cells
+            elif (not _is_empty(cells) or self._is_blank_row(cells)) and not self._is_repeated_header(cells):
+                yield self._fitted(number, cells)
 
     def place(self) -> Place | None:
         return self._grid.place()
