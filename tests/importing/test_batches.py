@@ -8,12 +8,15 @@ from decimal import Decimal
 import mmh3
 import pytest
 
+from ourodb import limits
 from ourodb.cql.wire.columns import encode_row
 from ourodb.importing.checksums import page_entries, source_entries
 from ourodb.importing.cluster import Page
 from ourodb.importing.encoded_rows import encode_rows
 from ourodb.importing.files.cells import MISSING, Exact
 from ourodb.importing.files.column_readings import ColumnReading
+from ourodb.importing.files.contents import Contents
+from ourodb.importing.files.entries import Entry
 from ourodb.importing.files.options import Options
 from ourodb.importing.plan import Column, Table
 from ourodb.importing.problems import Unfit
@@ -114,3 +117,17 @@ def test_a_column_reads_as_its_cells_do(cql_type):
         assert outcome(column.all, cells) == outcome(lambda some, one=column.one: map(one, some), cells), (
             cells
         )
+
+
+@pytest.mark.parametrize("rows", [3, 4, 5, 7, 8, 9, 30])
+def test_the_survey_divides_a_file_as_a_pass_of_its_own_does(tmp_path, monkeypatch, rows):
+    monkeypatch.setattr(limits, "IMPORT_PART_ROWS", 4)
+    lines = [f'{n},"a\nb"\n\n' if n == 1 else f"{n},é\n" for n in range(rows)]
+    (tmp_path / "t.csv").write_text("id,name\n" + "".join(lines) + "\nSource: a list of names\n")
+    entry = Entry(Contents(tmp_path / "t.csv"), None, Options({}, "t", "t.csv"))
+    entry.describe()
+    counted = entry.open().spans(4)
+    assert entry.spans([], 4) == counted
+    assert [row[0] for span in counted for batch in entry.read({"id": "int"}, span) for row in batch] == [
+        *range(rows)
+    ]

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 import xxhash
 
+from ourodb import limits
 from ourodb.importing.accounts import Account
 from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.delimited import Delimited
@@ -23,6 +24,9 @@ from ourodb.importing.source import ROW_NUMBER, Row, SourceTable, Unreadable
 
 _ROW_BASES: Final = range(2**40, 2**52)
 """Above the numbers of a file that has a table to itself, and exact in JavaScript."""
+
+_surveyed_spans: Final[dict[tuple[Hashable, int], list[Span]]] = {}
+"""By a file's options, with its checksum. They spare a pass if the same process plans and copies."""
 
 
 class _Table(Protocol):
@@ -49,17 +53,24 @@ class Entry:
         options, checksum = self.options, self.planned_checksum()
         if self.sheet is not None:
             inspect(self.contents, self.sheet, options)
-        table = self.open().describe()
+        opened = self.open()
+        table = opened.describe()
         if self.contents.checksum() != checksum:
             raise options.problem("it changed while it was read; wait until it is complete")
         if table:
             options.values[options.key("checksum")] = checksum
+            if isinstance(opened, TextTable) and opened.surveyed_spans:
+                _surveyed_spans[options.of_file(), limits.IMPORT_PART_ROWS] = opened.surveyed_spans
         else:
             options.note("it is empty")
         return table
 
     def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
         return self.open(types).read(types, span)
+
+    def spans(self, columns: Iterable[str], rows_each: int) -> list[Span]:
+        surveyed = _surveyed_spans.pop((self.options.of_file(), rows_each), None)
+        return surveyed or self.open(columns).spans(rows_each)
 
     def account(self, *, is_plain: bool) -> Account | None:
         with closing(self.contents):

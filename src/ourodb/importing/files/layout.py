@@ -86,12 +86,17 @@ def _amounts(cell: str) -> dict[str, Decimal]:
 
 
 class Layout:
-    """The ``Rows`` of a grid."""
+    """The ``Rows`` of a grid.
+
+    Attributes:
+        starts: where the survey has seen each further part begin, and the rows before it.
+    """
 
     is_typed = False
 
     def __init__(self, grid: Grid, options: Options) -> None:
         self.line = grid.line
+        self.starts: list[tuple[int, Place]] = []
         self._grid = grid
         self._options = options
         self._unreadable: tuple[int, Unreadable] | None = None
@@ -306,6 +311,7 @@ class Layout:
     def survey(self) -> Iterator[Record | Unreadable]:
         tail: deque[Record | tuple[int, Unreadable]] = deque()
         previous = repeated = repeats = empty = 0
+        count, rows_each = 0, limits.IMPORT_PART_ROWS
         for record in self._body(START):
             if _is_empty(record[1]) and not self._is_blank_row(record[1]):
                 # An empty line is a null only if there is one column.
@@ -315,6 +321,9 @@ class Layout:
                 repeated, repeats = repeated or record[0], repeats + 1
                 continue
             tail.append(record)
+            count += 1
+            if count % rows_each == 0 and (place := self.place()):
+                self.starts.append((count, place))
             if len(tail) > limits.FILE_FOOTER_RECORDS_MAX:
                 previous = tail[0][0]
                 yield self._fitted(*tail.popleft())

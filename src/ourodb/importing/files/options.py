@@ -136,6 +136,10 @@ class Options:
         """The file tells null from the empty text, and its reader gives ``MISSING`` for null."""
         return self.get("null_mark") not in (None, "none")
 
+    def of_file(self) -> tuple[str | None, ...]:
+        """All options but those of single columns."""
+        return tuple(self.get(name) for name in _VALUES)
+
     def key(self, name: str, column: str = "") -> str:
         """A column that is called like its table keeps the prefix, or its options would hold for other columns."""
         is_bare = self.is_alone and not f"{column}.".startswith(f"{self.table}.")

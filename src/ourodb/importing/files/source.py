@@ -161,7 +161,7 @@ class FileSource:
     def _parts(self, entry: Entry, table: Table, rows_each: int) -> list[Part]:
         stamp, checksum = entry.contents.stamp(), entry.planned_checksum()
         member = [] if self._files_of(table) is entry else [entry.options.table]
-        spans = entry.open(union.own_types(entry, _types(table))).spans(rows_each)
+        spans = entry.spans(union.own_types(entry, _types(table)), rows_each)
         if entry.contents.is_compressed:
             step = -(-len(spans) // limits.FILE_COMPRESSED_PARTS_MAX)
             groups = [spans[start : start + step] for start in range(0, len(spans), step)]

@@ -10,9 +10,10 @@ from ourodb.importing.accounts import Account
 from ourodb.importing.files import keys
 from ourodb.importing.files.cells import MISSING, Record, Rows, batches, size_of
 from ourodb.importing.files.column_readings import ColumnReading
+from ourodb.importing.files.layout import Layout
 from ourodb.importing.files.options import Options
 from ourodb.importing.files.survey import ColumnSurvey, conclude
-from ourodb.importing.files.text import START
+from ourodb.importing.files.text import START, Place
 from ourodb.importing.problems import Unfit
 from ourodb.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
 
@@ -22,6 +23,7 @@ Span = tuple[int, int, int, int]
 
 class TextTable:
     def __init__(self, rows: Rows, options: Options) -> None:
+        self.surveyed_spans: list[Span] = []
         self._rows = rows
         self._options = options
 
@@ -67,6 +69,8 @@ class TextTable:
             options.note(
                 f"rows that will be rejected: {rejected:,}; the first is {first.where}: {first.reason}"
             )
+        if isinstance(rows, Layout) and rows.starts:
+            self.surveyed_spans = _spans(rows.starts, count + rejected)
         return surveys, count
 
     def _values(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
@@ -77,16 +81,12 @@ class TextTable:
         return self._rows.account(is_plain=is_plain)
 
     def spans(self, rows_each: int) -> list[Span]:
-        starts = [(0, START)]
+        starts = []
         count = 0
         for count, _ in enumerate(self._rows.rows(START), 1):
             if count % rows_each == 0 and (place := self._rows.place()):
                 starts.append((count, place))
-        ends = [*(before for before, _ in starts[1:]), count]
-        spans = zip(starts, ends, strict=True)
-        return [
-            (before, end - before, *place) for (before, place), end in spans if end > before or not before
-        ]
+        return _spans(starts, count)
 
     def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
         """Args:
@@ -130,6 +130,12 @@ class TextTable:
                     values.insert(counter, number)
                 read.append(values)
             yield read
+
+
+def _spans(starts: Sequence[tuple[int, Place]], count: int) -> list[Span]:
+    starts = [(0, START), *(start for start in starts if start[0] < count)]
+    ends = [*(before for before, _ in starts[1:]), count]
+    return [(before, end - before, *place) for (before, place), end in zip(starts, ends, strict=True)]
 
 
 def _read_columns(

@@ -9,7 +9,7 @@ import codecs
 import io
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import IO, Final
 
 import charset_normalizer
@@ -141,6 +141,11 @@ def _detect(contents: Contents, options: Options) -> str:
             return wide
         if len(_CONTROL.findall(head.rstrip(b"\0"))) * 20 > len(head):
             raise options.problem("it is neither text, Parquet nor a spreadsheet")
+        stream.seek(0)
+        with suppress(UnicodeDecodeError):
+            for _ in codecs.iterdecode(iter(lambda: stream.read(CHUNK_BYTES), b""), "utf-8"):
+                pass
+            return "utf-8"
         stream.seek(0)
         decoder = codecs.getincrementaldecoder("utf-8")(_ERRORS)
         valid = invalid = 0
