@@ -59,6 +59,6 @@ def _is_split(frame: Any) -> bool:
     names, data = frame["columns"], frame["data"]
     return (
         len({str(name) for name in names if not isinstance(name, dict)}) == len(names)
-        and len(frame.get("index", data)) == len(data)
+        and ("index" not in frame or len(frame["index"]) == len(data))
         and all(isinstance(row, list) and len(row) == len(names) for row in data)
     )
