@@ -217,7 +217,7 @@ class Numbers(Trial):
             traits.setdefault("precise", sample)
         if number.is_finite():
             traits.setdefault("finite", sample)
-        if number < 0:
+        if not number.is_nan() and number < 0:
             traits.setdefault("minus", sample)
         self._see_spelling(sample, is_whole=not unit and not exponent)
 
