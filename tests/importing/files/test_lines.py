@@ -22,14 +22,23 @@ HEADED = "name,port,age\n" + CREW
 
 @pytest.mark.parametrize(
     "first",
-    ["Tom,Oslo,", "Tom,Oslo,\\N", "Tom,Oslo,NA", "Tom,Oslo,12B", "Tom,Oslo,X900", "Tom,,", "7,Oslo,5"],
+    [
+        "Tom,Oslo,",
+        "Tom,Oslo,\\N",
+        "Tom,Oslo,NA",
+        "Tom,Oslo,12B",
+        "Tom,Oslo,X900",
+        "Tom,,",
+        "Tom,Riga,unknown",
+        "7,Oslo,5",
+    ],
 )
 def test_a_first_line_that_could_be_a_row_is_one(path: Path, first: str) -> None:
     assert len(read(path, f"{first}\n{CREW}").rows) == 4
 
 
 @pytest.mark.parametrize(
-    "first", ["name,port,q1", "name,port,missing", ",port,age", "name,port,Q1", "a,b,2nd"]
+    "first", ["name,port,q1", "name,port,missing", ",port,age", "name,port,Q1", "a,b,2nd", "name,port,SP500"]
 )
 def test_an_odd_header_stays_one(path: Path, first: str) -> None:
     assert len(read(path, f"{first}\n{CREW}").rows) == 3
@@ -48,6 +57,9 @@ def test_an_odd_header_stays_one(path: Path, first: str) -> None:
         (HEADED + "(3 rows)\n", 3),
         ("no,port,age\n1,Lima,4\n2,Riga,5\n2A,,\n", 3),
         ("name,port,age\n,,unknown\n" + CREW, 4),
+        ("Site,CO2\nLima,1\nRiga,<2\nKyiv,3\n", 3),
+        ("Name,Port\nUma,\\N\nVic,Kyiv\n", 2),
+        ("t,u\nsec,volt\n1,2\n2,3\nPrinted 2031-01-02\n", 2),
         ("code\nabc\n1\n2\n3\n", 4),
         ("Uma,1990,2020\nVic,1985,2001\n", 2),
         ("0,1\nUma,2.5\nVic,3.5\n", 2),

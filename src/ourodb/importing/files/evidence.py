@@ -27,6 +27,7 @@ class Marks:
     escapes: the characters behind backslashes, apart from cells that are ``\N``.
     fits_cqlsh: cqlsh could have written each backslash.
     has_drive: a path such as ``C:\temp`` has a single backslash.
+    has_inner_quotes: near backslashes, a quote without one stands within a cell, as in JSON.
     line_end: the one that ends MySQL's records, if the file has several kinds.
     """
 
@@ -35,6 +36,7 @@ class Marks:
     fits_cqlsh: bool = True
     has_drive: bool = False
     has_quotes: bool = False
+    has_inner_quotes: bool = False
     has_bare_feeds: bool = False
     line_end: str = "any"
 
@@ -60,6 +62,9 @@ def marks_of(chunks: Iterable[str], delimiter: str) -> Marks:
         if "\\" in chunk:
             marks.escapes.update(_ESCAPE.findall(patterns["\\N"].sub("x", chunk)))
             marks.fits_cqlsh = marks.fits_cqlsh and "\\" not in _CQLSH_ESCAPE.sub("", chunk)
+            marks.has_inner_quotes |= bool(
+                re.search(f'"(?<={edge}"){edge}', _ESCAPE.sub("x", chunk.lstrip("\ufeff")))
+            )
             marks.has_drive |= bool(_DRIVE.search(chunk))
     if has_returns and marks.has_bare_feeds:
         marks.line_end = "crlf" if "\r" in marks.escapes else "lf"

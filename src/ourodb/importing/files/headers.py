@@ -19,7 +19,7 @@ from ourodb.importing.files.text import COMMENT_MARKS
 
 _YEAR: Final = re.compile(r"(?:19|20)\d\d")
 _IDENTIFIER: Final = re.compile(r"[a-z][A-Za-z_]*")
-_CODE: Final = re.compile(r"[<>~]?\d+[A-Z]?|[A-Z]+-?\d{3,}|\S+@\S+\.\w+|https?://\S+")
+_CODE: Final = re.compile(r"[<>~]?\d+[A-Z]?|[A-Z]\d{3,}|[A-Z]+-\d{3,}|\S+@\S+\.\w+|https?://\S+")
 _UNIT: Final = re.compile(
     r"[(\[].*[)\]]|\D*[%°€$£¥µ²³/].{0,6}|in \w+|[kcmn]?[gmlst]|[kMGh]?(?:Wh?|Pa|Hz|V)"
     r"|h|min|pcs|years|days|EUR|USD|GBP|CHF"
@@ -54,12 +54,14 @@ def _shape(cell: str) -> str:
 
 
 def _has_series(head: Sequence[Record]) -> bool:
-    """Whether the numbers of the first record name columns: years in even steps, or pandas' 0, 1, 2."""
+    """Whether the numbers of the first record name columns: years in even steps, or their positions."""
     first, body = head[0][1], head[1 : limits.FILE_TITLE_RECORDS_MAX]
     typed = [index for index in filled(first) if looks_typed(first[index])]
     below = [value for index in typed for value in _values(body, index)]
     if len(typed) > 1 and [first[index] for index in filled(first)] == list(map(str, range(len(typed)))):
         return not all(value.lstrip("-").isdigit() for value in below)
+    if len(typed) > 1 and [first[index] for index in typed] == list(map(str, range(1, len(typed) + 1))):
+        return bool(below) and not any(map(looks_typed, below))
     if not typed or not body or not all(_YEAR.fullmatch(first[index]) for index in typed):
         return False
     if len(typed) == 1:
@@ -80,7 +82,8 @@ def is_proven_header(head: Sequence[Record]) -> bool:
         and (not _has_digit(first[index]) or (not typed and is_all_typed(body, index)))
     ]
     if not typed:
-        return bool(names)
+        recurs = len(first) > 2 and any(first[index] in _values(body, index) for index in _names(first))
+        return len(names) > recurs
     names = [index for index in names if is_all_typed(body[: limits.FILE_TITLE_RECORDS_MAX], index)]
     return _has_series(head) or (bool(names) and (names[0] < typed[0] or len(names) > len(typed)))
 
@@ -113,10 +116,12 @@ def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
         return True  # Codes name the columns of a matrix.
     for index in names:
         cell, below = first[index], _values(body, index)
-        is_alike = _has_digit(cell) and sum(_shape(one) == _shape(cell) for one in below) * 2 > len(below)
+        is_alike = _has_digit(cell) and sum(_shape(one) == _shape(cell) for one in below) * 2 > (
+            0 if index in typed else len(below)
+        )
         if cell in below or is_alike or (_CODE.fullmatch(cell) and any(map(_CODE.fullmatch, below))):
             return False
-    return all(index in names and first[index][0].islower() for index in typed)
+    return all(index in names and not _CODE.fullmatch(first[index]) for index in typed)
 
 
 def has_units(body: Sequence[Record]) -> bool:
@@ -125,7 +130,8 @@ def has_units(body: Sequence[Record]) -> bool:
     words = [index for index in filled(cells) if cells[index].strip().lower() not in NULL_WORDS]
     if not words or len(cells) == 1 or not _is_wordy(cells) or not typed_columns(body[1:]).issuperset(words):
         return False
-    return any(_UNIT.fullmatch(cells[index].strip()) for index in words)
+    are_many = len({cells[index] for index in words if cells[index].isalpha()}) > 1
+    return are_many or any(_UNIT.fullmatch(cells[index].strip()) for index in words)
 
 
 def _is_wordy(cells: Sequence[str]) -> bool:

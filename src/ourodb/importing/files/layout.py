@@ -214,8 +214,11 @@ class Layout:
         is_header = is_proven_header(head)
         if is_header and all(cell.strip() and not any(map(str.isdigit, cell)) for cell in first):
             return True
+        is_plain = (
+            self._options.get("separator") not in ("tab", "none") and self._options.get("quote") == "none"
+        )
         is_header = is_header or is_likely_header(
-            head, is_expected=self._options.get("null_mark") != "backslash"
+            head, is_expected=is_plain or self._options.get("null_mark") != "backslash"
         )
         flag = self._options.flag("header_line", 0 if is_header else number)
         self._options.note(
@@ -228,7 +231,7 @@ class Layout:
         return distinct_names(self._header or [""] * self._width)
 
     def unnamed(self) -> list[str]:
-        if self._options.marks_nulls:
+        if self._options.marks_nulls and not self._header:
             return []
         # Without a header, only the columns at the edges may come from a margin or from a last separator.
         named = filled(self._header) or range(min(self._used, default=0), max(self._used, default=0))
@@ -389,7 +392,9 @@ class Layout:
         if len(cells) != self._width and (
             len(cells) > self._width or self._options.get("short_rows") != "fill"
         ):
-            return not (is_total or _is_rule(cells) or _is_sentence(label)) and any(map(str.isdigit, label))
+            return not (is_total or _is_rule(cells) or _is_sentence(label) or " " in label) and any(
+                map(str.isdigit, label)
+            )
         if self._options.marks_nulls and not self._has_title:
             return True
         if _is_rule(cells):

@@ -108,6 +108,8 @@ class _WholeFile:
             return "other"
         if escape:
             return "sql" if escapes & {"\r", "\n", delimiter, "0"} or not self._is_csv else "other"
+        if '"' in escapes and marks.has_inner_quotes:
+            return "other"
         if escapes & {"\r", "\n", delimiter} and not marks.has_drive and self._has_escaped_breaks():
             return "sql"
         if escapes & {"\r", "\n", delimiter} or ('"' in escapes and not self._quoting.is_broken):
