@@ -261,8 +261,9 @@ def _of_head(head: Sequence[str], options: Options) -> Dialect:
 
 
 def _has_bare_words(head: Sequence[str]) -> bool:
-    """Whether text stands outside single quotes below the first line, so that those may belong to the values."""
-    cells = re.split(r"[,;|\t\r\n]", re.sub(r"'[^'\n]*'", "", "".join(head[1:] or head)))
+    """Whether text stands outside single quotes below a bare header, so that those may belong to the values."""
+    rows = head if "'" in head[0] else head[1:]
+    cells = re.split(r"[,;|\t\r\n]", re.sub(r"'[^'\n]*'", "", "".join(rows)))
     words = (cell.strip() for cell in cells if any(map(str.isalpha, cell)))
     return any(word.lower() not in NULL_WORDS and not looks_typed(word) for word in words)
 
