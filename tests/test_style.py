@@ -28,6 +28,7 @@ SHELL = (
     "bench",
     "cli",
     "following",
+    "exporting",
     "net",
     "daemon.py",
     "importing",

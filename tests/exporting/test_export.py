@@ -11,14 +11,16 @@ import sys
 from datetime import date, datetime, time
 from decimal import Decimal
 from pathlib import Path
+from types import SimpleNamespace
 
 import duckdb
 import pytest
 from tests.exporting.exports import NAMES, Keyspace
 from tests.importing.imports import Lines
 
-from ourodb import limits
+from ourodb import limits, testing
 from ourodb.cli.import_progress import Progress
+from ourodb.exporting.problems import ExportProblem
 from ourodb.exporting.run import Target, run
 from ourodb.importing import cluster
 from ourodb.sql import batches
@@ -220,3 +222,36 @@ def test_the_export_goes_on_when_its_node_dies(frail_ring):
     run(f"{keyspace.name}.numbers", Target(Path("a.parquet"), "parquet"), keyspace.access, display)
     assert not victim.alive()
     assert sorted(rows_of("a.parquet")) == NUMBERS
+
+
+def test_a_table_that_is_made_anew_fails_the_export(node):
+    keyspace = Keyspace(node).with_numbers(1)
+    display = Lines(lambda text, done: (keyspace.cql("DROP TABLE ks.numbers"), keyspace.with_numbers(1)))
+    with pytest.raises(ExportProblem, match="dropped meanwhile"):
+        run(f"{keyspace.name}.numbers", Target(Path("a.csv"), "csv"), keyspace.access, display)
+    assert files() == []
+
+
+@pytest.mark.thorough
+def test_the_right_to_select_is_enough_with_logins_and_tls():
+    with testing.cluster(nodes=1, tls=True, login=True) as ring:
+        for statement in (
+            "CREATE ROLE ann WITH PASSWORD = 'hidden' AND LOGIN = true",
+            "CREATE KEYSPACE shop WITH replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 1}"
+            " AND consistency = 'global'",
+            "CREATE TABLE shop.numbers (id int PRIMARY KEY)",
+            "INSERT INTO shop.numbers (id) VALUES (7)",
+        ):
+            ring.session.execute(statement)
+        shop = SimpleNamespace(name="shop", hosts=f"{ring.contact_points[0]}:{ring.port}")
+        login = {
+            **os.environ,
+            "OURO_USER": "ann",
+            "OURO_PASSWORD": "hidden",
+            **ring.operator.trust.variables(),
+        }
+        code, said = export_in_a_process(shop, "a.csv", env=login)
+        assert (code, "no SELECT permission" in said[-1]) == (2, True)
+        ring.session.execute("GRANT SELECT ON shop.numbers TO ann")
+        assert export_in_a_process(shop, "a.csv", env=login)[0] == 0
+    assert Path("a.csv").read_text() == "id\n7\n"

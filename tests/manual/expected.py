@@ -19,6 +19,7 @@ from ourodb.cli.core_count import count_for
 PROGRAMS = [
     *"ouro cat cp cqlsh curl date echo export grep ls mkdir mv openssl printf psql rm sed".split(),
     "kill $!",
+    "python -c",
     "python demo/shop.py",
     "python -m ourodb.sim",
 ]

@@ -100,7 +100,7 @@ def export(
         signal.signal(signal.SIGTERM, before)
     if path is None and sys.stdout is sys.__stdout__:
         # Else Python would try the rest of the rows again as it exits.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     return code
 
 

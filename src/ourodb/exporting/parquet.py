@@ -101,8 +101,10 @@ class ParquetFile:
                 database.register("exported", stream.__arrow_c_stream__())
                 return int(database.execute(self._statement).fetchone()[0])
         except duckdb.Error as error:
-            cause = str(error).splitlines()[0]
-            raise OSError(errno.EIO, cause.rpartition('": ')[2]) from None
+            # DuckDB wraps the system's words in its own, which name the hidden file.
+            causes = [os.strerror(code) for code in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)]
+            cause = next((one for one in causes if one in str(error)), str(error).splitlines()[0])
+            raise OSError(errno.EIO, cause) from None
 
 
 def _message(schema: Any, arrays: list[Any]) -> bytes:

@@ -6,6 +6,7 @@ hasn't edited it, and no import of a database has begun under it.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -97,7 +98,8 @@ def make(
     plan = msgspec.structs.replace(plan, known=known)
     if cluster and (consistency := consistency_of(cluster, keyspace)):
         types = tuple(create_types(cluster, keyspace)) if existing else plan.types
-        plan = msgspec.structs.replace(plan, consistency=consistency, types=types)
+        options = {**plan.options, "user_types": json.dumps(types)} if existing else plan.options
+        plan = msgspec.structs.replace(plan, consistency=consistency, types=types, options=options)
     if path.exists() and (why := _why_kept(path, address)):
         _check_is_wished(path, why, plan, wishes)
         return read(path, address.password, queries_path)

@@ -13,6 +13,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec import structs
+
 from ourodb.importing import names
 from ourodb.importing.plan import Column, Plan, Table
 from ourodb.importing.queries import Parsed, Use
@@ -64,7 +66,9 @@ def propose(description: Description, queries: Sequence[Parsed]) -> dict[str, Pr
             uses[use.table.name].append((use, parsed.query.calls))
     return {
         name: Proposal(
-            source.layout, "as in the source", dict.fromkeys(source.layout.indexes, "as in the source")
+            _layout(source.layout, source, table_names[name]),
+            "as in the source",
+            dict.fromkeys(source.layout.indexes, "as in the source"),
         )
         if source.layout
         else _Proposer(source, sources, uses[name]).proposal(table_names[name])
@@ -72,18 +76,25 @@ def propose(description: Description, queries: Sequence[Parsed]) -> dict[str, Pr
     }
 
 
+def _layout(layout: Table, source: SourceTable, name: str) -> Table:
+    """An exported table is called after its file."""
+    return structs.replace(layout, name=name) if source.consistency else layout
+
+
 def plan_of(
     address: str, keyspace: str, description: Description, tables: Sequence[Table], options: Mapping[str, str]
 ) -> Plan:
     # Only a keyspace of the ring takes the timestamps of another CQL database.
-    is_cql = any(table.layout for table in description.tables)
+    is_cql = any(table.layout and table.consistency != "global" for table in description.tables)
     return Plan(
         source=address,
         keyspace=keyspace,
         tables=tuple(tables),
         consistency="eventual" if is_cql else "global",
         options={**options, **description.options},
-        types=description.types,
+        types=tuple(
+            dict.fromkeys([*description.types, *(one for table in description.tables for one in table.types)])
+        ),
     )
 
 

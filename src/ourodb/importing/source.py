@@ -55,6 +55,7 @@ class SourceTable:
     rows: an estimate.
     key: the primary key, else a unique key without nulls, else ``ROW_NUMBER``, which is then among the columns.
     layout: a source that speaks CQL gives its table as it is.
+    types, consistency: of an exported file: the user types that it needs, and the kind of its former keyspace.
     """
 
     name: str
@@ -65,6 +66,8 @@ class SourceTable:
     unique: tuple[tuple[str, ...], ...] = ()
     indexes: tuple[tuple[str, ...], ...] = ()
     layout: Table | None = None
+    types: tuple[str, ...] = ()
+    consistency: str = ""
 
 
 @dataclass(frozen=True)

@@ -268,6 +268,11 @@ def _encoder(table: Table, column: Column) -> Callable[[Any], bytes | None]:
     return encode
 
 
+def plain_encoder(type_: CqlType) -> Encode:
+    """For values in UTC and UTF-8."""
+    return _of_type(type_, Column("", type_.cql_name, ""), UTC)
+
+
 def _of_type(type_: CqlType, column: Column, zone: tzinfo) -> Encode:
     if type_ in (types.TEXT, types.ASCII):
         return partial(_text, column.encoding or "utf-8", "utf-8" if type_ == types.TEXT else "ascii")

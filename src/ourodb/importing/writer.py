@@ -118,6 +118,9 @@ class Writer:
             if not is_new:
                 stamped.reconcile_lists(self._cluster, row, cells)
             self._add_pieces(target, cells, stamped.of(row, cells))
+        elif table.static and None in cells[: target.converter.key_length]:
+            # A partition that has only static values.
+            self.append(table, cells, self._timestamps.next(), replaces=True)
         else:
             nothing = NOT_SET if is_new else NULL
             values = [nothing if cell is None else pack_int(len(cell)) + cell for cell in cells]
@@ -130,7 +133,7 @@ class Writer:
     def put_rows(self, table: Table, rows: EncodedRows, *, is_new: bool) -> None:
         """As ``put_cells`` for each row."""
         target = self._target(table)
-        if target.counts or StampedRow in map(type, rows.rows):
+        if target.counts or table.static or StampedRow in map(type, rows.rows):
             for row, cells in rows:
                 self.put_cells(table, row, cells, is_new=is_new)
             return

@@ -26,6 +26,7 @@ import cramjam
 import xxhash
 
 from ourodb.importing.files import partitions
+from ourodb.importing.manifest import path_beside
 from ourodb.importing.problems import ImportProblem
 
 _SUFFIXES: Final = set(
@@ -201,6 +202,12 @@ def find(paths: Sequence[str], *, with_partitions: bool = False) -> tuple[list[C
             if not found:
                 raise ImportProblem(f"no file in {path} ends with one of {' '.join(sorted(_SUFFIXES))}")
             files += found
+    schemas = set(map(path_beside, files))
+    names = {path.name for path in schemas}
+    files, passed = (
+        [path for path in files if path not in schemas],
+        [one for one in passed if one not in names],
+    )
     return [contents for path in dict.fromkeys(files) for contents in _in_file(path, passed)], passed
 
 

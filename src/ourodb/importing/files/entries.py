@@ -13,6 +13,7 @@ from ourodb import limits
 from ourodb.importing.accounts import Account
 from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.delimited import Delimited
+from ourodb.importing.files.exported import ExportedTable, open_exported
 from ourodb.importing.files.formats import text_format
 from ourodb.importing.files.layout import Layout
 from ourodb.importing.files.objects import Objects
@@ -75,7 +76,7 @@ class Entry:
     def account(self, *, is_plain: bool) -> Account | None:
         with closing(self.contents):
             table = None if self.contents.binary_format() == "parquet" else self.open()
-            return table.account(is_plain=is_plain) if isinstance(table, TextTable) else None
+            return table.account(is_plain=is_plain) if isinstance(table, TextTable | ExportedTable) else None
 
     def row_base(self) -> int:
         """The number before its first row, in a table that it shares with other files.
@@ -102,6 +103,8 @@ class Entry:
         contents, options = self.contents, self.options
         if self.sheet is not None:
             return TextTable(Layout(Sheet(contents, self.sheet, options), options), options)
+        if exported := open_exported(contents, options):
+            return exported
         if contents.binary_format() == "parquet":
             from ourodb.importing.files.parquet import ParquetTable  # DuckDB takes a while to load.
 

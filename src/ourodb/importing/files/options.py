@@ -27,6 +27,8 @@ _VALUES: Final = {
     "format": ("csv|json", "csv or json"),
     "checksum": _ANY,
     "skip": _SWITCH,
+    "exported": _SWITCH,
+    "user_types": _ANY,
     "into": _ANY,
     "partitions": _SWITCH,
     "files": _ANY,
@@ -69,6 +71,7 @@ _SYNONYMS: Final = {
     "header_line": {"none": "0"},
     "last_line": {"none": "0"},
     "skip": _YES_AND_NO,
+    "exported": _YES_AND_NO,
     "partitions": _YES_AND_NO,
     "trim": _YES_AND_NO,
 }

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import Any, Final
 
 import duckdb
@@ -68,12 +69,29 @@ def _as_text(column: str, kind: str) -> str:
     return f"CAST({f'to_json({column})' if is_nested else column} AS VARCHAR)"
 
 
+@contextmanager
+def query(contents: Contents, options: Options, statement: str) -> Iterator[Any]:
+    try:
+        with (
+            contents.plain() as path,
+            closing(duckdb.connect(":memory:", config=_SETTINGS)) as database,
+        ):
+            yield database.execute(statement.replace("{path}", f"'{path}'"))
+    except duckdb.OutOfMemoryException:
+        raise options.problem(
+            f"a page of it needs more than {limits.FILE_PARQUET_MEMORY_MB} MB; write it with smaller row groups"
+        ) from None
+    except duckdb.Error as error:
+        raise options.problem(f"it can't be read as Parquet: {str(error).splitlines()[0]}") from None
+
+
 class ParquetTable:
     def __init__(self, contents: Contents, options: Options) -> None:
-        self._contents = contents
+        self._query = partial(query, contents, options)
         self._options = options
         with self._query("DESCRIBE SELECT * FROM read_parquet({path})") as result:
             described = result.fetchall()
+        self.kinds: list[str] = [row[1] for row in described]
         names = distinct_names(row[0] for row in described)
         self._columns: dict[str, tuple[str, str]] = {
             name: (f"#{position}", row[1])
@@ -115,23 +133,6 @@ class ParquetTable:
                     " with index=True"
                 )
         return [(name, numbers.start, numbers.step) for name, numbers in ranges.items()]
-
-    @contextmanager
-    def _query(self, statement: str) -> Iterator[Any]:
-        try:
-            with (
-                self._contents.plain() as path,
-                closing(duckdb.connect(":memory:", config=_SETTINGS)) as database,
-            ):
-                yield database.execute(statement.replace("{path}", f"'{path}'"))
-        except duckdb.OutOfMemoryException:
-            raise self._options.problem(
-                f"a page of it needs more than {limits.FILE_PARQUET_MEMORY_MB} MB; write it with smaller row groups"
-            ) from None
-        except duckdb.Error as error:
-            raise self._options.problem(
-                f"it can't be read as Parquet: {str(error).splitlines()[0]}"
-            ) from None
 
     def _one(self, expression: str) -> Any:
         with self._query(f"SELECT {expression} FROM read_parquet({{path}})") as result:
@@ -193,20 +194,24 @@ class ParquetTable:
 
     def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
         selected = [self._selected(name, cql_type) for name, cql_type in types.items()]
-        before, count, *_ = span
-        statement = (
-            f"SELECT {', '.join(expression for expression, _ in selected)} FROM {self._from}"
-            f" WHERE ouro_position >= {before} AND ouro_position < {before + count}"
-        )
         readers = [
             (index, name, reader)
             for index, (name, (_, reader)) in enumerate(zip(types, selected, strict=True))
             if reader
         ]
+        rows = self.rows([expression for expression, _ in selected], span)
+        for batch in batches(enumerate(rows, span[0] + 1), _size):
+            yield [self._row(number, row, readers) for number, row in batch]
+
+    def rows(self, expressions: Sequence[str], span: Span) -> Iterator[Row]:
+        before, count, *_ = span
+        statement = (
+            f"SELECT {', '.join(expressions)} FROM {self._from}"
+            f" WHERE ouro_position >= {before} AND ouro_position < {before + count}"
+        )
         with self._query(statement) as result:
-            rows = (row for chunk in iter(lambda: result.fetchmany(_FETCHED_ROWS), []) for row in chunk)
-            for batch in batches(enumerate(rows, before + 1), _size):
-                yield [self._row(number, row, readers) for number, row in batch]
+            for chunk in iter(lambda: result.fetchmany(_FETCHED_ROWS), []):
+                yield from chunk
 
     def _row(self, number: int, row: Row, readers: Sequence[tuple[int, str, Reading]]) -> Row | Unreadable:
         values = list(row)

@@ -8,15 +8,20 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
+from ourodb.cql.types import CqlType
+from ourodb.errors import RequestError
 from ourodb.importing.files import numbers, times
 from ourodb.importing.files.cells import MISSING
 from ourodb.importing.files.options import Options, shown
 from ourodb.importing.problems import Unfit
+from ourodb.importing.spelled import cell_reader, full_type, text_writer
+from ourodb.importing.values import FAILURES, Cell
 
 Reading = Callable[[str], Any]
 
@@ -52,8 +57,64 @@ def read_list(text: str) -> list[Any]:
     return value
 
 
+def type_in_plan(cql_type: str, options: Options, statements: Sequence[str] = ()) -> CqlType:
+    """A plan for tables that exist has their types in the option ``user_types``; else ``statements`` count."""
+    given = options.get("user_types")
+    try:
+        return full_type(cql_type, json.loads(given) if given else statements)
+    except (ValueError, TypeError, RequestError) as error:
+        raise options.problem(f"the type {cql_type} can't be read ({error}); make a new plan") from None
+
+
+def exact_reading(type_: CqlType) -> Reading:
+    """Reads a text only if ``ouro export`` would spell its value so. It raises one of ``FAILURES``."""
+    read, write = cell_reader(type_), text_writer(type_)
+
+    def exact(text: str) -> Cell | None:
+        cell = read(str(text))
+        type_.validate(cell)
+        cell = type_.in_type_order(cell)
+        again = write(cell)
+        if again != text and not (type_.parts and _json_value(again) == _json_value(text)):
+            raise ValueError
+        # CQL reads a collection without elements as null, unless it is frozen.
+        return None if type_.is_multicell and type_.is_collection and cell == bytes(4) else Cell(cell)
+
+    return exact
+
+
+def _json_value(text: str) -> Any:
+    return json.loads(text, parse_float=Decimal, object_pairs_hook=sorted)
+
+
 def reading(cql_type: str, column: str, options: Options, *, is_typed: bool) -> Reading:
-    """The reading returns None for null, and raises Unfit. A type that it doesn't know gets the text."""
+    """The reading returns None for null, and raises Unfit. A type that it doesn't know gets the text.
+
+    A table that exists may have any type and any value, so the spelling of ``ouro export`` counts there too.
+    """
+    usual = _usual_reading(cql_type, column, options, is_typed=is_typed)
+    if options.get("user_types") is None or cql_type.lower() in TEXT_TYPES:
+        return usual
+    type_ = type_in_plan(cql_type, options)
+    exact, comes_first = exact_reading(type_), bool(type_.parts) or type_.references_duration
+
+    def read(cell: str) -> Any:
+        if not cell and type_.cql_name != "blob":
+            return None
+        if comes_first:
+            with suppress(*FAILURES, RecursionError):
+                return exact(cell)
+        try:
+            return usual(cell)
+        except Unfit:
+            with suppress(*FAILURES, RecursionError):
+                return exact(cell)
+            raise
+
+    return read
+
+
+def _usual_reading(cql_type: str, column: str, options: Options, *, is_typed: bool) -> Reading:
     cql_type = cql_type.lower().replace(" ", "")
     nulls = {word.strip() for word in (options.get("nulls", column) or "").split("|")}
     parse = _parser(cql_type, column, options)

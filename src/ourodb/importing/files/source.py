@@ -160,6 +160,12 @@ class FileSource:
 
     def _parts(self, entry: Entry, table: Table, rows_each: int) -> list[Part]:
         stamp, checksum = entry.contents.stamp(), entry.planned_checksum()
+        if entry.options.get("exported") == "true" and len(
+            {(one.source, one.type) for one in table.columns}
+        ) > len(table.source_columns):
+            raise entry.options.problem(
+                "a column of an exported file can have only one type in a table of the plan"
+            )
         member = [] if self._files_of(table) is entry else [entry.options.table]
         spans = entry.spans(union.own_types(entry, _types(table)), rows_each)
         if entry.contents.is_compressed:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 import xxhash
+from msgspec import structs
 
 from ourodb.importing.files import keys, partitions
 from ourodb.importing.files.ambiguity import Ambiguity, Question
@@ -49,7 +50,7 @@ class Union:
         self._by_name = {entry.options.table: entry for entry in entries}
         self._spellings: dict[str, str] = {}
         self._columns: dict[Entry, dict[str, SourceColumn]] = {}
-        self._rows: dict[Entry, int] = {}
+        self._tables: dict[Entry, SourceTable] = {}
 
     def planned_entries(self) -> list[Entry]:
         """Those that aren't empty. Raises ImportProblem if the files aren't those of the plan."""
@@ -85,7 +86,16 @@ class Union:
         self.options.notes += [note for entry in self.entries for note in entry.options.notes]
         if (count := len(self.planned_entries())) > 1:
             self.options.note(f"it has the rows of {count:,} files")
-        table = keys.with_key(united, columns, sum(self._rows.values()), self._values, self.options)
+        tables = list(self._tables.values())
+        rows = sum(one.rows for one in tables)
+        types = tuple(dict.fromkeys(text for one in tables for text in one.types))
+        layout, *others = {
+            one.layout and structs.replace(one.layout, name="", source=self.options.table) for one in tables
+        }
+        if layout and not others and self.options.needs_key and layout.source_columns == tuple(columns):
+            # Exports of one table keep its key.
+            return replace(tables[0], name=self.options.table, rows=rows, layout=layout, types=types)
+        table = replace(keys.with_key(united, columns, rows, self._values, self.options), types=types)
         if table.key == (ROW_NUMBER,) and (self.options.needs_key or known(ROW_NUMBER)):
             # The plan keeps the numbers, in case the files move.
             for entry in self._columns:
@@ -108,7 +118,7 @@ class Union:
                 questions += ambiguity.questions
                 continue
             if table:
-                self._columns[entry], self._rows[entry] = self._named(entry, table), table.rows
+                self._columns[entry], self._tables[entry] = self._named(entry, table), table
         if questions:
             raise Ambiguity(questions)
 
