@@ -65,16 +65,17 @@ def test_the_table_decides_and_only_a_mend_replaces_its_rows(shop):
 
 @both_kinds
 def test_a_write_of_an_application_after_the_look_wins(shop, monkeypatch):
-    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, name text)")
+    shop.cql("CREATE TABLE ks.t (p int, id int, name text, PRIMARY KEY (p, id))")
     append = Writer.append
 
     def overtaken(*arguments, **more):
-        shop.cql("INSERT INTO ks.t (id, name) VALUES (1, 'theirs')")
+        monkeypatch.setattr(Writer, "append", append)
+        shop.cql("INSERT INTO ks.t (p, id, name) VALUES (0, 0, 'theirs')")
         append(*arguments, **more)
 
     monkeypatch.setattr(Writer, "append", overtaken)
-    assert shop.load("a.csv", "id,name\n1,ours\n") == 1
-    assert shop.rows() == [(1, "theirs")]
+    assert shop.load("a.csv", "p,id,name\n" + "".join(f"0,{n},ours\n" for n in range(67))) == 1
+    assert shop.rows() == [(0, n, "ours" if n else "theirs") for n in range(67)]
 
 
 @both_kinds
@@ -107,6 +108,25 @@ def test_static_values_stay(shop):
     assert shop.load("a.csv", "a,b,s,v\n1,2,y,2\n1,3,,3\n2,1,z,4\n3,,alone,\n4,,s,5\n") == 1
     assert "2 rows were rejected" in shop.said
     assert shop.rows() == [(1, 1, "x", 1), (1, 3, "x", 3), (2, 1, "z", 4), (3, None, "alone", None)]
+
+
+def test_a_narrow_type_rejects_what_it_would_round(shop):
+    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, f float, day date, at timestamp)")
+    rows = "1,16777217,,\n2,,2024-01-02 03:00,\n3,,,2024-01-02 03:00:00.0001\n4,0.1,,\n"
+    assert shop.load("a.csv", "id,f,day,at\n" + rows) == 1
+    assert shop.rows("id, f") == [(4, 0.1)]
+
+
+@both_kinds
+def test_workers_that_meet_at_one_key_leave_one_of_their_rows(shop, monkeypatch):
+    monkeypatch.setattr(limits, "IMPORT_ALONE_ROWS_MAX", 0)
+    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, a text, b text)")
+    Path("a.csv").write_text("id,a\n" + "".join(f"{n},x\n" for n in range(50)))
+    Path("b.csv").write_text("id,b\n" + "".join(f"{n},y\n" for n in range(50)))
+    assert shop.load("*.csv") == 1
+    assert "50 rows were rejected" in shop.said
+    assert len(shop.rows("id")) == 50
+    assert {row[1:] for row in shop.rows()} <= {("x", None), (None, "y")}
 
 
 def test_counters_are_not_added_twice(shop):

@@ -233,6 +233,8 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "which is the day": Does("line 4, column Day: '01/02/2024' is ambiguous", code=2),
         "date_order=dmy": Does(r"left\s+out\s+as\s+totals"),
         "ouro import visits.toml": Does("All rows are in the cluster: 2,"),
+        "ouro import january.csv": Does("All rows are in the cluster: 2,"),
+        "ouro import - --into": Does("has added to pets: 1"),
         "SELECT * FROM visits": Does(r"2024-02-01 \| +1234\.50 \| +Köln"),
     },
     "docs/import.md": {

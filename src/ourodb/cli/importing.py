@@ -9,8 +9,9 @@ import re
 import shlex
 import shutil
 import sys
+from collections.abc import Callable
 from contextlib import closing
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 
@@ -107,7 +108,8 @@ def import_(
     mode = _mode(yes=yes, follow=follow, switch=switch, mend=mend, report=report)
     if accept_loss and not switch:
         raise typer.BadParameter("it goes with --switch", param_hint="--accept-loss")
-    carry_out = partial(_carry_out, hosts=hosts, data=data, accepts_loss=accept_loss, as_json=json)
+    access = cache(partial(_access, hosts, data))
+    carry_out = partial(_carry_out, access=access, accepts_loss=accept_loss, as_json=json)
     try:
         password = read_password(source_password) or os.environ.get(SOURCE_PASSWORD, "")
     except (OSError, UnicodeError) as error:
@@ -136,9 +138,7 @@ def import_(
                 address = addresses.parse(_one_text(source), password)
                 wishes = planning.Wishes(plan_path, in_keyspace, table or (), options, into)
                 needs_cluster = into or (mode and address.kind == "files")
-                planned = _make(
-                    address, wishes, queries_path, _access(hosts, data) if needs_cluster else None
-                )
+                planned = _make(address, wishes, queries_path, access() if needs_cluster else None)
                 password = address.password
             _show(planned, goes_on=mode is not None, has_password=bool(password), as_json=json)
             if mode is None:
@@ -284,8 +284,7 @@ def _carry_out(
     mode: Mode,
     password: str,
     *,
-    hosts: str | None,
-    data: str | None,
+    access: Callable[[], "Access"],
     accepts_loss: bool,
     as_json: bool,
     notes: list[str] | None = None,
@@ -293,9 +292,9 @@ def _carry_out(
     from ourodb.cli.import_progress import Progress, print_outcome
     from ourodb.importing.run import run
 
-    access = _access(hosts, data)
+    cluster = access()
     with Progress() as display:
-        outcome = run(path, plan, access, display, password=password, mode=mode, accepts_loss=accepts_loss)
+        outcome = run(path, plan, cluster, display, password=password, mode=mode, accepts_loss=accepts_loss)
     if as_json and notes:  # The outcome is the only document, so it carries the report's notes.
         outcome.notes += notes
     return print_outcome(outcome, as_json=as_json)

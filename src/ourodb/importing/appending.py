@@ -86,19 +86,16 @@ class _Append:
         converter = writer.converter(table)
         for rows, unfit in converted(connections.source, converter, self.stored.number, self.stored.part):
             before_us = connections.timestamps.next()
-            counts, seen = Counter[str](), set[bytes]()
+            firsts: dict[bytes, _Lookup] = {}
             for key, one in zip(rows.keys, _look_up(connections, converter, rows), strict=True):
-                if key in seen:
-                    continue
-                seen.add(key)
-                if one.conflict and self.replaces:
-                    writer.append(table, one.cells, connections.timestamps.next(), replaces=True)
-                    counts["replaced"] += 1
-                elif not one.conflict and not one.is_present:
-                    writer.append(table, one.cells, before_us, replaces=False)
-                    counts["added"] += 1
+                firsts.setdefault(key, one)
+            absent = [one.cells for one in firsts.values() if not one.conflict and not one.is_present]
+            replaced = [one.cells for one in firsts.values() if one.conflict and self.replaces]
+            writer.append(table, absent, before_us, replaces=False)
+            writer.append(table, replaced, connections.timestamps.next(), replaces=True)
             # The next rows may repeat these keys.
             writer.flush()
+            counts = {"added": len(absent), "replaced": len(replaced)}
             report(Step(len(rows) + len(unfit), connections.take_rejected(), counts))
 
 
@@ -158,8 +155,20 @@ def _append(job: Job, table: Table, *, replaces: bool) -> tuple[Compared, list[s
     if not job.state.parts(table.name):
         job.display.show(f"dividing {table.name} into parts")
         job.state.save_parts(table.name, parts_of(job, table))
-    counts = _write(job, table, replaces=replaces)
+    parts = job.state.parts(table.name)
+    left = [one for one in parts if replaces or not one.is_done]
+    if left and (done := sum(one.part.rows for one in parts) - sum(one.part.rows for one in left)):
+        job.display.say(f"{done:,} rows were copied before; the copy goes on.")
+    counts = _write(job, table, left, replaces=replaces)
     result = _check(job, table)
+    # One key that another writer has taken fails a whole batch.
+    while left and result.missing:
+        missing = result.missing
+        _write(job, table, left, replaces=False)
+        result = _check(job, table)
+        if result.missing >= missing:
+            break
+    counts["added"] = min(counts["added"], result.cluster_rows)
     result.mended = counts["replaced"]
     notes = [f"Rows that this run has added to {table.name}: {counts['added']:,}."]
     if (present := result.cluster_rows - counts.total()) > 0:
@@ -169,16 +178,13 @@ def _append(job: Job, table: Table, *, replaces: bool) -> tuple[Compared, list[s
     return result, notes
 
 
-def _write(job: Job, table: Table, *, replaces: bool) -> Counter[str]:
+def _write(job: Job, table: Table, parts: Sequence[StoredPart], *, replaces: bool) -> Counter[str]:
     state, counts = job.state, Counter[str]()
-    parts = state.parts(table.name)
-    tasks = [_Append(table, one, replaces) for one in parts if replaces or not one.is_done]
-    total, left = sum(one.part.rows for one in parts), sum(task.stored.part.rows for task in tasks)
-    if 0 < left < total:
-        job.display.say(f"{total - left:,} rows were copied before; the copy goes on.")
+    tasks = [_Append(table, one, replaces) for one in parts]
+    left = sum(one.part.rows for one in parts)
     if replaces:
         state.forget_rejected(table.name, BY_CLUSTER)
-    meter = Meter(job.display, "appending to", total - left, total)
+    meter = Meter(job.display, "appending to", 0, left)
 
     def take(task: _Append, step: Step) -> None:
         counts.update(step.found or ())

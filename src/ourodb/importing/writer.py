@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
 from typing import Any
 
+from ourodb import limits
 from ourodb.cql.types import COUNTER
 from ourodb.cql.wire.columns import encode_row
 from ourodb.cql.wire.primitives import NOT_SET, NULL, pack_int, pack_long, pack_short
@@ -149,26 +150,35 @@ class Writer:
             ]
         )
 
-    def append(self, table: Table, cells: Cells, timestamp_us: int, *, replaces: bool) -> None:
-        """Write a row among those of others. Its nulls spare the static values, which those rows share."""
+    def append(self, table: Table, rows: Sequence[Cells], timestamp_us: int, *, replaces: bool) -> None:
+        """Write rows among those of others. Their nulls spare the static values, which those rows share.
+
+        A leader decides the conditions of one partition in turn, so a partition's rows go in batches. If another
+        client has inserted one of them, the leader writes no row of that batch.
+        """
         target = self._target(table)
-        if target.counts:
-            self._count(target, cells, is_new=not replaces)
-            return
-        is_row = None not in cells[: target.converter.key_length]
-        values = {
-            name: cell
-            for name, cell in zip(target.names, cells, strict=True)
-            if cell is not None or (is_row and name not in table.static)
-        }
-        text = _insert(target.name, tuple(values))
-        if self._has_leaders and is_row and not replaces:
-            text += " IF NOT EXISTS"
-        body = encode_row(list(values.values())) + pack_long(timestamp_us)
-        statement = self._statement(text, len(values))
-        self._pipeline.add(
-            Write(statement, body, target.partition(cells), target.row_key(cells), target.refused)
-        )
+        groups: dict[tuple[bytes, tuple[str, ...], bool], list[tuple[Cells, bytes]]] = {}
+        for cells in rows:
+            if target.counts:
+                self._count(target, cells, is_new=not replaces)
+                continue
+            is_row = None not in cells[: target.converter.key_length]
+            values = {
+                name: cell
+                for name, cell in zip(target.names, cells, strict=True)
+                if cell is not None or (is_row and name not in table.static)
+            }
+            kind = (target.partition(cells), tuple(values), self._has_leaders and is_row and not replaces)
+            groups.setdefault(kind, []).append((cells, encode_row(list(values.values()))))
+        for (partition, names, is_conditional), group in groups.items():
+            insert = _insert(target.name, names) + " IF NOT EXISTS" * is_conditional
+            for batch in _batches(group, limits.IMPORT_CONDITIONAL_ROWS_MAX if is_conditional else 1):
+                text = insert if len(batch) == 1 else f"BEGIN BATCH {f'{insert}; ' * len(batch)}APPLY BATCH"
+                statement = self._statement(text, len(names) * len(batch))
+                body = b"".join(encoded for _, encoded in batch) + pack_long(timestamp_us)
+                self._pipeline.add(
+                    Write(statement, body, partition, target.row_key(batch[0][0]), target.refused)
+                )
 
     def delete_nulls(self, table: Table, row: Row, cells: Cells) -> None:
         """Delete the cells that a ``StampedRow`` lacks, which ``put_cells`` leaves alone: they may be newer."""
@@ -260,6 +270,16 @@ def rejection(
     values = {name: shown(value) for name, value in zip(table.source_columns, row, strict=True)}
     where = ", ".join(f"{name} = {values[name]!s:.100}" for name in table.source_key if name in values)
     return Rejected(table.name, where, reason, values, origin, number)
+
+
+def _batches(rows: list[tuple[Cells, bytes]], rows_max: int) -> Iterator[list[tuple[Cells, bytes]]]:
+    """Their lengths are powers of two, since each length is a statement to prepare."""
+    fitting = limits.IMPORT_CONDITIONAL_BYTES_MAX // max(len(encoded) for _, encoded in rows) or 1
+    start = 0
+    while start < len(rows):
+        length = 1 << (min(rows_max, fitting, len(rows) - start).bit_length() - 1)
+        yield rows[start : start + length]
+        start += length
 
 
 @lru_cache

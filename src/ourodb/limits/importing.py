@@ -76,6 +76,10 @@ IMPORT_SCHEMA_CHECK_S: Final = 30
 IMPORT_LOOKUPS_MAX: Final = 64
 """Reads by key that one process of an append has in flight."""
 
+IMPORT_CONDITIONAL_ROWS_MAX: Final = 64
+IMPORT_CONDITIONAL_BYTES_MAX: Final = 32 * 2**10
+"""Of a batch that appends to one partition. The rows are a power of two."""
+
 IMPORT_BUCKETS: Final = 4_096
 """Checksums of one table. Only the keys in buckets that differ are compared one by one."""
 

@@ -58,3 +58,20 @@ def test_a_plan_of_release_3_reads_what_it_read(tmp_path: Path) -> None:
         source, [table] = open_source(plan.source, "", plan.options), plan.tables
         batches = [batch for part in source.parts(table, 2) for batch in source.read(table, part)]
         assert [repr(list(row)) for batch in batches for row in batch] == rows, name
+
+
+@pytest.mark.slow
+def test_a_plan_of_release_3_has_no_partitions(tmp_path: Path) -> None:
+    (tmp_path / "sales" / "year=2023").mkdir(parents=True)
+    (tmp_path / "sales" / "year=2023" / "a.csv").write_text("n,m\n1,2\n1,2\n")
+    pattern = tmp_path / "sales" / "*" / "a.csv"
+    (tmp_path / "sales" / "*").mkdir()  # The plan goes there.
+    subprocess.run(
+        [sys.executable, "-c", PLAN_AND_READ, pattern],
+        env={**os.environ, "PYTHONPATH": str(released.sources(tmp_path / "old", released.RELEASE_3))},
+        check=True,
+    )
+    plan = planning.read(Path(f"{pattern}.toml"), "", None).plan
+    source, [table] = open_source(plan.source, "", plan.options), plan.tables
+    [batch] = source.read(table, *source.parts(table, 2))
+    assert list(map(list, batch)) == [[1, 2, 1], [1, 2, 2]]

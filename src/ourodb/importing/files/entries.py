@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
 import xxhash
@@ -58,13 +58,16 @@ class Entry:
         table = opened.describe()
         if self.contents.checksum() != checksum:
             raise options.problem("it changed while it was read; wait until it is complete")
-        if table:
-            options.values[options.key("checksum")] = checksum
-            if isinstance(opened, TextTable) and opened.surveyed_spans:
-                _surveyed_spans[options.of_file(), limits.IMPORT_PART_ROWS] = opened.surveyed_spans
-        else:
+        if table is None:
             options.note("it is empty")
-        return table
+            return None
+        options.values[options.key("checksum")] = checksum
+        if isinstance(opened, TextTable) and opened.surveyed_spans:
+            _surveyed_spans[options.of_file(), limits.IMPORT_PART_ROWS] = opened.surveyed_spans
+        columns = [
+            replace(one, cql_type=options.type_in_table(one.name) or one.cql_type) for one in table.columns
+        ]
+        return replace(table, columns=tuple(columns))
 
     def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
         return self.open(types).read(types, span)

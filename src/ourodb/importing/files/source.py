@@ -168,6 +168,9 @@ class FileSource:
             )
         member = [] if self._files_of(table) is entry else [entry.options.table]
         spans = entry.spans(union.own_types(entry, _types(table)), rows_each)
+        if member:
+            # A table may have more files than a process can keep open.
+            entry.contents.close()
         if entry.contents.is_compressed:
             step = -(-len(spans) // limits.FILE_COMPRESSED_PARTS_MAX)
             groups = [spans[start : start + step] for start in range(0, len(spans), step)]
@@ -196,6 +199,8 @@ class FileSource:
             refuse_change()
             yield batch
         refuse_change()
+        if member:
+            entry.contents.close()
 
     def accounts(self, table: Table, *, is_plain: bool) -> list[Account | None]:
         return [entry.account(is_plain=is_plain) for entry in self._entries_of(table)]
