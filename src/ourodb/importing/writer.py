@@ -121,7 +121,7 @@ class Writer:
             self._add_pieces(target, cells, stamped.of(row, cells))
         elif table.static and None in cells[: target.converter.key_length]:
             # A partition that has only static values.
-            self.append(table, cells, self._timestamps.next(), replaces=True)
+            self.append(table, [cells], self._timestamps.next(), replaces=True)
         else:
             nothing = NOT_SET if is_new else NULL
             values = [nothing if cell is None else pack_int(len(cell)) + cell for cell in cells]
