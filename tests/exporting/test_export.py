@@ -237,8 +237,10 @@ def test_the_right_to_select_is_enough_with_logins_and_tls():
     with testing.cluster(nodes=1, tls=True, login=True) as ring:
         for statement in (
             "CREATE ROLE ann WITH PASSWORD = 'hidden' AND LOGIN = true",
-            "CREATE KEYSPACE shop WITH replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 1}"
-            " AND consistency = 'global'",
+            (
+                "CREATE KEYSPACE shop WITH replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 1}"
+                " AND consistency = 'global'"
+            ),
             "CREATE TABLE shop.numbers (id int PRIMARY KEY)",
             "INSERT INTO shop.numbers (id) VALUES (7)",
         ):
