@@ -83,6 +83,11 @@ def test_the_report_shows_a_doubtful_type(path: Path, cells: str) -> None:
     assert "--option a.type=text keeps the text" in read(path, written(";", cells)).notes
 
 
+def test_numbers_of_json_that_are_not_finite_stay_doubles(path: Path) -> None:
+    found = read(path, '{"a": NaN, "b": Infinity}\n{"a": 0.30000000000000004, "b": Infinity}\n')
+    assert repr(found.rows) == repr([(nan, inf), (0.1 + 0.2, inf)])
+
+
 def test_the_operator_overrules_the_file(path: Path) -> None:
     found = read(
         path, written(",", "3,7", "9.5", "3:45"), options={"a.decimal": "comma"}, types={"c": "time"}

@@ -255,5 +255,6 @@ def test_ouro_export(path: Path, node: NodeProcess) -> None:
         path.unlink(missing_ok=True)
         query = f"SELECT {names} FROM ks.drawn WHERE file = {file}"
         assert keyspace.ouro("export", query, path, *([] if has_header else ["--no-header"])) == 0
+        Path(f"{path}.schema").unlink()  # It would tell the types.
 
     check(write, path, range(600, 640), has_empty_text=True)

@@ -315,12 +315,15 @@ class Layout:
         tail: deque[Record | tuple[int, Unreadable]] = deque()
         previous = repeated = repeats = empty = 0
         count, rows_each = 0, limits.IMPORT_PART_ROWS
+        width, header = self._width or None, self._header
         for record in self._body(START):
-            if _is_empty(record[1]) and not self._is_blank_row(record[1]):
+            cells = record[1]
+            is_plain = type(cells) is list and len(cells) == width and cells[0].strip() and cells != header
+            if not is_plain and _is_empty(cells) and not self._is_blank_row(cells):
                 # An empty line is a null only if there is one column.
                 empty = empty or (record[0] if record[1] or self._width == 1 else 0)
                 continue
-            if self._is_repeated_header(record[1]):
+            if not is_plain and self._is_repeated_header(cells):
                 repeated, repeats = repeated or record[0], repeats + 1
                 continue
             tail.append(record)
@@ -328,8 +331,12 @@ class Layout:
             if count % rows_each == 0 and (place := self.place()):
                 self.starts.append((count, place))
             if len(tail) > limits.FILE_FOOTER_RECORDS_MAX:
-                previous = tail[0][0]
-                yield self._fitted(*tail.popleft())
+                previous, cells = tail.popleft()
+                yield (
+                    (previous, cells)
+                    if type(cells) is list and len(cells) == width
+                    else self._fitted(previous, cells)
+                )
         if repeated:
             self._options.note(
                 f"left out, since they repeat the header: {repeats:,}, first {self.line} {repeated}"

@@ -75,7 +75,7 @@ def fits_double(text: str, mark: str) -> bool:
         return True
     number = read_number(text, mark)[0]
     double, digits = float(number), len(number.as_tuple().digits)
-    return number in (Decimal(repr(double)), Decimal(f"{double:.{digits}g}"))
+    return number.is_nan() or number in (Decimal(repr(double)), Decimal(f"{double:.{digits}g}"))
 
 
 def hundredth(number: Decimal) -> Decimal:

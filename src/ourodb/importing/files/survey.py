@@ -102,15 +102,15 @@ class ColumnSurvey:
     def add(self, lines: Sequence[int], cells: Sequence[str]) -> None:
         classes = set(map(type, cells))
         self.classes |= classes
-        texts = list(map(str.strip if classes <= {str, Missing} else readings.stripped, cells))
+        strip = str.strip if classes <= {str, Missing} else readings.stripped
         first_lines: dict[str, int] = {}
 
         def line_of(text: str) -> int:
             if not first_lines:
-                first_lines.update(zip(reversed(texts), reversed(lines), strict=True))
+                first_lines.update(zip(map(strip, reversed(cells)), reversed(lines), strict=True))
             return first_lines[text]
 
-        distinct = dict.fromkeys(texts)
+        distinct = dict.fromkeys(map(strip, cells))
         if "" in distinct:
             self.has_blanks = True
             if self.options.marks_nulls and not self._has_empty_text:
@@ -125,7 +125,7 @@ class ColumnSurvey:
         if self.may_be_key:
             is_short = max(map(len, cells)) <= limits.FILE_KEY_CHARACTERS_MAX
             self.may_be_key = is_short and len(distinct) == len(cells)
-        self.is_ascending = self.is_ascending and self.may_be_key and self._ascends(texts)
+        self.is_ascending = self.is_ascending and self.may_be_key and self._ascends(cells)
         if distinct:
             for trial in self._trials:
                 if trial.misfits <= limits.FILE_MISFITS_MAX:

@@ -53,7 +53,8 @@ class TextTable:
         for batch in batches(rows.survey(), size_of):
             widen()
             records = [record for record in batch if not isinstance(record, Unreadable)]
-            first = first or next((record for record in batch if isinstance(record, Unreadable)), None)
+            if not first and len(records) < len(batch):
+                first = next(record for record in batch if isinstance(record, Unreadable))
             count += len(records)
             rejected += len(batch) - len(records)
             lines, width = [line for line, _ in records], len(surveys)

@@ -175,7 +175,7 @@ class Numbers(Trial):
 
     def routine(self) -> str:
         traits = self.traits.keys()
-        if not traits >= {"bare", "finite", "no address", "no cents"}:
+        if not traits >= {"bare", "no word", "no address", "no cents"}:
             return ""
         sign = "-?" if "minus" in traits else ""
         whole = rf"{sign}(?:[1-9]\d{{0,17}}|0)"
@@ -215,8 +215,8 @@ class Numbers(Trial):
             str(number), "point"
         ):
             traits.setdefault("precise", sample)
-        if number.is_finite():
-            traits.setdefault("finite", sample)
+        if type(text) is Exact or not text.startswith("I"):
+            traits.setdefault("no word", sample)
         if not number.is_nan() and number < 0:
             traits.setdefault("minus", sample)
         self._see_spelling(sample, is_whole=not unit and not exponent)
@@ -275,7 +275,7 @@ class Numbers(Trial):
         return super().loss()
 
     def cql_type(self) -> str:
-        if "finite" not in self.traits or "no address" not in self.traits:
+        if "no word" not in self.traits or "no address" not in self.traits:
             return ""
         types = {"infinite": "double", "fraction": "decimal", "huge": "varint"}
         return next((name for trait, name in types.items() if trait in self.traits), "bigint")
