@@ -24,7 +24,7 @@ from tests.importing.imports import Import, Lines, new_name
 from ourodb import limits
 from ourodb.cql.types import Duration
 from ourodb.importing.plan import Plan
-from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit
+from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit, Withheld
 from ourodb.importing.source import ROW_NUMBER, Change, Notice, Reached, Truncated
 from ourodb.importing.sources import open_source
 from ourodb.importing.values import Converter, column_type
@@ -745,9 +745,13 @@ def test_a_replica_that_lags_has_transactions_to_come(database: Make) -> None:
             f"CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {db.server.port}, MASTER_USER = 'root',"
             f" MASTER_LOG_FILE = '{file}', MASTER_LOG_POS = {offset}, MASTER_DELAY = 3600; START SLAVE",
         )
+        eventually(lambda: replica.run(None, "SHOW STATUS LIKE 'Slave_running'")[0][1] == "ON", "its start")
         eventually(lambda: not writers(db, address), "the replica has all")
         db.run("DELETE FROM t")
         eventually(lambda: "primary" in "".join(writers(db, address)), "the lag is named")
+        replica.run(None, "STOP SLAVE")
+        with pytest.raises(Withheld, match="replica"):
+            writers(db, address)
 
 
 def test_a_prepared_transaction_is_named_after_its_session_has_ended(database: Make) -> None:

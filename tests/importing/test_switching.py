@@ -245,3 +245,22 @@ def test_a_plan_of_the_last_release_counts_rows_and_leaves_out_what_it_did(tmp_p
     assert move.run("switch").newer_than_plan == ["june"]
     move.plan = replace(move.plan, known={"june": ()})
     assert move.run("switch").is_switched
+
+
+def test_a_key_of_whole_seconds_needs_no_column_for_microseconds(tmp_path, node):
+    """The plans of release 3 have none. A finer time is then rejected, so it merges with no other."""
+    move = Move(
+        tmp_path,
+        node,
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, at DATETIME NOT NULL UNIQUE);"
+        " INSERT INTO t VALUES (1, '2025-01-01 10:00:00')",
+    )
+    table = replace(move.plan.tables[0], partition_key=("at",), source_key=("at",), indexes=())
+    plan_file.write(move.path, replace(move.plan, tables=(table,)), plan_file.Comments())
+    with pytest.raises(ImportProblem, match="would merge"):
+        planning.checked(move.path, "")
+    move.edit("at_us =", "# at_us =")
+    assert planning.checked(move.path, "") == (move.plan, [])
+    move.sql("INSERT INTO t VALUES (2, '2025-01-01 10:00:00.000001')")
+    outcome = move.run()
+    assert (outcome.rejected, outcome.tables[0].cluster_rows, outcome.tables[0].duplicates) == (1, 1, 0)

@@ -228,7 +228,7 @@ def against_source(plan: Plan, description: Description, *, is_file: bool) -> It
                     f"the source doesn't keep these unique and never null, so rows could merge; write {known}"
                 )
                 yield Mistake(where, "source_key", text)
-            yield from _losses(table, source)
+            yield from _losses(table, source, description.dialect)
 
 
 def _strangers(table: Table, source: SourceTable) -> Iterator[Mistake]:
@@ -255,13 +255,15 @@ def _as_list(names: Sequence[str]) -> str:
     return "[" + ", ".join(f'"{name}"' for name in names) + "]"
 
 
-def _losses(table: Table, source: SourceTable) -> Iterator[Mistake]:
+def _losses(table: Table, source: SourceTable, dialect: str) -> Iterator[Mistake]:
     where = f"tables.{table.name}"
     for name in (one.name for one in source.columns if one.has_microseconds and one.name in table.source_key):
         keyed = [
             column for column in table.columns if column.source == name and column.name in table.primary_key
         ]
-        if all(map(_is_timestamp, keyed)):
+        takes_finer = any(one.source == name and one.holds == "microseconds" for one in table.columns)
+        # Any time in SQLite may get microseconds. A table without a column for them rejects that row.
+        if all(map(_is_timestamp, keyed)) and (takes_finer or dialect != "sqlite"):
             line = f'{keyed[0].name}_us = {{type = "smallint", source = "{name}", holds = "microseconds"}}'
             text = f"rows of one millisecond would merge; add {line}, and name it in clustering_key"
             yield Mistake(f"{where}.columns", keyed[0].name, text)

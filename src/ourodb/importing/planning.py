@@ -1,7 +1,7 @@
 """The steps before a copy: make a plan for a source, or read a plan and hold it against its source.
 
-Neither changes the source or the cluster. A plan's file is replaced only if no work would be lost with it: the operator
-hasn't edited it, and no import of a database has begun under it.
+Neither changes the cluster, nor the source unless the import's own log blocks its writes. A plan's file is replaced
+only if no work would be lost with it: the operator hasn't edited it, and no import of a database has begun under it.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from ourodb.importing.layouts import create_types, layout_of
 from ourodb.importing.plan import Plan
 from ourodb.importing.problems import ImportProblem
 from ourodb.importing.report import Report, comments_of, report_of
-from ourodb.importing.source import Description, column_names
+from ourodb.importing.source import Description, Publisher, column_names
 from ourodb.importing.sources import open_source
+from ourodb.importing.state import name_of
 from ourodb.importing.tables import consistency_of
 
 SUFFIX: Final = ".toml"
@@ -169,6 +170,9 @@ def read(path: Path, password: str, queries_path: Path | None) -> Planned:
     plan = plan_file.read(path)
     is_file = addresses.parse(plan.source).kind == "files"
     with closing(open_source(plan.source, password, plan.options)) as source:
+        # A migration that has blocked the writes may also be why the plan is refused.
+        if isinstance(source, Publisher) and (name := name_of(path)):
+            source.free_writes(name)
         appended = {one.source: Destination(plan.keyspace, one) for one in plan.tables if one.append}
         description = (
             _describe(addresses.parse(plan.source), plan.options, appended) if appended else source.describe()

@@ -239,11 +239,27 @@ class Transactional(Protocol):
 
 
 @runtime_checkable
+class Publisher(Protocol):
+    """A source in which an import's log can block the application's writes, after a migration."""
+
+    def free_writes(self, name: str) -> None:
+        """Give up the log of the import with this name, if it does."""
+
+
+@runtime_checkable
+class WaitingLog(Log, Protocol):
+    """A log whose ``begin`` waits without a bound, also for transactions that write none of its tables."""
+
+    def begin_within(self, wait_s: float) -> str:
+        """Raises ImportProblem if they hold it up for longer, and leaves nothing in the source then."""
+
+
+@runtime_checkable
 class PartialLog(Log, Protocol):
     """A log that can't have the changes of every table with a key."""
 
     def logged_tables(self) -> list[str]:
-        """The source's tables whose changes it gives, once it has begun."""
+        """The source's tables that can't have changed without a sign in it, by the catalog as it is now."""
 
 
 @runtime_checkable

@@ -16,6 +16,7 @@ import secrets
 import sqlite3
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -82,6 +83,15 @@ class StoredPart(NamedTuple):
     part: Part
     is_begun: bool
     is_done: bool
+
+
+def name_of(plan: Path) -> str:
+    """Of the plan's import, also while it runs; "" without a state that can be read."""
+    address = (plan.with_suffix(".import") / "state.sqlite").absolute().as_uri()
+    with suppress(sqlite3.Error), closing(sqlite3.connect(f"{address}?mode=rw", uri=True)) as database:
+        if found := database.execute("SELECT text FROM facts WHERE name = 'name'").fetchone():
+            return str(found[0])
+    return ""
 
 
 class State:

@@ -27,7 +27,7 @@ from ourodb.importing.job import Compared, Job, Outcome
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem, LogLost, Withheld
 from ourodb.importing.replaying import Replay
-from ourodb.importing.source import Database, Log, PartialLog, Transactional
+from ourodb.importing.source import Database, Log, PartialLog, Transactional, WaitingLog
 
 MUST_MEND: Final = "copied before the log"
 """A fact of the state: the log began after rows were copied, so a follower has to compare them."""
@@ -45,7 +45,12 @@ def switch(job: Job, log: Log | None, *, accepts_loss: bool) -> Outcome:
     _refuse_writers(job, replay)
     tables = compare(job, job.plan.tables, Mend.ALL)
     warnings = _await_transactions(job)
-    if unwatched := _unwatched(job, None if replay is None else log, tables):
+    repeated: list[Table] = []
+    # The log may lose sight of a further table meanwhile.
+    while unwatched := [
+        one for one in _unwatched(job, None if replay is None else log, tables) if one not in repeated
+    ]:
+        repeated += unwatched
         tables = _compare_again(job, unwatched, tables)
         _await_transactions(job)
     _refuse_writers(job, replay)
@@ -102,8 +107,13 @@ def _catch_up(job: Job, log: Log) -> Replay | None:
         job.state.position = ""
         job.state.set(MUST_MEND, "yes")
         job.display.show("beginning the source's log; that waits for its open transactions")
+        begin = (
+            partial(log.begin_within, limits.IMPORT_COMMIT_WAIT_S)
+            if isinstance(log, WaitingLog)
+            else log.begin
+        )
         try:
-            job.state.position = job.connections.patiently(log.begin)
+            job.state.position = job.connections.patiently(begin)
         except ImportProblem:
             job.display.say("The source can't begin a new log, so a second comparison looks for writers.")
             return None
@@ -153,7 +163,7 @@ def _unwatched(job: Job, log: Log | None, compared: list[Compared]) -> list[Tabl
         return []
     watched = set() if log is None else {table.source for table in job.followed}
     if isinstance(log, PartialLog):
-        watched.intersection_update(log.logged_tables())
+        watched.intersection_update(job.connections.patiently(log.logged_tables))
     mended = {one.table for one in compared if one.mended}
     return [table for table in job.plan.tables if table.name in mended or table.source not in watched]
 

@@ -43,6 +43,9 @@ _NEEDED: Final = {"binlog_format": "ROW", "binlog_row_image": "FULL", "binlog_ro
 _GRANT: Final = "type in the source: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO USER"
 _DENIED: Final = (1044, 1045, 1227)
 _UNREADABLE_BINLOG: Final = 1236
+_CASCADE: Final = re.compile(r"\) REFERENCES (.*?) \(.*\).* ON (?:DELETE|UPDATE) (?:CASCADE|SET)")
+_BORROWING_ENGINE: Final = re.compile(r"\n\) ENGINE=(MRG_MyISAM|FEDERATED|SPIDER|CONNECT)", re.IGNORECASE)
+"""Their rows lie in other tables."""
 _RECORD: Final = struct.Struct("<BI")
 _TRUNCATE: Final = 0
 """A kind of record, beside those of events."""
@@ -317,6 +320,19 @@ class MysqlLog:
     ) -> Iterator[Change | Truncated | Reached | Notice]:
         with closing(self._server), self._on_disk():
             yield from self._changes(msgspec.json.decode(position, type=_Place), until_now=until_now)
+
+    def logged_tables(self) -> list[str]:
+        """A cascade shows only by the change of its parent. The catalog may hide foreign keys from a mere reader."""
+        followed = set(map(quoted, self._tables))
+        with closing(self._server) as server:
+            definitions = {
+                name: server.ask(f"SHOW CREATE TABLE {quoted(name)}")[0][1] for name in self._tables
+            }
+        return [
+            name
+            for name, text in definitions.items()
+            if followed.issuperset(_CASCADE.findall(text)) and not _BORROWING_ENGINE.search(text)
+        ]
 
     def confirm(self, position: str) -> None:
         """The source removes its files by their age alone."""

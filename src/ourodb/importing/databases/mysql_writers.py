@@ -17,6 +17,7 @@ from typing import Final
 import pymysql
 
 from ourodb.importing.databases.mysql_server import Refused, Server, quoted
+from ourodb.importing.problems import Withheld
 
 _LOCKED: Final = (1205, 1213)
 _SESSIONS: Final = """
@@ -26,16 +27,19 @@ _SESSIONS: Final = """
 
 
 def open_writes(server: Server, tables: Collection[str]) -> list[str]:
-    """Name what can still change these tables."""
+    """Name what can still change these tables. Raises Withheld for a replica that doesn't know its lag."""
+    lags_s = [
+        one.get("Seconds_Behind_Master", one.get("Seconds_Behind_Source")) for one in replication(server)
+    ]
     found = [
-        f"the transactions of the source's primary, which is {lag_s} s ahead"
-        for channel in replication(server)
-        if (lag_s := channel.get("Seconds_Behind_Master") or channel.get("Seconds_Behind_Source"))
+        f"the transactions of the source's primary, which is {lag_s} s ahead" for lag_s in lags_s if lag_s
     ]
     if table := _first_locked(server, tables):
         holders = ", ".join(_transactions(server))
         where = f"the server has {holders}" if holders else "see information_schema.INNODB_TRX and XA RECOVER"
         found.append(f"an open or prepared transaction that holds rows of {table} ({where})")
+    if not found and None in lags_s:
+        raise Withheld("this server is a replica that has stopped, and may lack writes of its primary")
     return found
 
 

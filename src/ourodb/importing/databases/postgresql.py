@@ -20,11 +20,12 @@ from pathlib import Path
 from ourodb import limits
 from ourodb.importing.addresses import Address
 from ourodb.importing.databases.postgresql_catalog import NAME, OWN_SCHEMAS, Catalog
-from ourodb.importing.databases.postgresql_log import PostgresqlLog
+from ourodb.importing.databases.postgresql_guard import Publication
+from ourodb.importing.databases.postgresql_log import PostgresqlLog, slot_name
 from ourodb.importing.databases.postgresql_session import Session, identifier, literal, selected
 from ourodb.importing.databases.postgresql_types import parsers
 from ourodb.importing.plan import Table
-from ourodb.importing.problems import ImportProblem
+from ourodb.importing.problems import ImportProblem, Withheld
 from ourodb.importing.source import ROW_NUMBER, Description, Log, Part, Row, Source
 
 
@@ -128,6 +129,9 @@ class PostgresqlSource:
     def log(self, name: str, tables: Sequence[Table], folder: str) -> Log:
         return PostgresqlLog(self._session.address, name, tables, Path(folder))
 
+    def free_writes(self, name: str) -> None:
+        Publication(self._session, slot_name(name)).suspend_if_unfit()
+
     def next_values(self) -> Mapping[str, int]:
         """By the column that a sequence belongs to, else by its own name; without those that this user can't read."""
         found = self._session.rows(
@@ -172,10 +176,13 @@ class PostgresqlSource:
     def open_transactions(self, tables: Sequence[Table]) -> list[str]:
         """A writer holds its table's lock to its end, and every user sees all locks.
 
-        A table that the catalog doesn't show yet is one that the transaction has created.
+        A table that the catalog doesn't show yet is one that the transaction has created. A lock that only keeps
+        writers out doesn't count. ATTACH PARTITION takes the lock of autovacuum, which passes over partitioned tables.
         """
         catalog = Catalog(self._session, [table.source for table in tables])
         oids = [one.oid for relation in catalog.tables.values() for one in (relation, *relation.leaves)]
+        if self._session.value("SELECT pg_is_in_recovery()"):
+            raise Withheld("this server is a standby, and may lack writes of its primary")
         found = self._session.rows(
             f"""WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
             SELECT DISTINCT pid, usename, (
@@ -183,7 +190,8 @@ class PostgresqlSource:
                 WHERE own.pid IS NULL AND own.virtualtransaction = held.virtualtransaction LIMIT 1)
             FROM locks held LEFT JOIN pg_stat_activity USING (pid)
             WHERE locktype = 'relation' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-                AND mode NOT IN ('AccessShareLock', 'ShareUpdateExclusiveLock', 'ShareLock', 'SIReadLock')
+                AND (mode IN ('RowShareLock', 'RowExclusiveLock', 'AccessExclusiveLock')
+                    OR mode = 'ShareUpdateExclusiveLock' AND relation IN (SELECT partrelid FROM pg_partitioned_table))
                 AND (relation = ANY (ARRAY{oids}::oid[]) OR NOT EXISTS (SELECT FROM pg_class WHERE oid = relation))
             ORDER BY 1, 3"""
         )

@@ -35,19 +35,23 @@ class Publication:
             f"DROP EVENT TRIGGER IF EXISTS {name}; DROP FUNCTION IF EXISTS {name}.guard(); DROP SCHEMA {name}"
         )
 
-    def create(self, tables: Collection[str]) -> None:
+    def create(self, tables: Collection[str], wait_s: float) -> None:
         """The last check runs under the tables' locks, before other sessions see the publication."""
         session = self._session
         statement = f"CREATE PUBLICATION {self._name}" + (f" FOR TABLE {', '.join(tables)}" if tables else "")
         if session.connection.server_version >= GENERATED_SINCE:
             statement += " WITH (publish_generated_columns = stored)"
+        end_s = time.monotonic() + wait_s
         while True:
             # While this waits for one table it holds others, and writers would queue behind a migration of those.
-            with suppress(Locked):
+            try:
                 session.wait_for(
                     f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statement}"
                 )
                 break
+            except Locked:
+                if time.monotonic() > end_s:
+                    raise
             time.sleep(limits.IMPORT_GUARD_S)
         if table := self.unfit_table():
             session.rows("ROLLBACK")
@@ -108,8 +112,9 @@ class Publication:
             SELECT {NAME} FROM members JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
             WHERE relkind = 'r' AND relpersistence = 'p' AND ({test})"""
 
-    def suspend(self) -> None:
-        self._session.rows(self._suspension)
+    def suspend_if_unfit(self) -> None:
+        if self.is_active() and self.unfit_table():
+            self._session.rows(self._suspension)
 
     def drop(self) -> None:
         if self._session.value(f"SELECT true FROM {self._row}"):
@@ -127,5 +132,4 @@ def watch(address: Address, name: str, ended: Event) -> None:
             with suppress(ImportProblem):
                 if publication.has_trigger() or not publication.is_active():
                     return
-                if publication.unfit_table():
-                    publication.suspend()
+                publication.suspend_if_unfit()

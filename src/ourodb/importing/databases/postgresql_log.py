@@ -14,6 +14,7 @@ migration has rewritten values, the log counts as lost.
 from __future__ import annotations
 
 import json
+import math
 import select
 import threading
 import time
@@ -31,7 +32,7 @@ from ourodb.importing.addresses import Address
 from ourodb.importing.databases import pgoutput
 from ourodb.importing.databases.postgresql_catalog import Catalog, Relation
 from ourodb.importing.databases.postgresql_guard import Publication, watch
-from ourodb.importing.databases.postgresql_migrations import is_rewritten, partition_notices, versions
+from ourodb.importing.databases.postgresql_migrations import is_rewritten, repartitioned, versions
 from ourodb.importing.databases.postgresql_publication import (
     could_be_standby,
     followed,
@@ -41,7 +42,7 @@ from ourodb.importing.databases.postgresql_publication import (
     table_needs,
     why_left_out,
 )
-from ourodb.importing.databases.postgresql_session import Session, identifier, literal, selected
+from ourodb.importing.databases.postgresql_session import Locked, Session, identifier, literal, selected
 from ourodb.importing.databases.postgresql_types import parsers
 from ourodb.importing.plan import Table
 from ourodb.importing.problems import ImportProblem, LogLost, SchemaChanged
@@ -75,16 +76,19 @@ class PostgresqlLog:
         threading.Thread(target=watch, args=(self._address, self._name, ended), daemon=True).start()
 
     def begin(self) -> str:
+        return self.begin_within(math.inf)
+
+    def begin_within(self, wait_s: float) -> str:
         self.drop()
         try:
-            return self._begin()
+            return self._begin(wait_s)
         except BaseException:
             # No position is saved, so nothing would remind the operator of a slot or a publication that stayed.
             with suppress(ImportProblem):
                 self.drop()
             raise
 
-    def _begin(self) -> str:
+    def _begin(self, wait_s: float) -> str:
         with closing(Session(self._address)) as session:
             catalog = Catalog(session, self._keys)
             for table in self._tables:
@@ -108,14 +112,18 @@ class PostgresqlLog:
                 if name not in keys
             }
             # The publication comes first: the slot reads the catalog as it was at each change.
-            Publication(session, self._name).create(published)
+            Publication(session, self._name).create(published, wait_s)
+            if wait_s < math.inf:
+                session.rows(f"SET lock_timeout = {int(wait_s * 1000) + 1}")
             self._watch()
             position: str = session.wait_for(
                 f"SELECT lsn::text FROM pg_create_logical_replication_slot('{self._name}', 'pgoutput')"
             )
             # A commit may lie before that position and not be visible yet, so the copy would miss it too.
-            xid = session.value("SELECT txid_current()")
+            xid, end_s = session.value("SELECT txid_current()"), time.monotonic() + wait_s
             while session.value(f"SELECT txid_snapshot_xmin(txid_current_snapshot()) <= {xid}"):
+                if time.monotonic() > end_s:
+                    raise Locked("the source has transactions that stay open")
                 time.sleep(_PAUSE_S)
         self._schema_path.write_text(json.dumps({"keys": self._keys, "schema": schema, "left_out": left_out}))
         return position
@@ -174,7 +182,9 @@ class PostgresqlLog:
         return dict(stored)
 
     def logged_tables(self) -> list[str]:
-        return list(json.loads(self._schema_path.read_text())["schema"])
+        schema = json.loads(self._schema_path.read_text())["schema"]
+        with closing(Session(self._address)) as session:
+            return sorted(set(schema).difference(repartitioned(session, Catalog(session, schema), schema)))
 
     def confirm(self, position: str) -> None:
         if self._stream is not None:
@@ -331,7 +341,10 @@ class _Decoder:
                 # That migration may have committed after the catalog was read.
                 self._read_catalog()
                 raise LogLost(f"a migration has rewritten values of {name}, which the log doesn't tell")
-        self._notices = list(partition_notices(self._session, self._catalog, self._schema))
+        self._notices = [
+            Notice(f"{name} has gained or lost a partition. Only --switch brings or removes its rows.")
+            for name in repartitioned(self._session, self._catalog, self._schema)
+        ]
 
     def _read_catalog(self) -> None:
         self._catalog = Catalog(self._session, self._schema)

@@ -7,7 +7,6 @@ from typing import Any
 
 from ourodb.importing.databases.postgresql_catalog import Catalog
 from ourodb.importing.databases.postgresql_session import Session
-from ourodb.importing.source import Notice
 
 Versions = dict[str, list[str]]
 """For each thing that a table's values depend on, marks from the catalog. It has changed if all of its marks have."""
@@ -52,10 +51,13 @@ def is_rewritten(before: Versions, now: Versions) -> bool:
     )
 
 
-def partition_notices(session: Session, catalog: Catalog, schema: Mapping[str, Any]) -> Iterator[Notice]:
-    """A partition that was created as one began empty, so the log has all its rows if the whole table is published."""
+def repartitioned(session: Session, catalog: Catalog, schema: Mapping[str, Any]) -> Iterator[str]:
+    """The tables that have gained or lost a partition whose rows the log lacks.
+
+    A partition that was created as one began empty, so the log has all its rows if the whole table is published.
+    """
     for name, stored in schema.items():
-        now = {leaf.oid for leaf in catalog.tables[name].leaves}
+        now = {leaf.oid for leaf in catalog.table(name).leaves}
         before = set(stored.get("leaves", now))
         if before == now:
             continue
@@ -64,4 +66,4 @@ def partition_notices(session: Session, catalog: Catalog, schema: Mapping[str, A
             JOIN pg_class c ON c.oid = inhrelid WHERE inhrelid = ANY (ARRAY{sorted(now - before)}::oid[])
                 AND NOT (i.xmin = t.xmin AND relpersistence = 'p' AND {bool(stored["is_whole"])})"""
         ):
-            yield Notice(f"{name} has gained or lost a partition. Only --switch brings or removes its rows.")
+            yield name
