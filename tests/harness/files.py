@@ -41,12 +41,15 @@ def read_all(
     options: Mapping[str, str] | None = None,
     types: Mapping[str, str] | None = None,
     rows_each: int = 1000,
+    into: Mapping[str, str] | None = None,
 ) -> dict[str, Read]:
     """Args:
     types: edits of the plan.
+    into: the types of a table that exists.
     """
+    options = {**(options or {}), "into": "own"} if into else options
     with closing(FileSource([str(path)], options or {})) as source:
-        description = source.describe()
+        description = source.describe({"own": lambda name: into.get(name.lower(), "")} if into else None)
     tables = {}
     with closing(FileSource([str(path)], description.options)) as source:
         for described in description.tables:

@@ -72,6 +72,7 @@ def test_an_escape_that_nothing_proves_is_asked_for(path: Path) -> None:
     ("data", "rows"),
     [
         ('a,b\n1,""\n,\n2,7\n', [(1, ""), (None, None), (2, "7")]),
+        ('a\nx\n"NULL"\n', [("x",), ("NULL",)]),
         ('a\nx\n\n""\n', [("x",), (None,), ("",)]),
         ("\\N\t\\N\nUma\t\\N\n", [(None, None), ("Uma", None)]),
         ("Uma\tLima\nVic\t\\N\n", [("Uma", "Lima"), ("Vic", None)]),
@@ -189,3 +190,22 @@ def test_eastern_text_is_asked_for(path: Path, words: str, encoding: str) -> Non
 )
 def test_western_text_is_read(path: Path, words: str) -> None:
     assert read(path, f"id,name\n1,{words}\n".encode("cp1252")).rows == [(1, words)]
+
+
+@pytest.mark.parametrize("null", ["", "NA", "NULL", "\\N"])
+def test_quotes_around_all_names_are_no_part_of_the_values(path: Path, null: str) -> None:
+    found = read(path, f'"who"\t"age"\t"paid"\n"Uma"\t4\tTRUE\n"Vic"\t{null}\tFALSE\n')
+    assert list(found.types) == ["who", "age", "paid"]
+    assert found.rows == [("Uma", 4, True), ("Vic", None, False)]
+
+
+def test_a_semicolon_explains_quotes_between_tabs(path: Path) -> None:
+    assert read(path, '1\t"a; b"\r\n2\tc\r\n').rows == [(1, "a; b"), (2, "c")]
+
+
+def test_two_quotes_among_numbers_are_null_unless_the_table_has_text_there(path: Path) -> None:
+    found = read(path, 'id,who,age\n1,"",4\n2,Vic,""\n')
+    assert found.rows == [(1, None, 4), (2, "Vic", None)]
+    assert "null_mark=unquoted" in found.notes
+    assert read(path, into={"id": "int", "who": "text", "age": "text"}).rows == [(1, "", "4"), (2, "Vic", "")]
+    assert read(path, 'id,zip\n1,007\n2,""\n').rows == [(1, "007"), (2, "")]

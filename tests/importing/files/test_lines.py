@@ -51,6 +51,7 @@ def test_an_odd_header_stays_one(path: Path, first: str) -> None:
         (HEADED + "Average,,9\n", 4),
         (HEADED + "Total,,100\n", 4),
         (HEADED + "-,-,-\n", 4),
+        ("name,port,age\n---,,\n" + CREW, 4),
         (HEADED + "Total,,107\nAverage,,35.7\n", 3),
         (HEADED + "Jan van der Berg,,\nTotal,,107\n", 4),
         (HEADED + "\nCook: unknown,,\n", 3),
@@ -151,3 +152,23 @@ def test_a_merged_amount_counts_once(tmp_path: Path) -> None:
     assert read(path, options=found.options).rows[1] == (2030, "Lima", "Bee", 70)
     account = account_of(path, path.read_bytes())
     assert (account.lines, account.header, account.left_out_lines, account.unexplained) == (4, 2, 1, 0)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        "First Name\tPort\nUma\t\\N\nVic\tKyiv\n",
+        "name\tport1\numa\t\\N\nvic\tkyiv\n",
+        "id,word,sense\n1,word,a\n2,sea,b\n",
+        ",name\n0,Uma\n0,Vic\n",
+        "title\tSea\nname\t\\N\n",
+    ],
+)
+def test_a_usual_name_above_other_words_shows_the_header(path: Path, data: str) -> None:
+    assert len(read(path, data).rows) == 2
+
+
+@pytest.mark.parametrize("data", ["Ship\tPort\nAda\t\\N\n", "ship,port\nAda,port\n", "ship,2030\nAda,7\n"])
+def test_the_names_of_the_table_show_the_header(path: Path, data: str) -> None:
+    found = read(path, data, into={"ship": "text", "port": "text", "2030": "int"})
+    assert [row[0] for row in found.rows] == ["Ada"]

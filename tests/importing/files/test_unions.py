@@ -99,3 +99,14 @@ def test_a_tar_is_read_as_a_folder(tmp_path, packing):
     assert read(path, options=INTO).rows == [(1,), (2,), (3,)]
     with pytest.raises(ImportProblem, match="cut short"):
         read(path, path.read_bytes()[: -10 if packing else 1024])
+
+
+def test_only_the_first_of_the_files_may_have_a_header(tmp_path):
+    write(tmp_path, {"a.csv": "Ship,Port\nAda,Lima\n", "b.csv": "Bee,Riga\n"})
+    assert read(tmp_path, options=INTO | {"columns": "ship,port"}).rows == [("Ada", "Lima"), ("Bee", "Riga")]
+
+
+def test_a_part_of_an_export_without_its_signs_is_named(tmp_path):
+    write(tmp_path, {"a.tsv": "1\t\\N\n", "b.tsv": "2\t\n3\tx\n"})
+    assert "--option written_by=sql" in read(tmp_path, options=INTO).notes
+    assert read(tmp_path, options=INTO | {"written_by": "sql"}).rows == [(1, None), (2, ""), (3, "x")]

@@ -17,6 +17,9 @@ from ourodb.importing.files.survey import NULL_WORDS
 QUOTED_NULLS: Final = ('""', '"NULL"', '"\\N"', '"#N/A"')
 _CQLSH_ESCAPE: Final = re.compile(r'\\\\(?:\\\\|[nrt]|x[0-9a-f]{2})|\\"')
 _ESCAPE: Final = re.compile(r"\\(.?)", re.DOTALL)
+_NUMBER_OR_DATE: Final = re.compile(
+    r"-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|\d{4}-\d\d-\d\d[\d:.TZ +-]*"
+)
 _DRIVE: Final = re.compile(r":\\(?<=\b[A-Za-z]:\\)[a-z]")
 
 
@@ -80,6 +83,9 @@ class Quoting:
         is_needed: quotes hold a record together, or enclose doubled quotes.
         needless, bare: have a value that needs no quotes, with them and without them.
         words: have a bare value that begins with a letter.
+        texts: have a value that is neither a plain number nor a date.
+        first: the first record of the full width, which may be the header.
+        is_first_quoted: all cells of that record stand in quotes.
     """
 
     is_broken: bool = False
@@ -87,6 +93,9 @@ class Quoting:
     needless: set[int] = field(default_factory=set)
     bare: set[int] = field(default_factory=set)
     words: set[int] = field(default_factory=set)
+    texts: set[int] = field(default_factory=set)
+    first: list[str] = field(default_factory=list)
+    is_first_quoted: bool = False
     quoted_nulls: set[int] = field(default_factory=set)
     bare_empty: set[int] = field(default_factory=set)
 
@@ -94,20 +103,25 @@ class Quoting:
 def quoting_of(lines: Iterable[str], separator: str) -> Quoting:
     quoting, dialect = Quoting(), Dialect(separator, "double", "doubled", trim=False)
     delimiter = dialect.delimiter
-    # Excel quotes a comma whatever the separator is, and PostgreSQL quotes its mark for the end of the data.
-    reason = re.compile(rf'[{re.escape(delimiter)},"\r\n]|^\s|\s$|^\\\.$')
+    # Spreadsheets quote their usual separators between tabs too, and PostgreSQL quotes its mark for the end of data.
+    separators = "\t,;" if separator == "tab" else f"{delimiter},"
+    reason = re.compile(rf'[{re.escape(separators)}"\r\n]|^\s|\s$|^\\\.$')
     width = 0
     for taken, cells in dialect.split(lines):
         if not isinstance(cells, list):
             quoting.is_broken = True
             continue
         is_header = len(cells) > width and not any(cell[:1].isdigit() for cell in cells)
-        width = max(width, len(cells))
+        if len(cells) > width:
+            width, quoting.first = len(cells), cells
+            quoting.is_first_quoted = width > 1 and all(dialect.quoted("".join(taken), cells))
         cells = cells or [""] * (width == 1)
         if len(cells) == width and any(line.count(delimiter) != width - 1 for line in taken):
             quoting.is_needed = True
         for index, is_quoted in enumerate(dialect.quoted("".join(taken), cells)):
             cell = cells[index]
+            if cell and not (is_header or index in quoting.texts or _NUMBER_OR_DATE.fullmatch(cell)):
+                quoting.texts.add(index)
             if not is_quoted:
                 quoting.is_broken |= '"' in cell
                 if not cell:

@@ -19,6 +19,10 @@ from ourodb.importing.files.text import COMMENT_MARKS
 
 _YEAR: Final = re.compile(r"(?:19|20)\d\d")
 _IDENTIFIER: Final = re.compile(r"[a-z][A-Za-z_]*")
+_USUAL_NAME: Final = re.compile(
+    r"(?:(?:first|last|full|user) ?|[a-z]+_)?(?:id|name|key|code|type|title|e-?mail|description)",
+    re.IGNORECASE,
+)
 _CODE: Final = re.compile(r"[<>~]?\d+[A-Z]?|[A-Z]\d{3,}|[A-Z]+-\d{3,}|\S+@\S+\.\w+|https?://\S+")
 _UNIT: Final = re.compile(
     r"[(\[].*[)\]]|\D*[%°€$£¥µ²³/].{0,6}|in \w+|[kcmn]?[gmlst]|[kMGh]?(?:Wh?|Pa|Hz|V)"
@@ -105,6 +109,14 @@ def is_likely_header(head: Sequence[Record], *, is_expected: bool) -> bool:
         return False
     if any(_is_value(first[index], _values(body, index)) for index in names):
         return False
+    are_all_names = set(names) >= set(range(1, len(first)))
+    if are_all_names and any(
+        _USUAL_NAME.fullmatch(first[index])
+        and (below := _values(body, index))
+        and not any(_USUAL_NAME.fullmatch(one) for one in below)
+        for index in names
+    ):
+        return True
     if not is_expected:
         are_names = [all(map(_IDENTIFIER.fullmatch, filter(None, cells))) for _, cells in head if any(cells)]
         return len(names) == len(first) and are_names[0] and not any(are_names[1:])

@@ -161,6 +161,10 @@ class Layout:
 
     def _find_header(self, head: list[Record]) -> list[str]:
         options, given = self._options, self._options.get("header_line")
+        if given is None and (listed := options.get("columns")):
+            names = {name.strip().casefold() for name in listed.split(",")}
+            is_named = head and names == {cell.strip().casefold() for cell in head[0][1]}
+            given = options.found("header_line", head[0][0] if is_named else 0)
         is_export = options.marks_nulls and len({len(cells) for _, cells in head}) == 1
         start = 0
         if given is None and not is_export and (written := [one for one in head if filled(one[1])]):
@@ -201,7 +205,8 @@ class Layout:
         number, cells = body[0]
         if self._unreadable and int(self._options.get("header_line") or 0) < self._unreadable[0] < number:
             return False
-        if not _is_rule(cells) and not has_units(body):
+        is_rule = _is_rule(cells) and (len(cells) == 1 or len(filled(cells)) > 1)
+        if not is_rule and not has_units(body):
             return False
         self._options.note(
             f"left out as part of the header: {self.line} {number} ({_text(cells)});"
@@ -211,6 +216,8 @@ class Layout:
 
     def _is_header(self, head: Sequence[Record]) -> bool:
         number, first = head[0]
+        if all(cell and self._options.type_in_table(cell) for cell in first):
+            return True
         is_header = is_proven_header(head)
         if is_header and all(cell.strip() and not any(map(str.isdigit, cell)) for cell in first):
             return True

@@ -19,6 +19,7 @@ from ourodb.importing.files.contents import Contents
 from ourodb.importing.files.dialects import CHARACTERS, Dialect
 from ourodb.importing.files.evidence import QUOTED_NULLS, Quoting, marks_of, quoting_of
 from ourodb.importing.files.options import Options
+from ourodb.importing.files.readings import TEXT_TYPES
 from ourodb.importing.files.survey import NULL_WORDS, looks_typed
 from ourodb.importing.files.text import chunks, open_lines
 
@@ -187,12 +188,12 @@ class _WholeFile:
         if '"' in self._marks.escapes:
             return "double" if writer == "sql" else self._head.quote
         quoting = self._quoting
-        is_mixed = bool(quoting.needless & quoting.bare)
+        is_mixed = bool(quoting.needless & quoting.bare) and not quoting.is_first_quoted
         if writer == "sql":
             is_enclosed = quoting.needless or quoting.is_needed
             is_text = (
                 quoting.is_broken
-                or (self._has_tabs and quoting.words)
+                or (self._has_tabs and quoting.words and not quoting.is_first_quoted)
                 or (is_mixed and not quoting.is_needed)
             )
             return "double" if is_enclosed and not is_text else "none"
@@ -223,8 +224,22 @@ class _WholeFile:
         if "\\N" in cells and quoting.needless and not quoting.bare_empty:
             return "backslash"
         # Python quotes a null that is alone in its line.
-        is_deliberate = quoting.quoted_nulls and not quoting.needless and self._head.separator != "none"
-        return "unquoted" if is_deliberate else "none"
+        is_lone_null = self._head.separator == "none" and cells.intersection(QUOTED_NULLS) == {'""'}
+        is_deliberate = quoting.quoted_nulls and not quoting.needless and not is_lone_null
+        return "unquoted" if is_deliberate and not self._quotes_its_nulls() else "none"
+
+    def _quotes_its_nulls(self) -> bool:
+        """Whether ``""`` stands among numbers or dates, in a file that has no other null."""
+        quoting, options = self._quoting, self._options
+        if quoting.bare_empty or not any(
+            (options.type_in_table(quoting.first[index]) or options.type_in_table(f"column_{index + 1}"))
+            not in TEXT_TYPES
+            for index in (quoting.quoted_nulls & quoting.bare) - quoting.texts
+        ):
+            return False
+        flag = options.flag("null_mark", "unquoted")
+        options.note(f'"" is null, since it stands among numbers or dates; {flag} reads the empty text')
+        return True
 
 
 def _of_head(head: Sequence[str], options: Options) -> Dialect:

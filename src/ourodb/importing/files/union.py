@@ -83,6 +83,7 @@ class Union:
         note = "stays text, since the files have it with different types or units"
         united = [column or SourceColumn(name, "text", "text", note=note) for name, column in columns.items()]
         self._record(list(columns))
+        self._note_writers()
         self.options.notes += [note for entry in self.entries for note in entry.options.notes]
         if (count := len(self.planned_entries())) > 1:
             self.options.note(f"it has the rows of {count:,} files")
@@ -109,8 +110,6 @@ class Union:
             options.notes.clear()
             options.needs_key = False
             options.type_in_table = partial(self._type_in_table, known, entry)
-            if options.get("columns"):
-                options.found("header_line", 0)
             try:
                 with closing(entry.contents):
                     table = entry.describe()
@@ -121,6 +120,19 @@ class Union:
                 self._columns[entry], self._tables[entry] = self._named(entry, table), table
         if questions:
             raise Ambiguity(questions)
+
+    def _note_writers(self) -> None:
+        """One part of an export may lack the signs by which the others are known."""
+        files = [entry.options for entry in self._columns if entry.options.get("separator")]
+        for option in ("written_by", "null_mark"):
+            known = next((one for one in files if one.get(option)), None)
+            plain = next((one for one in files if not one.get(option)), None)
+            if known and plain:
+                self.options.note(
+                    f"{known.label} is read as a database's export, but {plain.label} isn't; if one program wrote"
+                    f" all files, use --option {option}={known.get(option)}"
+                )
+                return
 
     def _type_in_table(self, known: TypeLookup, entry: Entry, column: str) -> str:
         """The survey asks nothing about text, so a column that is left out counts as text."""
