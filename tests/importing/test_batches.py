@@ -131,3 +131,12 @@ def test_the_survey_divides_a_file_as_a_pass_of_its_own_does(tmp_path, monkeypat
     assert [row[0] for span in counted for batch in entry.read({"id": "int"}, span) for row in batch] == [
         *range(rows)
     ]
+
+
+@pytest.mark.parametrize(("given", "value"), [({}, "x"), ({"formulas": "keep"}, '="x"')])
+def test_a_formula_changes_only_with_a_note(tmp_path, given, value):
+    (tmp_path / "t.csv").write_text('id,name\n1,"=""x"""\n')
+    entry = Entry(Contents(tmp_path / "t.csv"), None, Options(dict(given), "t", "t.csv"))
+    entry.describe()
+    assert any("formulas=keep" in note for note in entry.options.notes) == (not given)
+    assert list(entry.read({"name": "text"}, entry.spans([], 9)[0])) == [[[value]]]

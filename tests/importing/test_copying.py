@@ -1,5 +1,7 @@
 """If this fails, an import loses rows, says that they are equal when they aren't, or harms rows of others."""
 
+from contextlib import closing
+
 import pytest
 from msgspec.structs import replace
 from tests.importing.imports import ITEMS, Import, Lines, Shop, new_name
@@ -7,6 +9,7 @@ from tests.importing.imports import ITEMS, Import, Lines, Shop, new_name
 from ourodb import limits
 from ourodb.cli.import_progress import print_outcome
 from ourodb.importing.cluster import Cluster
+from ourodb.importing.encoded_rows import encode_rows
 from ourodb.importing.plan import Column, Plan, Table
 from ourodb.importing.problems import ImportProblem
 from ourodb.importing.state import State
@@ -172,3 +175,29 @@ def test_one_run_at_a_time(tmp_path):
     second = State(tmp_path / "shop.toml", lambda: first.is_asked_to_end() and first.close())
     assert (second.name, second.is_asked_to_end()) == (first.name, False)
     second.close()
+
+
+@pytest.mark.parametrize("consistency", ["global", "eventual"])
+@pytest.mark.parametrize(("backlog", "size"), [(30, 2**20), (1_000, 2**20), (1_000, 2_000)])
+def test_the_backlog_keeps_the_order_of_a_keys_writes(
+    node, tmp_path, monkeypatch, consistency, backlog, size
+):
+    shop = Shop(tmp_path, [node], 1, consistency)
+    shop.run()
+    monkeypatch.setattr(limits, "IMPORT_WRITES_MAX", 16)
+    monkeypatch.setattr(limits, "IMPORT_BACKLOG_WRITES_MAX", backlog)
+    monkeypatch.setattr(limits, "IMPORT_WRITE_BYTES_MAX", size)
+    table = replace(ITEMS, columns=tuple(one for one in ITEMS.columns if one.name in ("id", "stock")))
+    with (
+        closing(Cluster(shop.access)) as cluster,
+        Writer(
+            cluster, shop.plan.keyspace, Timestamps(), pytest.fail, has_leaders=consistency == "global"
+        ) as writer,
+    ):
+        for first in range(0, 400, 100):
+            rows, _ = encode_rows(writer.converter(table), [(n % 40, n) for n in range(first, first + 100)])
+            writer.put_rows(table, rows, is_new=False)
+        writer.delete(table, {"id": 0})
+        writer.flush()
+        found = cluster.rows(f"SELECT stock FROM {shop.plan.keyspace}.items")
+        assert sorted(int.from_bytes(stock) for (stock,) in found) == [*range(361, 400)]

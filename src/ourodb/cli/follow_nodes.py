@@ -99,7 +99,7 @@ class AdminPorts:
 
     def listed(self, names: Sequence[str], *, asks_again: bool) -> dict[Table, bool]:
         """The tables of the keyspaces among these names, and whether each has cdc = true. Raises FollowProblem."""
-        has_cdc = {}
+        has_cdc: dict[Table, bool] = {}
         for written in [name.strip() for name in names if name.strip() in self._listings]:
             listing = self._ask({"keyspace": written}) if asks_again else self._listings[written]
             has_cdc |= {Table(listing["keyspace"], name): is_on for name, is_on in listing["tables"].items()}

@@ -7,6 +7,9 @@ write with an unknown outcome is sent again only once its first try can no longe
 **Pace.** The window of writes in flight grows while answers come quickly, and is halved when they are late or the
 cluster says that it is overloaded. Only the time counts that this process has spent waiting: answers that arrived while
 it read its source weren't late.
+
+**Backlog.** The writes of a copy that don't fit the window wait in a backlog, and leave it in the order of their
+tokens: a node stores neighbours with less work. The sort is stable, so the writes of a key keep their order.
 """
 
 from __future__ import annotations
@@ -118,14 +121,47 @@ class Pipeline:
         self._behind: dict[bytes, Write | None] = {}
         """The keys in flight, each with the write that waits for it."""
         self._later: list[tuple[float, int, Write]] = []
+        self._sorted: list[Write] = []
+        self._unsorted: list[Write] = []
+        self._backlog_bytes = 0
         self._numbers = itertools.count()
         self._open = self._open_bytes = self._unsent = 0
         self._waited_s = self._cut_s = self._settled_s = 0.0
         self._fastest_s = float("inf")
         self._failing_since_s: float | None = None
 
-    def add(self, *writes: Write) -> None:
-        """Send writes soon; wait while too many are in flight. Raises as ``Cluster.attempt``."""
+    def add(self, write: Write) -> None:
+        """Send a write soon; wait while too many are in flight. Raises as ``Cluster.attempt``."""
+        self._release(self._backlog)
+        self._admit([write])
+
+    def load(self, writes: list[Write]) -> None:
+        """As ``add`` for each, but wait only while the backlog is full too."""
+        self._unsorted += writes
+        self._backlog_bytes += sum([len(write.body) for write in writes])
+        self._wait(0)
+        self._release(max(self.window - self._open - 1, self._backlog - limits.IMPORT_BACKLOG_WRITES_MAX))
+        while self._backlog_bytes > limits.IMPORT_WRITE_BYTES_MAX:
+            self._release(_SENT_AT_ONCE)
+
+    @property
+    def _backlog(self) -> int:
+        return len(self._sorted) + len(self._unsorted)
+
+    def _release(self, count: int) -> None:
+        while count > 0 and self._backlog:
+            if not self._sorted:
+                self._sorted, self._unsorted = (
+                    sorted(self._unsorted, key=lambda one: token(one.partition)),
+                    [],
+                )
+            writes = self._sorted[:count]
+            del self._sorted[:count]
+            count -= len(writes)
+            self._backlog_bytes -= sum([len(write.body) for write in writes])
+            self._admit(writes)
+
+    def _admit(self, writes: list[Write]) -> None:
         behind, bytes_max = self._behind, limits.IMPORT_WRITE_BYTES_MAX
         for write in writes:
             self._open += 1
@@ -159,6 +195,7 @@ class Pipeline:
 
     def flush(self) -> None:
         """Wait until each write is acknowledged or refused."""
+        self._release(self._backlog)
         while self._open:
             self._wait()
         time.sleep(max(self._settled_s - time.monotonic(), 0))
@@ -228,7 +265,7 @@ class Pipeline:
 
     # Answers
 
-    def _wait(self) -> None:
+    def _wait(self, seconds_max: float = 1.0) -> None:
         """Send the queued requests, and take the answers that the nodes give within a moment."""
         while self._later and self._later[0][0] <= time.monotonic():
             self._route(heapq.heappop(self._later)[2])
@@ -241,7 +278,7 @@ class Pipeline:
             poll.register(descriptor, select.POLLIN)
         began_s = time.monotonic()
         pause_s = min(self._later[0][0] - began_s, 1.0) if self._later else float(bool(owing))
-        ready = poll.poll(max(pause_s, 0) * 1000)
+        ready = poll.poll(min(max(pause_s, 0), seconds_max) * 1000)
         self._waited_s += min(time.monotonic() - began_s, 1.0)
         for descriptor, _ in ready:
             self._receive(owing[descriptor])

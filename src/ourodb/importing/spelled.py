@@ -59,7 +59,9 @@ def cell_reader(type_: CqlType) -> Read:
         types.DURATION: _duration,
     }
     is_hex = type_.cql_name == "blob" or type_.cql_name.startswith("'")
-    parse = (lambda text: type_.parse(text.removeprefix("0x"))) if is_hex else special.get(type_, type_.parse)
+    parse: Callable[[str], bytes] = (
+        (lambda text: type_.parse(text.removeprefix("0x"))) if is_hex else special.get(type_, type_.parse)
+    )
 
     def read(value: Any) -> bytes:
         if isinstance(value, bool):

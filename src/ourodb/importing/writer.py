@@ -143,12 +143,11 @@ class Writer:
         if len(table.partition_key) > 1:
             partitions = [target.partition(cells) for _, cells in rows]
         insert, prefix, refused = target.insert, target.prefix, target.refused
-        self._pipeline.add(
-            *[
-                Write(insert, body, partition or b"", prefix + key, refused)
-                for body, partition, key in zip(bodies, partitions, rows.keys, strict=True)
-            ]
-        )
+        writes = [
+            Write(insert, body, partition or b"", prefix + key, refused)
+            for body, partition, key in zip(bodies, partitions, rows.keys, strict=True)
+        ]
+        self._pipeline.load(writes)
 
     def append(self, table: Table, rows: Sequence[Cells], timestamp_us: int, *, replaces: bool) -> None:
         """Write rows among those of others. Their nulls spare the static values, which those rows share.

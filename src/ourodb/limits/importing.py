@@ -28,6 +28,9 @@ IMPORT_WRITES_MAX: Final = 1_000
 IMPORT_WRITE_BYTES_MAX: Final = 4 * MIB
 """Their values; a single row may have more."""
 
+IMPORT_BACKLOG_WRITES_MAX: Final = 20_000
+"""Writes that wait for the window; their values have IMPORT_WRITE_BYTES_MAX too."""
+
 IMPORT_BUSY_MS: Final = 100
 """The cluster counts as busy if a write takes so much longer than the fastest one did."""
 

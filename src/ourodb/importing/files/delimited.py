@@ -53,7 +53,7 @@ class Delimited:
             options.found("separator", {"\t": "tab", " ": "space"}.get(declared[1], declared[1]))
         self._declares = bool(declared)
         self._dialect = sniff(contents, head[self._declares and not above :], options)
-        self._has_noted_quote = False
+        self._has_noted_quote = self._has_noted_formula = False
 
     def records(self, place: Place) -> Iterator[Record | tuple[int, Unreadable]]:
         with open_lines(self._contents, self._options, place) as self._lines:
@@ -70,12 +70,22 @@ class Delimited:
                 elif not text.isascii() and (reason := undecoded(text, self._options)):
                     yield number, Unreadable(f"line {number}", reason, printable(text))
                 elif '="' in text and not self._options.marks_nulls:
-                    yield (
-                        number,
-                        [found[1] if (found := _FORMULA.fullmatch(cell)) else cell for cell in cells],
-                    )
+                    yield number, self._without_formulas(number, cells)
                 else:
                     yield number, cells
+
+    def _without_formulas(self, number: int, cells: list[str]) -> list[str]:
+        options = self._options
+        if options.get("formulas") == "keep":
+            return cells
+        values = [found[1] if (found := _FORMULA.fullmatch(cell)) else cell for cell in cells]
+        if values != cells and not self._has_noted_formula:
+            self._has_noted_formula = True
+            options.note(
+                f'Excel\'s ="..." is read as the text in its quotes, first in line {number};'
+                f" {options.flag('formulas', 'keep')} keeps it whole"
+            )
+        return values
 
     def _note_swallowed(self, number: int, taken: Sequence[str], width: int) -> None:
         """Two stray quotes, such as ditto marks, make one valid record of all rows between them."""

@@ -67,10 +67,13 @@ class Dialect:
         quote = self.quote_character or None
         is_cqlsh = self.written_by == "cqlsh"
         has_escapes = self.escape == "backslash" and not is_cqlsh
+        rest, delimiter = iter(lines), self.delimiter
+        is_plain = not (is_cqlsh or has_escapes or self.trim or self.separator == "space")
+        begun: list[str] = []
         taken: list[str] = []
 
         def feed() -> Iterator[str]:
-            for line in lines:
+            while (line := begun.pop() if begun else next(rest, None)) is not None:
                 taken.append(line)
                 if has_escapes and quote:
                     line = _ESCAPED.sub(lambda found: found[1] * 2 if found[1] == quote else found[0], line)
@@ -86,7 +89,11 @@ class Dialect:
             skipinitialspace=self.trim or self.separator == "space",
             strict=True,
         )
-        while True:
+        for first in rest:
+            if is_plain and not (quote and quote in first) and (text := first.rstrip("\r\n")):
+                yield [first], text.split(delimiter)
+                continue
+            begun.append(first)
             taken = []
             try:
                 cells = next(reader)

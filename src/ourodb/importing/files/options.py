@@ -43,6 +43,7 @@ _VALUES: Final = {
     "written_by": ("sql|cqlsh|other", "postgresql, mysql, cqlsh or other"),
     "null_mark": ("none|unquoted|backslash|word", "none, unquoted, backslash or word"),
     "line_end": ("any|lf|crlf", "any, lf or crlf"),
+    "formulas": ("read|keep", "read or keep"),
     "blank_rows": ("skip|keep", "skip or keep"),
     "merged": ("all|labels|none", "all, labels or none"),
     "trim": _SWITCH,

@@ -120,7 +120,11 @@ def count_lines(contents: Contents, options: Options) -> int:
 
 def undecoded(text: str, options: Options) -> str:
     """Why the text isn't valid, or nothing."""
-    found = None if text.isascii() else _UNDECODED.search(text)
+    try:
+        text.encode()
+        return ""
+    except UnicodeEncodeError:
+        found = _UNDECODED.search(text)
     if not found:
         return ""
     return (
