@@ -88,7 +88,8 @@ tests: $(VENV)/.stamp-bytecode
 
 # These keep a machine busy by themselves, so they run one after the other: clients that beset one node, and faults on real
 # rings.
-APART := $(addprefix tests/,hostile ring/test_clocks.py ring/test_faults.py ring/streaming/test_moves.py ranges/test_faults.py)
+APART := $(addprefix tests/,hostile $(addprefix replication/,ring/test_clocks.py ring/test_faults.py ring/streaming/test_moves.py \
+  ranges/test_faults.py))
 # It takes the usual ports, where commands look first, so it has a network of its own.
 DEMO := tests/demo
 THE_REST = $(PYTEST) --tier test-all --no-skips
@@ -123,7 +124,7 @@ tests-demo: $(VENV)/.stamp-dev
 # What Cassandra answered, in all variants, and whatever compiled code might do otherwise.
 tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(PYTEST) --no-skips --numprocesses 3 --override-ini pythonpath=. tests/goldens \
-	  tests/session/test_no_garbage.py
+	  tests/query/session/test_no_garbage.py
 
 seeds-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 	@$(ALL_OF) sweep BUILD=compiled SEEDS=$(SEEDS_COMPARED)

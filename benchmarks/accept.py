@@ -46,22 +46,22 @@ from responder import respond
 from rocksdict import Options as EngineOptions
 from rocksdict import Rdict
 
-import ourodb.node
-from ourodb.bench.client import Client
-from ourodb.bench.options import BenchError, Options
-from ourodb.bench.run import environment, run
-from ourodb.bench.workload import INSERT, Workload, statements_of
-from ourodb.cql.analysis.bound import Context
-from ourodb.cql.analysis.ddl import analyse_ddl
-from ourodb.cql.analysis.modifications import analyse_modification
-from ourodb.cql.plan.modification import ModificationPlan
+import ourodb.node.node
+from ourodb.cli.bench.client import Client
+from ourodb.cli.bench.options import BenchError, Options
+from ourodb.cli.bench.run import environment, run
+from ourodb.cli.bench.workload import INSERT, Workload, statements_of
+from ourodb.cql.schema.evolution import apply
+from ourodb.cql.schema.model import Schema
+from ourodb.cql.schema.system import initial_schema
 from ourodb.cql.syntax.parser import parse
 from ourodb.cql.wire.primitives import Reader
-from ourodb.net.loop import SystemClock, SystemRandom
-from ourodb.schema.evolution import apply
-from ourodb.schema.model import Schema
-from ourodb.schema.system import initial_schema
-from ourodb.storage.keys import TableKeys
+from ourodb.query.analysis.bound import Context
+from ourodb.query.analysis.ddl import analyse_ddl
+from ourodb.query.analysis.modifications import analyse_modification
+from ourodb.query.plan.modification import ModificationPlan
+from ourodb.server.net.loop import SystemClock, SystemRandom
+from ourodb.storage.records.keys import TableKeys
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 
@@ -622,7 +622,7 @@ def main() -> int:
     facts = environment() | {
         "cores_used": len(two),
         "load_average": os.getloadavg()[0],
-        "compiled": not str(ourodb.node.__file__).endswith(".py"),
+        "compiled": not str(ourodb.node.node.__file__).endswith(".py"),
         "runs": arguments.runs,
         "seconds": arguments.seconds,
     }

@@ -28,7 +28,7 @@ from typing import Any, Final
 
 from loads import FAILURES, Server, agree, ask
 
-from ourodb.bench.options import BenchError, Options
+from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.local.offspring import PR_SET_PDEATHSIG
 from ourodb.testing.places import free_network
 

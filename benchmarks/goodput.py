@@ -31,9 +31,9 @@ from typing import Any
 
 from chart import Axis, Line, draw
 
-from ourodb.bench.histogram import Histogram, bounds_of
-from ourodb.bench.options import Options
-from ourodb.bench.run import PhaseResult, run
+from ourodb.cli.bench.histogram import Histogram, bounds_of
+from ourodb.cli.bench.options import Options
+from ourodb.cli.bench.run import PhaseResult, run
 
 LOADS = (0.5, 0.75, 1.0, 1.5, 2.0, 3.0, 4.0)
 """Offered, in capacities."""

@@ -16,8 +16,8 @@ import numpy as np
 from cassandra.cluster import Session
 from cassandra.concurrent import execute_concurrent_with_args
 
-from ourodb.bench.options import Options
-from ourodb.bench.run import run
+from ourodb.cli.bench.options import Options
+from ourodb.cli.bench.run import run
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 

@@ -47,7 +47,7 @@ VALUE: Final = bytes(range(128))
 PATIENCE_S: Final = 20
 
 PACKAGE: Final = f"{Path(ourodb.__file__).parent}/"
-PORTS: Final = (f"{PACKAGE}sim/", f"{PACKAGE}storage/memory.py")
+PORTS: Final = (f"{PACKAGE}sim/", f"{PACKAGE}storage/engine/memory.py")
 
 Counts = dict[str, dict[str, int]]
 """By workload: ``instructions`` and ``C calls`` for one request."""

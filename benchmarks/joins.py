@@ -19,8 +19,8 @@ from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, S
 from cassandra.concurrent import execute_concurrent_with_args
 from cassandra.policies import WhiteListRoundRobinPolicy
 
-from ourodb.bench.options import Options
-from ourodb.bench.run import run
+from ourodb.cli.bench.options import Options
+from ourodb.cli.bench.run import run
 from ourodb.testing import cluster
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "demo"))

@@ -21,8 +21,8 @@ from multiprocessing.synchronize import Event
 from pathlib import Path
 from typing import Final
 
-from ourodb.bench.options import Options
-from ourodb.bench.run import run
+from ourodb.cli.bench.options import Options
+from ourodb.cli.bench.run import run
 from ourodb.cql.wire.client import ClientConnection
 from ourodb.cql.wire.client_messages import encode_auth_response
 from ourodb.cql.wire.codes import AUTH_RESPONSE

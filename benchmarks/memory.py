@@ -25,18 +25,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from ourodb.bench.client import Client
-from ourodb.bench.options import BenchError, Options
-from ourodb.bench.run import run
-from ourodb.bench.workload import Payloads
+from ourodb.cli.bench.client import Client
+from ourodb.cli.bench.options import BenchError, Options
+from ourodb.cli.bench.run import run
+from ourodb.cli.bench.workload import Payloads
 from ourodb.cql.types.fixed import BIGINT
 from ourodb.cql.wire.client_messages import encode_execute
 from ourodb.cql.wire.codes import EXECUTE, Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import Overloaded
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import ROW_BYTE, single_position
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.keys import ROW_BYTE, single_position
 
 LOAD: Final = Options(in_flight=64, preload=False, warm_up_s=0.0)
 PAYLOADS: Final = Payloads(LOAD.row_bytes, LOAD.seed)

@@ -42,9 +42,9 @@ from tests.harness.mariadb import MariaDB
 from tests.harness.postgres import Postgres
 
 from backup import AS_IN_PRODUCTION, KINDS, OURO, require, say
-from ourodb.importing import plan_file
-from ourodb.importing.plan import Column, Plan, Table
-from ourodb.importing.source import ROW_NUMBER
+from ourodb.connectors.importing import plan_file
+from ourodb.connectors.importing.plan import Column, Plan, Table
+from ourodb.connectors.importing.source import ROW_NUMBER
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 

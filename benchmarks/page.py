@@ -16,7 +16,7 @@ from typing import Final
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
 
-from tests.admin.browser import Browser
+from tests.server.admin.browser import Browser
 
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring

@@ -32,7 +32,7 @@ from typing import Final, NamedTuple
 
 from loads import FAILURES, Server, Turn, agree, ask, create, fill, ouro, settle, take_turn
 
-from ourodb.bench.options import Options
+from ourodb.cli.bench.options import Options
 from ourodb.testing.ring import USER, RingError
 
 VARIANTS: Final = ("plain", "lz4", "deletions", "roles")

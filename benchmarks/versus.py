@@ -29,7 +29,7 @@ import cassandra_cluster
 from chart import Axis, bars
 from loads import FAILURES, Server, create, fill, ouro, resident_mib, settle, take_turn
 
-from ourodb.bench.options import Options
+from ourodb.cli.bench.options import Options
 from ourodb.testing.ring import RingError
 
 OURS: Final = "OuroDB"

@@ -16,9 +16,9 @@ from typing import Any
 from cassandra import ConsistencyLevel
 from cassandra.cluster import Session
 from console import Patience, console, heading, second_line, wait_until
+from ring import DemoRing
 
 from ourodb.cli.console import Bar
-from ring import DemoRing
 
 VICTIM = 3
 WITNESS = 1

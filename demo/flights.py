@@ -28,6 +28,7 @@ import growth
 import load
 import partition
 import payments
+import ring
 from cassandra import ConsistencyLevel
 from cassandra.cluster import Cluster, NoHostAvailable, Session
 from cassandra.util import Time
@@ -36,8 +37,6 @@ from questions import JOINS, QUESTIONS, Question
 from rich.padding import Padding
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 from rich.table import Table
-
-import ring
 
 EXPLAINED_S_MAX = 2
 """What takes longer isn't carried out once more to show what it reads."""

@@ -12,12 +12,12 @@ from typing import Any
 
 from console import Patience, console, heading
 from death import LOOK_S, MISSING_SHOWN_MAX, Passengers
+from ring import HEAL_AFTER_S, DemoRing
 
 from ourodb.cli.console import Bar
 from ourodb.cli.local import layout
 from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.operations import rendered
-from ring import HEAL_AFTER_S, DemoRing
 
 WITNESS = 1
 VICTIM = 2

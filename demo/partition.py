@@ -15,7 +15,6 @@ from cassandra.cluster import Session
 from cassandra.query import SimpleStatement
 from console import console, heading, wait_until
 from rich.markup import escape
-
 from ring import DemoRing
 
 LARGER, SMALLER = (1, 2), (3,)

@@ -22,9 +22,9 @@ from cassandra.cluster import Session
 from cassandra.concurrent import execute_concurrent_with_args
 from cassandra.query import PreparedStatement
 from console import console, heading, second_line, wait_until
+from ring import RANGE_MB, DemoRing
 
 from ourodb.cli.ranges import ON_THEIR_WAY, rendered
-from ring import RANGE_MB, DemoRing
 
 CUSTOMERS = (
     *("Amy", "Ben", "Carl", "Dora", "Emil", "Finn", "Gina", "Hugo", "Ida", "Jack", "Kira", "Leo"),

@@ -13,7 +13,7 @@ from tests.harness.authorities import hide_authorities
 from tests.harness.fork import Nursery
 from tests.harness.nodes import NodeProcess
 
-from ourodb.observe import log
+from ourodb.base.observe import log
 from ourodb.testing import ring
 
 pytest_plugins = [

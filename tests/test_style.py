@@ -25,24 +25,22 @@ FOLDERS_FORBIDDEN = set("utils util common helpers helper manager managers servi
 
 # The only places that may ask the machine for time or chance; import-linter's contract names the same.
 SHELL = (
-    "bench",
     "cli",
-    "following",
-    "exporting",
-    "net",
-    "daemon.py",
-    "importing",
+    "client",
+    "connectors",
+    "server/net",
+    "server/daemon.py",
+    "server/sandbox",
     "testing",
-    "sandbox",
     "sql",
-    "storage/rocks.py",
+    "storage/engine/rocks.py",
     "backup/snapshot.py",
     "backup/restores/piece_files.py",
     "backup/restores/routes.py",
     "backup/taking/routes.py",
     "backup/taking/schedule_routes.py",
     "backup/snapshot_routes.py",
-    "storage/wal.py",
+    "storage/engine/wal.py",
     "backup/targets/transfers.py",
     "backup/jobs.py",
 )
@@ -112,7 +110,7 @@ def test_no_modules_import_each_other() -> None:
     """Imports inside functions and under TYPE_CHECKING count. `make check` runs this after the layers' contracts."""
     graph = grimp.build_graph("ourodb", cache_dir=None)
     imports = {module: graph.find_modules_directly_imported_by(module) - {module} for module in graph.modules}
-    assert imports["ourodb.node"]
+    assert imports["ourodb.node.node"]
     try:
         TopologicalSorter(imports).prepare()
     except CycleError as error:
@@ -157,7 +155,7 @@ def test_sessions_do_not_ask_which_kind_a_keyspace_is() -> None:
     bad = [
         f"{named(path)}:{node.lineno}"
         for path, found in nodes()
-        if path.is_relative_to(PACKAGE / "session")
+        if path.is_relative_to(PACKAGE / "query" / "session")
         for node in found
         if (isinstance(node, ast.Attribute) and node.attr in telling)
         or (isinstance(node, ast.alias) and node.name in telling)

@@ -1,4 +1,4 @@
-"""OuroDB: a distributed database that speaks CQL. ``node.py`` composes a node; read that first."""
+"""OuroDB: a distributed database that speaks CQL. ``node/node.py`` composes a node; read that first."""
 
 from importlib.util import find_spec
 
@@ -13,5 +13,5 @@ NOT_COMPILED = (
 
 def is_compiled() -> bool:
     """Whether nodes of this installation run compiled code."""
-    found = find_spec("ourodb.node")
+    found = find_spec("ourodb.node.node")
     return found is not None and str(found.origin).endswith(".so")

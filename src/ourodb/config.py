@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.errors import ConfigurationProblem
 
 ENVIRONMENT_PREFIX = "OURO_"

@@ -76,7 +76,8 @@ class NodeRemoved(ConfigurationProblem):
 
 
 class YetToHandOver(NodeRemoved):
-    """The node was removed; its next run hands over the writes that only it may have (``ring.former_member``).
+    """The node was removed; its next run hands over the writes that only it may have
+    (``replication.ring.former_member``).
 
     Attributes:
         has_left: the node was decommissioned in this run, rather than removed as dead.

@@ -46,8 +46,8 @@ static inline uint8_t *put_bytes(uint8_t *at, const uint8_t *from, Py_ssize_t si
 
 static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
 
-/* What `forward` of storage/pairs.c returns. The copier steps it without pairs, and asks only for the keys that it needs. */
-#define FORWARD_NAME "ourodb.storage.pairs.Forward"
+/* What `forward` of storage/engine/pairs.c returns. The copier steps it without pairs, and asks only for the keys that it needs. */
+#define FORWARD_NAME "ourodb.storage.engine.pairs.Forward"
 
 /* What a Forward refers to. All are NULL once it has ended, and START is as soon as it has begun. */
 enum { KEY_OF, VALUE_OF, STEP, ITERATOR, START, END, SEEK, ENDED, PAIR, HELD };

@@ -18,16 +18,16 @@ from ourodb.backup.contents.files import describe, needed
 from ourodb.backup.manifest import Backup, Copy, Cut, Span
 from ourodb.backup.restores.pieces import Piece, decode_piece, encode_piece, writing
 from ourodb.backup.targets.target import Target
+from ourodb.base.ports import MICROS, Store
+from ourodb.base.time_slices import finish
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import NO_CLUSTER, ClusterView, blank_view
 from ourodb.cluster.topology.ranges import Range
-from ourodb.ports import MICROS, Store
-from ourodb.ranges.replica.intents import LEDGERS
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import EVENTUAL, GLOBAL, Keyspace, Replication, Table
-from ourodb.storage.families import DATA
-from ourodb.storage.rocks import RocksStore
-from ourodb.time_slices import finish
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Keyspace, Replication, Table
+from ourodb.replication.ranges.replica.intents import LEDGERS
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.rocks import RocksStore
 
 KEYSPACE = "ks"
 PAST_NUMBER = LEDGERS + 1

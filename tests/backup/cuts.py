@@ -13,20 +13,20 @@ from ourodb.backup.contents.merging import chunks_of, merged
 from ourodb.backup.manifest import Cut
 from ourodb.backup.taking.copies import STEP_MS, Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
+from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.errors import OuroError, Overloaded
-from ourodb.node import Node
-from ourodb.ports import MICROS
+from ourodb.node.node import Node
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import Promise
 from ourodb.sim.trace import Kind
 from ourodb.sim.workloads.stage import Script, bigint, from_bigint
 from ourodb.sim.world import World
-from ourodb.storage.families import DATA, METADATA, PAST
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.families import DATA, METADATA, PAST
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.rows import Rows
 
 PARTITIONS: Final = 12

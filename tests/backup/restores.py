@@ -14,13 +14,12 @@ from ourodb.backup.restores.messages import Begin, Wanted
 from ourodb.backup.restores.pieces import Piece
 from ourodb.backup.restores.requests import begin
 from ourodb.backup.restores.restoring import Restorer
+from ourodb.base.ports import Ports
 from ourodb.cluster.metadata.restores import Restore
-from ourodb.cluster.topology.spans import EVERYTHING
+from ourodb.cql.schema.model import Keyspace
+from ourodb.cql.schema.restoration import definition_of, only_tables
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node import Node
-from ourodb.ports import Ports
-from ourodb.schema.model import Keyspace
-from ourodb.schema.restoration import definition_of, only_tables
+from ourodb.node.node import Node
 from ourodb.sim.history import Outcome
 from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import build_node
@@ -37,8 +36,9 @@ from ourodb.sim.workloads.stage import (
     read_all,
     set_up_tables,
 )
-from ourodb.storage.families import DATA
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.spans import EVERYTHING
 
 
 class Backup:

@@ -14,11 +14,11 @@ from ourodb.backup.adapting import Adapter
 from ourodb.cql.types.collection import MapType
 from ourodb.cql.types.composite import UserType, join_components
 from ourodb.cql.types.native import COUNTER, INT, TEXT
-from ourodb.storage.counter import increment, total
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.record import COUNTER as COUNTED
-from ourodb.storage.record import Row, decode_header, decode_row, encode_row
+from ourodb.storage.records.counter import increment, total
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.record import COUNTER as COUNTED
+from ourodb.storage.records.record import Row, decode_header, decode_row, encode_row
 
 pytestmark = pytest.mark.slow
 

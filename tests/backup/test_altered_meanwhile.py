@@ -10,9 +10,9 @@ from tests.harness.virtual_ring import Ring
 from ourodb.backup.restore import Restoring, encode_rows
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, Overloaded
-from ourodb.storage.keys import single_position
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import LIVE, Row, encode_row
+from ourodb.storage.records.keys import single_position
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import LIVE, Row, encode_row
 
 pytestmark = pytest.mark.slow
 

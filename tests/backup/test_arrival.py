@@ -12,11 +12,11 @@ from tests.storage.tables import GC_GRACE_S, NORMALIZING, WIDE
 
 from ourodb.backup.arrival import EXPIRED_AGO_S, arriving
 from ourodb.cql.types.native import DECIMAL, INT
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import KeyedRecord, Mutation, MutationBuilder
-from ourodb.storage.purge import purge
-from ourodb.storage.record import CorruptRecord
-from ourodb.storage.row import LiveRow
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.mutation import KeyedRecord, Mutation, MutationBuilder
+from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows
 
 pytestmark = pytest.mark.slow

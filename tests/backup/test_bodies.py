@@ -13,14 +13,14 @@ import pytest
 from tests.backup.test_schema import app
 from tests.harness.virtual_ring import Ring
 
-from ourodb import limits
 from ourodb.backup.restore import BringKeyspace, Restoring, encode_keyspace, encode_rows
+from ourodb.base import limits
+from ourodb.cql.schema.restoration import definition_of
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ConfigurationException, InvalidRequest, OuroError
-from ourodb.schema.restoration import definition_of
-from ourodb.storage.keys import single_position
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import LIVE, Row, encode_element, encode_range, encode_row
+from ourodb.storage.records.keys import single_position
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import LIVE, Row, encode_element, encode_range, encode_row
 
 pytestmark = pytest.mark.slow
 

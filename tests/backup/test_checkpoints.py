@@ -11,15 +11,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from ourodb import limits
 from ourodb.backup.contents.files import describe
 from ourodb.backup.stores import ReadOnlyStore
 from ourodb.backup.taking import checkpoints
 from ourodb.backup.taking.checkpoints import CheckpointFolders, room_needed
+from ourodb.base import limits
 from ourodb.errors import Overloaded
-from ourodb.net.loop import LoopScheduler
-from ourodb.storage.families import DATA, PAST
-from ourodb.storage.rocks import RocksStore
+from ourodb.server.net.loop import LoopScheduler
+from ourodb.storage.engine.families import DATA, PAST
+from ourodb.storage.engine.rocks import RocksStore
 
 
 def content_of(folder: Path) -> list[list[tuple[bytes, bytes]]]:

@@ -16,8 +16,8 @@ from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import JOIN, Move, Stage, ring_after
 from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.ranges import Range
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import GLOBAL, Keyspace, Replication
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import GLOBAL, Keyspace, Replication
 
 TOPOLOGY = SIMPLE.replace("Simple", "NetworkTopology")
 LED = Keyspace("led", Replication(SIMPLE, {"replication_factor": "3"}), consistency=GLOBAL)

@@ -16,17 +16,17 @@ import pytest
 from tests.backup.restores import Backup
 from tests.backup.test_restoring import Cluster
 
-from ourodb import limits
 from ourodb.backup.restore import Restoring, encode_rows
+from ourodb.base import limits
 from ourodb.cli.restore.sending import TableWork, batches
-from ourodb.compat.release_3 import local_shards
-from ourodb.compat.release_3.local_shards import SAME_TABLE, as_stored
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Table
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import EVENTUAL, GLOBAL, Table
-from ourodb.storage.counter import merge_shards, surviving, total, with_lasting_names
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.mutation import MutationBuilder
+from ourodb.node.compat.release_3 import local_shards
+from ourodb.node.compat.release_3.local_shards import SAME_TABLE, as_stored
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.counter import merge_shards, surviving, total, with_lasting_names
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.mutation import MutationBuilder
 
 RANGE = bytes(20)
 NODE = bytes(6) + b"\x40" + bytes(12) + b"\x01"

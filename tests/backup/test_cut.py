@@ -8,11 +8,11 @@ import pytest
 from tests.backup.cuts import PARTITIONS, Cluster, Taken
 from tests.harness.virtual_ring import Ring
 
-from ourodb import limits
-from ourodb.admin.ranges import split
 from ourodb.backup.taking.copies import Attempt, Order
+from ourodb.base import limits
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.errors import InvalidRequest, StoreError
+from ourodb.server.admin.ranges import split
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import Task
 

@@ -8,13 +8,13 @@ from __future__ import annotations
 import copy
 
 import pytest
-from tests.ranges.replica.test_snapshot_fetch import Led, groups
+from tests.replication.ranges.replica.test_snapshot_fetch import Led, groups
 
-from ourodb.ports import Ports
+from ourodb.base.ports import Ports
 from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import OuroProgram, build_unwatched
 from ourodb.sim.program import Program
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.memory import MemoryStore
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ from tests.durability.folders import copy, data_files, logs, open_store
 from ourodb.backup import snapshot
 from ourodb.backup.snapshot import LAST_FILE, MANIFEST, PARTIAL, SCHEMA, STORE, read_manifest, seal
 from ourodb.errors import StoreDamaged, StoreError
-from ourodb.storage.families import DATA
+from ourodb.storage.engine.families import DATA
 
 pytestmark = pytest.mark.slow
 

@@ -21,7 +21,7 @@ from ourodb.backup.targets.pruning import prune
 from ourodb.backup.targets.target import Target, manifest_path
 from ourodb.cli.restore.asked import Asked
 from ourodb.cli.restore.finding import find, parse_moment
-from ourodb.schema.changes import DropKeyspace, DropTable, TruncateTable
+from ourodb.cql.schema.changes import DropKeyspace, DropTable, TruncateTable
 
 EMPTY = changed(begun(), keyspace("ring"), 3)
 FULL = changed(EMPTY, msgspec.structs.replace(table("u"), keyspace="ring"), 4)

@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 from tests.harness.virtual_ring import HOLD, PASS, Message, Ring
 
-from ourodb import limits
 from ourodb.backup.range_replicas import ranges_held, settle
 from ourodb.backup.restore import BringKeyspace, Restoring, encode_keyspace, encode_rows
+from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.cql.schema.restoration import definition_of
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.peer.messages import Verb
-from ourodb.schema.model import GLOBAL
-from ourodb.schema.restoration import definition_of
-from ourodb.storage.keys import single_position
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import LIVE, Row, encode_row
+from ourodb.storage.records.keys import single_position
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import LIVE, Row, encode_row
 
 pytestmark = pytest.mark.slow
 

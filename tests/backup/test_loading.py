@@ -12,25 +12,25 @@ from tests.backup.by_hand import ports_of, write_piece
 from tests.harness.mutations import START_S, TABLES, Changes, Copy, scattered, without
 from tests.storage.tables import COUNTERS, GC_GRACE_S, KEY_VALUE, PLAIN, WIDE
 
-from ourodb import limits
 from ourodb.backup.contents.files import run_of
 from ourodb.backup.contents.merging import chunks_of, merged
 from ourodb.backup.restores.loading import pieces
 from ourodb.backup.restores.pieces import Batch, Piece, decode_piece, encode_batch, writing
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Store
+from ourodb.base.time_slices import finish
+from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
 from ourodb.errors import InvalidRequest, Overloaded
-from ourodb.ports import MICROS, Store
-from ourodb.schema.model import Table
-from ourodb.storage.counter import increment, total
-from ourodb.storage.families import DATA, EXPIRY
-from ourodb.storage.keys import TableKeys, position_end
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import MutationBuilder
-from ourodb.storage.purge import purge
-from ourodb.storage.record import ANY_PARTS, RANGE_FORMAT, decode_range
-from ourodb.storage.row import LiveRow
+from ourodb.storage.engine.families import DATA, EXPIRY
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.counter import increment, total
+from ourodb.storage.records.keys import TableKeys, position_end
+from ourodb.storage.records.mutation import MutationBuilder
+from ourodb.storage.records.record import ANY_PARTS, RANGE_FORMAT, decode_range
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.time_slices import finish
 
 RESERVED = 5000
 ALL = [(b"", None)]

@@ -11,11 +11,11 @@ from tests.cluster.metadata.test_history import begun, changed
 
 from ourodb.backup.contents.moments import choose, last_with, moment_text, moments_of
 from ourodb.backup.manifest import Backup, Copy, Cut, Span
+from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.changes import DropKeyspace, DropTable, TruncateTable
 from ourodb.errors import InvalidRequest
-from ourodb.ports import MICROS
-from ourodb.schema.changes import DropKeyspace, DropTable, TruncateTable
 
 
 def backup(view: ClusterView, at_s: int, since_s: int = 0, without: tuple[str, ...] = ()) -> Backup:

@@ -14,8 +14,8 @@ from rocksdict import Options, Rdict
 
 from ourodb.backup.snapshot import STORE, SnapshotStore
 from ourodb.errors import StoreDamaged, StoreError
-from ourodb.storage.families import DATA, METADATA, NAMES
-from ourodb.storage.rocks import FORMAT, FORMAT_KEY
+from ourodb.storage.engine.families import DATA, METADATA, NAMES
+from ourodb.storage.engine.rocks import FORMAT, FORMAT_KEY
 
 pytestmark = pytest.mark.slow
 

@@ -21,20 +21,20 @@ from tests.durability.folders import open_store
 from tests.harness.mutations import START_S, TABLES, Changes, Copy
 from tests.storage.tables import PLAIN
 
-from ourodb import limits
 from ourodb.backup.contents.files import run_of
 from ourodb.backup.contents.merging import chunks_of
 from ourodb.backup.contents.reading import BackupReader
 from ourodb.backup.restores.loading import pieces
 from ourodb.backup.restores.piece_files import FileWriter, append, parts_of
 from ourodb.backup.restores.pieces import Piece, decode_piece, encode_piece, writing
+from ourodb.base import limits
 from ourodb.cli.restore import loader, watching
 from ourodb.cli.restore.delivery import Courier
 from ourodb.errors import InvalidRequest, Overloaded
-from ourodb.ranges.replica.intents import LEDGERS
-from ourodb.storage.families import DATA, EXPIRY, METADATA
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.rocks import RocksStore
+from ourodb.replication.ranges.replica.intents import LEDGERS
+from ourodb.storage.engine.families import DATA, EXPIRY, METADATA
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.keys import TableKeys
 from ourodb.testing.ring import Ring
 
 RESERVED = 5000

@@ -19,22 +19,22 @@ from tests.durability.folders import open_store
 from tests.harness.mutations import START_S
 from tests.storage.tables import KEY_VALUE, PLAIN, WIDE
 
-from ourodb import limits
 from ourodb.backup import stores
 from ourodb.backup.contents import reading
 from ourodb.backup.contents.files import describe, run_of
 from ourodb.backup.contents.reading import BackupReader
 from ourodb.backup.manifest import Backup, Span
 from ourodb.backup.targets.target import Target
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
+from ourodb.cql.schema.model import Table
 from ourodb.errors import InvalidRequest, StoreDamaged
-from ourodb.ports import MICROS
-from ourodb.schema.model import Table
-from ourodb.storage.families import DATA, PAST
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.mutation import MutationBuilder
-from ourodb.storage.past import Past
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA, PAST
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.mutation import MutationBuilder
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.past import Past
 
 pytestmark = pytest.mark.slow
 

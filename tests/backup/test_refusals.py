@@ -16,14 +16,14 @@ from tests.backup.conftest import Source
 from tests.backup.everything import run
 from tests.durability.folders import data_files, flip
 
-from ourodb import limits
 from ourodb.backup.restore import BringKeyspace, encode_keyspace, encode_rows
 from ourodb.backup.snapshot import MANIFEST, SCHEMA, STORE, digest
+from ourodb.base import limits
+from ourodb.cql.schema.restoration import definition_of
+from ourodb.cql.schema.snapshot import decode_schema, encode_schema
+from ourodb.cql.schema.system import initial_schema
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.restoration import definition_of
-from ourodb.schema.snapshot import decode_schema, encode_schema
-from ourodb.schema.system import initial_schema
-from ourodb.storage.mutation import Mutation
+from ourodb.storage.records.mutation import Mutation
 from ourodb.testing.ring import Ring
 
 pytestmark = pytest.mark.slow

@@ -11,17 +11,17 @@ import pytest
 from tests.backup.restores import Loader, RestoresWorkload, build
 from tests.sim.planted.hunt import hunt
 
-from ourodb import limits
 from ourodb.backup.restores.pieces import Piece
 from ourodb.backup.restores.restoring import Restorer
+from ourodb.base import limits
 from ourodb.cluster.metadata import restoring
-from ourodb.schema.model import EVENTUAL, GLOBAL
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.ouro import inspect
 from ourodb.sim.run import Plan, run
 from ourodb.sim.workloads import WORKLOADS
 from ourodb.sim.workloads.stage import KEYSPACE
-from ourodb.storage.families import DATA
-from ourodb.storage.merge import merge
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.merge import merge
 
 pytestmark = pytest.mark.thorough
 

@@ -12,24 +12,24 @@ import msgspec
 import pytest
 from tests.backup.restores import Backup, Loader
 from tests.harness.virtual_ring import LOSE, PASS, Ring, as_int, everything_passes
-from tests.ranges.placement.test_same_name import create, ids, lead_all, return_by_snapshot
+from tests.replication.ranges.placement.test_same_name import create, ids, lead_all, return_by_snapshot
 
-from ourodb import limits
-from ourodb.auth.changes import CreateRole, Grant
-from ourodb.auth.model import Role
 from ourodb.backup.restores.messages import Begin, Begun, Roles
 from ourodb.backup.restores.requests import begin, bring_roles
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import ChangeAccess, RemoveMember
 from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.auth.changes import CreateRole, Grant
+from ourodb.cql.auth.model import Role
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
-from ourodb.peer.messages import Verb
-from ourodb.ports import MICROS
-from ourodb.schema.model import EVENTUAL, GLOBAL
-from ourodb.storage.families import DATA, EXPIRY
-from ourodb.storage.purge import purge
+from ourodb.storage.engine.families import DATA, EXPIRY
+from ourodb.storage.purge.purge import purge
 
 pytestmark = pytest.mark.slow
 

@@ -17,8 +17,8 @@ from tests.harness.ring import SECRET, SIMPLE_3, Ring, connect_to, eventually
 
 from ourodb.backup.manifest import Cut
 from ourodb.backup.taking.checkpoints import COPIES
+from ourodb.base.secret import proof
 from ourodb.cluster.metadata.snapshot import decode_view
-from ourodb.secret import proof
 
 pytestmark = pytest.mark.thorough
 

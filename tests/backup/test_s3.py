@@ -11,7 +11,7 @@ import pytest
 from tests.backup.commands import answer, ouro_here
 
 from ourodb.backup.targets.target import Missing, Target, TargetError
-from ourodb.limits.backup import TARGET_PART_BYTES
+from ourodb.base.limits.backup import TARGET_PART_BYTES
 from ourodb.testing import cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]

@@ -15,13 +15,13 @@ import pytest
 from tests.backup.test_earlier_disk import backup
 from tests.harness.virtual_ring import Doorkeeper, Ring
 
-from ourodb import limits
-from ourodb.admin.backups import backups_report, warnings_of_backups
 from ourodb.backup.taking.schedule import BackupSchedule, Wanted
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Ports
 from ourodb.cluster.metadata.backups import Backups, Schedule, begun, ended, scheduled
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.ports import MICROS, Ports
+from ourodb.server.admin.backups import backups_report, warnings_of_backups
 from ourodb.sim.machine import Machine
 
 pytestmark = pytest.mark.slow

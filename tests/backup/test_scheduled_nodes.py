@@ -16,12 +16,12 @@ from tests.backup.commands import answer, ouro_here
 from tests.harness.ring import eventually
 
 from ourodb.backup.targets.target import Target, TargetError
+from ourodb.base.trust import Trust
 from ourodb.cli.admin import AdminError, call
 from ourodb.cli.backup.schedule import Probe, take_step
 from ourodb.cli.credentials import CA, Credentials
 from ourodb.cli.local.authority import NODE
 from ourodb.testing.ring import Ring
-from ourodb.trust import Trust
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ import time
 
 from tests.harness.nodes import NodeProcess
 
-from ourodb import limits
+from ourodb.base import limits
 
 
 def begin(node: NodeProcess, length: int) -> http.client.HTTPConnection:

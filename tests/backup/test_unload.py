@@ -14,19 +14,19 @@ from tests.storage.records import header_records, rows
 from tests.storage.tables import COUNTERS, GC_GRACE_S, WIDE
 
 from ourodb.backup.arrival import arriving
+from ourodb.base.ports import Store
+from ourodb.cql.schema.model import Table, TableOptions
 from ourodb.cql.types.native import INT
-from ourodb.ports import Store
-from ourodb.schema.model import Table, TableOptions
-from ourodb.storage.counter import SHARD_BYTES, increment, total
-from ourodb.storage.families import DATA, EXPIRY, METADATA
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.merge import merge
-from ourodb.storage.mutation import Mutation, MutationBuilder, decode_mutation, row_suffix
-from ourodb.storage.purge import purge
-from ourodb.storage.record import Row, decode_row, encode_range, encode_row
+from ourodb.storage.engine.families import DATA, EXPIRY, METADATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.unload import merged, parts, pieces, renamed_shards, unshadowed
+from ourodb.storage.records.counter import SHARD_BYTES, increment, total
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.merge import merge
+from ourodb.storage.records.mutation import Mutation, MutationBuilder, decode_mutation, row_suffix
+from ourodb.storage.records.record import Row, decode_row, encode_range, encode_row
 from ourodb.storage.rows import Rows
-from ourodb.storage.unload import merged, parts, pieces, renamed_shards, unshadowed
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-import ourodb.net.admin
+import ourodb.server.net.admin
 from ourodb.errors import InvalidRequest
-from ourodb.net.admin import AdminServer
+from ourodb.server.net.admin import AdminServer
 
 pytestmark = pytest.mark.slow
 
@@ -53,7 +53,7 @@ def test_whose_fault_it_is(
 
 def test_who_doesn_t_send_what_he_began_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """He would hold up the node when it is to stop, too."""
-    monkeypatch.setattr(ourodb.net.admin, "BODY_SECONDS_MAX", 0.2)
+    monkeypatch.setattr(ourodb.server.net.admin, "BODY_SECONDS_MAX", 0.2)
 
     async def test() -> None:
         server = AdminServer({("POST", "/refuse"): refuse}, dict)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cli import core_count, serve
 from ourodb.cli.core_count import count_for, counted
 from ourodb.cli.cores import planned

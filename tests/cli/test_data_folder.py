@@ -13,11 +13,11 @@ import pytest
 from tests.cli import ouro, refused, said
 from tests.harness.nodes import NodeProcess
 
+from ourodb.base.contact import CONTACT
 from ourodb.cli import admin
 from ourodb.cli.credentials import CA
 from ourodb.cli.local.authority import NODE, make_authority
 from ourodb.cli.local.residents import Resident
-from ourodb.net.contact import CONTACT
 
 pytestmark = pytest.mark.slow
 

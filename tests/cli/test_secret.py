@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from ourodb.base.secret import make_secret, read_secret, replace_file
 from ourodb.config import Config
-from ourodb.daemon import load_secret
 from ourodb.errors import ConfigurationProblem
-from ourodb.secret import make_secret, read_secret, replace_file
+from ourodb.server.daemon import load_secret
 
 pytestmark = pytest.mark.slow
 

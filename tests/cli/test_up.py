@@ -23,12 +23,12 @@ import pytest
 from cassandra.cluster import Cluster
 from tests.cli import COMMAND, WHICH, environment, free_ports, ouro, refused, said
 
+from ourodb.base.contact import CONTACT
 from ourodb.cli.admin import AdminError, call, candidates
 from ourodb.cli.credentials import current
 from ourodb.cli.local.process import started_at
 from ourodb.cli.local.ring import LocalRing
 from ourodb.cli.up import Asked, up
-from ourodb.net.contact import CONTACT
 
 pytestmark = pytest.mark.slow
 

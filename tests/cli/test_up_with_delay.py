@@ -10,7 +10,7 @@ from tests.cli import free_ports, ouro, said
 from tests.cli.test_up import OPTIONS, ports
 from tests.harness.ring import connect_to
 
-from ourodb.net.distance import Distance
+from ourodb.server.net.distance import Distance
 
 
 def test_only_other_data_centres_are_delayed_and_keep_their_order():

@@ -19,8 +19,8 @@ from ourodb.cli.credentials import current
 from ourodb.cli.restore.delivery import Courier
 from ourodb.config import load
 from ourodb.errors import ConfigurationProblem
-from ourodb.net.admin import AdminServer
-from ourodb.net.gate import Admitted, Refusal
+from ourodb.server.net.admin import AdminServer
+from ourodb.server.net.gate import Admitted, Refusal
 
 pytestmark = pytest.mark.slow
 

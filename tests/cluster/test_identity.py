@@ -13,11 +13,11 @@ from tests.sim.talkers import talkers
 from tests.storage.stores import store_of
 
 from ourodb.cluster.identity import KEY, load_identity, mark_clean_stop, renew_counter_incarnation
-from ourodb.storage.counter import increment, merge_shards, total
-from ourodb.storage.families import METADATA, TABLE_USE
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.opening import SYNCED
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import METADATA, TABLE_USE
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.opening import SYNCED
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.counter import increment, merge_shards, total
 
 
 class Draws:

@@ -8,9 +8,9 @@ from random import Random
 
 from tests.cql.drawn_terms import LITERALS, NATIVE, Terms
 
+from ourodb.cql.schema.model import Column, Keyspace, Table
 from ourodb.cql.types import BIGINT, INT, ListType, MapType, SetType, TupleType, UserType, native
 from ourodb.cql.wire.primitives import Value
-from ourodb.schema.model import Column, Keyspace, Table
 
 OPTIONS = """comment default_time_to_live gc_grace_seconds cdc compaction compression caching speculative_retry id
     read_repair tombstone_gc bloom_filter_fp_chance crc_check_chance min_index_interval memtable extensions""".split()

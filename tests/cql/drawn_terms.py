@@ -8,11 +8,11 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any
 
-from ourodb.cql.analysis.functions.native import functions_by_name
+from ourodb.cql.schema.model import Column
 from ourodb.cql.types import TEXT, CqlType, ListType, MapType, SetType, TupleType, UserType, parse_type
 from ourodb.cql.types.vector import VectorType
 from ourodb.cql.wire.primitives import UNSET, Value
-from ourodb.schema.model import Column
+from ourodb.query.analysis.functions.native import functions_by_name
 
 TIMEUUIDS = "e132b130-ae79-11e4-ab27-0800200c9a66|ffffffff-ffff-1fff-bfff-ffffffffffff"
 LITERALS = {

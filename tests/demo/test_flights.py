@@ -15,19 +15,19 @@ from tests.harness.nodes import NodeProcess
 
 from ourodb.cli.local import layout
 from ourodb.cli.local.ring import LocalRing
-from ourodb.cql.analysis.bound import Context
-from ourodb.cql.analysis.ddl import analyse_ddl
-from ourodb.cql.analysis.modifications import analyse_modification
-from ourodb.cql.analysis.tables import find_table
-from ourodb.cql.plan.modification import ModificationPlan
-from ourodb.cql.plan.select import SelectPlan
+from ourodb.cql.schema.evolution import apply
+from ourodb.cql.schema.model import Schema
+from ourodb.cql.schema.system import initial_schema
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
-from ourodb.net.loop import SystemClock, SystemRandom
-from ourodb.schema.evolution import apply
-from ourodb.schema.model import Schema
-from ourodb.schema.system import initial_schema
-from ourodb.storage.keys import TableKeys
+from ourodb.query.analysis.bound import Context
+from ourodb.query.analysis.ddl import analyse_ddl
+from ourodb.query.analysis.modifications import analyse_modification
+from ourodb.query.analysis.tables import find_table
+from ourodb.query.plan.modification import ModificationPlan
+from ourodb.query.plan.select import SelectPlan
+from ourodb.server.net.loop import SystemClock, SystemRandom
+from ourodb.storage.records.keys import TableKeys
 
 pytestmark = pytest.mark.slow
 

@@ -27,8 +27,8 @@ from tests.harness.hosts import HostsFile
 from tests.harness.namespaces import Network, need_namespaces
 from tests.harness.ring import eventually, loopback_hosts
 
-from ourodb.bench.client import Client
 from ourodb.cli.admin import call
+from ourodb.cli.bench.client import Client
 from ourodb.cli.rejoining import EMPTYING, finish_emptying
 
 pytestmark = pytest.mark.slow

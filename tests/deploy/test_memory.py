@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from ourodb.base.machine import memory_limit_bytes, usable_cores
 from ourodb.config import Config
-from ourodb.machine import memory_limit_bytes, usable_cores
-from ourodb.net.engine import within_memory
-from ourodb.sql.memory import PROCESS_BYTES, READERS
+from ourodb.server.net.engine import within_memory
+from ourodb.sql.engine.memory import PROCESS_BYTES, READERS
 
 pytestmark = pytest.mark.slow
 

@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ourodb.base.ports import Write
 from ourodb.errors import Overloaded
-from ourodb.ports import Write
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.rocks import RocksStore
 
 WAIT_SECONDS_MAX = 60
 

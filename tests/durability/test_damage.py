@@ -10,10 +10,10 @@ import pytest
 from tests.durability.folders import copy, data_files, flip_somewhere, logs, open_store, sync
 from tests.harness.nodes import NodeProcess
 
-from ourodb.bench.client import Client
+from ourodb.cli.bench.client import Client
 from ourodb.errors import RequestError, StoreDamaged, StoreError
-from ourodb.storage.families import DATA
-from ourodb.storage.opening import SYNCED
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.opening import SYNCED
 
 pytestmark = pytest.mark.slow
 
@@ -188,8 +188,8 @@ def _load(node: NodeProcess, count: int) -> dict[int, str]:
 
 def test_a_store_of_a_newer_format_is_refused(tmp_path: Path) -> None:
     """Broken, an older version writes its own format into a newer store, and both are lost."""
-    from ourodb.storage.families import METADATA
-    from ourodb.storage.rocks import FORMAT, FORMAT_KEY
+    from ourodb.storage.engine.families import METADATA
+    from ourodb.storage.engine.rocks import FORMAT, FORMAT_KEY
 
     store = open_store(tmp_path / "store")
     store.apply([(METADATA, FORMAT_KEY, str(FORMAT + 1).encode())])

@@ -25,12 +25,12 @@ from tests.durability.folders import HandScheduler, open_store, sync
 from tests.durability.small_disk import SmallDisk, small_disk
 from tests.harness.nodes import NodeProcess
 
-from ourodb import limits
-from ourodb.bench.client import Client
-from ourodb.bench.options import BenchError
+from ourodb.base import limits
+from ourodb.cli.bench.client import Client
+from ourodb.cli.bench.options import BenchError
 from ourodb.errors import Overloaded, StoreError, StoreReadOnly
-from ourodb.storage.families import DATA
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.rocks import RocksStore
 
 pytestmark = pytest.mark.slow
 

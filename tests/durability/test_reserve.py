@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 from tests.harness.virtual_ring import Ring
-from tests.ranges.placement.test_same_name import create, ids, lead_all
+from tests.replication.ranges.placement.test_same_name import create, ids, lead_all
 
-from ourodb import limits
-from ourodb.admin.status import status_report
+from ourodb.base import limits
+from ourodb.base.ports import Space
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Overloaded
-from ourodb.ports import Space
-from ourodb.schema.model import EVENTUAL, GLOBAL
-from ourodb.storage.families import DATA, HINTS, LOG, PAST
+from ourodb.server.admin.status import status_report
+from ourodb.storage.engine.families import DATA, HINTS, LOG, PAST
 
 pytestmark = pytest.mark.slow
 

@@ -22,9 +22,9 @@ import pytest
 from tests.durability.folders import HandScheduler, logs, open_store
 
 from ourodb.errors import Overloaded, StoreDamaged
-from ourodb.storage.families import DATA
-from ourodb.storage.opening import SYNCED
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.opening import SYNCED
+from ourodb.storage.engine.rocks import RocksStore
 
 pytestmark = pytest.mark.slow
 

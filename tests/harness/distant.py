@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 
 from tests.harness.virtual_ring import Ring
 
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, MutationBuilder
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
 
 MBIT = 125_000
 """Bytes a second."""

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ourodb.importing.files.source import FileSource
-from ourodb.importing.plan import Column, Table
-from ourodb.importing.source import ROW_NUMBER, SourceTable, Unreadable
+from ourodb.connectors.importing.files.source import FileSource
+from ourodb.connectors.importing.plan import Column, Table
+from ourodb.connectors.importing.source import ROW_NUMBER, SourceTable, Unreadable
 
 
 @dataclass

@@ -24,7 +24,9 @@ from pathlib import Path
 from tests.harness.guard import GUARD
 
 _CONTEXT = multiprocessing.get_context("forkserver")
-_CONTEXT.set_forkserver_preload(["ourodb.cli.serve", "ourodb.daemon", "aiohttp.web", "tests.harness.fork"])
+_CONTEXT.set_forkserver_preload(
+    ["ourodb.cli.serve", "ourodb.server.daemon", "aiohttp.web", "tests.harness.fork"]
+)
 
 _LOCK = threading.Lock()
 """An exit code can be read once, and each start looks for those of all nodes: two threads mustn't read the same."""

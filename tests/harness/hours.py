@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb import limits
-from ourodb.ring.repair import missed
-from ourodb.storage import expiry, purge, upkeep
+from ourodb.base import limits
+from ourodb.replication.ring.repair import missed
+from ourodb.storage.purge import expiry, purge, upkeep
 
 WINDOW_S = 3
 """Of hints."""

@@ -7,11 +7,11 @@ import socket
 from collections.abc import Sequence
 from uuid import UUID
 
+from ourodb.base.ports import URGENT, Address
 from ourodb.cluster.gossip.features import NEWEST
-from ourodb.peer.connection import PeerConnection, State
-from ourodb.peer.handshake import NONCE_BYTES, PeerIdentity, Role
-from ourodb.peer.messages import HEADER
-from ourodb.ports import URGENT, Address
+from ourodb.cluster.peer.connection import PeerConnection, State
+from ourodb.cluster.peer.handshake import NONCE_BYTES, PeerIdentity, Role
+from ourodb.cluster.peer.messages import HEADER
 
 CLUSTER = "OuroDB"
 SECONDS_MAX = 10

@@ -12,23 +12,23 @@ from uuid import UUID
 
 from tests.storage.tables import table
 
+from ourodb.base.ports import Address, NodeId, Ports, Write
+from ourodb.base.time_slices import Slicer
+from ourodb.cluster.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, ReplicaSet
+from ourodb.cql.schema.model import Keyspace, Replication
 from ourodb.cql.types.native import INT
 from ourodb.errors import OuroError, Overloaded
-from ourodb.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY
-from ourodb.ports import Address, NodeId, Ports, Write
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import Writes
+from ourodb.replication.ring.hints import Hints
+from ourodb.replication.ring.write import WriteContext
 from ourodb.replication.routes import KeyspaceRoutes, Route, Routing
 from ourodb.replication.timestamps import Timestamps
-from ourodb.ring.hints import Hints
-from ourodb.ring.write import WriteContext
-from ourodb.schema.model import Keyspace, Replication
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import Slicer
 
 START_US = 1_700_000_000_000_000
 TABLE = table([("k", INT)], [], [], [("v", INT)], 1900)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from copy import copy
 
+from ourodb.base.time_slices import finish
 from ourodb.cql.wire.client_messages import encode_parameters
 from ourodb.cql.wire.primitives import (
     Reader,
@@ -15,7 +16,6 @@ from ourodb.cql.wire.primitives import (
     write_value,
 )
 from ourodb.cql.wire.requests import Batch, decoding_batch
-from ourodb.time_slices import finish
 
 
 def encode_register(event_types: Sequence[str]) -> bytes:

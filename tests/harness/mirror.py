@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ourodb.importing.plan import Table
-from ourodb.importing.proposal import propose
-from ourodb.importing.source import Change, Reached, Truncated
-from ourodb.importing.sources import open_source
-from ourodb.importing.values import Converter, column_type
+from ourodb.connectors.importing.plan import Table
+from ourodb.connectors.importing.proposal import propose
+from ourodb.connectors.importing.source import Change, Reached, Truncated
+from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.values import Converter, column_type
 
 Rows = dict[tuple[bytes | None, ...], list[bytes | None]]
 

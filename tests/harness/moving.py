@@ -19,7 +19,7 @@ from tests.harness.nodes import NodeProcess
 from tests.harness.ring import Ring
 from tests.harness.run import IS_FULL, PACED_PER_SECOND, SECOND_NS, WATCHED, Run, seed_of_run
 
-from ourodb.limits import REBALANCE_RATIO_MAX
+from ourodb.base.limits import REBALANCE_RATIO_MAX
 from ourodb.sim.checkers.availability import silent_seconds
 from ourodb.sim.workloads.stage import Script
 from ourodb.testing.stage import Pause

@@ -9,16 +9,16 @@ from random import Random
 
 from tests.storage.tables import COUNTERS, GC_GRACE_S, KEY_VALUE, NORMALIZING, PLAIN, UDT, WIDE, table
 
+from ourodb.cql.schema.model import Column, DroppedColumn, Table
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import ListType, MapType, SetType
 from ourodb.cql.types.native import COUNTER, DECIMAL, INT, TEXT
-from ourodb.schema.model import Column, DroppedColumn, Table
-from ourodb.storage import counter
-from ourodb.storage.keys import Slice, TableKeys, union
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder, decode_mutation
-from ourodb.storage.purge import purge
-from ourodb.storage.row import Wait
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records import counter
+from ourodb.storage.records.keys import Slice, TableKeys, union
+from ourodb.storage.records.mutation import Mutation, MutationBuilder, RowBuilder, decode_mutation
 from ourodb.storage.rows import Rows, TableRows
 
 START_S = 1_700_000_000

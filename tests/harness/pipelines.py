@@ -23,7 +23,7 @@ from ourodb.cql.wire.client_messages import (
 )
 from ourodb.cql.wire.codes import BATCH, BATCH_LOGGED, EXECUTE, PREPARE, QUERY, Consistency
 from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
-from ourodb.session.bundles import Bundle, Bundles
+from ourodb.query.session.bundles import Bundle, Bundles
 from ourodb.sim.stream import ClientEnd
 
 

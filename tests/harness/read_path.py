@@ -13,28 +13,28 @@ from itertools import count
 from typing import Any
 from uuid import UUID
 
+from ourodb.base.ports import LATER, Address, Later, NodeId, Ports, Write
+from ourodb.base.time_slices import Slicer
+from ourodb.cluster.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
-from ourodb.coordinator.fetches import Fetches
-from ourodb.coordinator.rows import ReplicatedRows
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
+from ourodb.cql.schema.model import Keyspace, Replication, Table
 from ourodb.errors import InvalidRequest, StoreError, StoreReadOnly
-from ourodb.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY
-from ourodb.ports import LATER, Address, Later, NodeId, Ports, Write
+from ourodb.query.coordinator.fetches import Fetches
+from ourodb.query.coordinator.rows import ReplicatedRows
 from ourodb.replication.latency import Latencies
 from ourodb.replication.messages import Reason
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.replica.replica import Replica
 from ourodb.replication.replica.writes import Writes
+from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import KeyspaceRoutes, Route, Routing
 from ourodb.replication.timestamps import Timestamps
-from ourodb.ring.fetch import Fetch
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
-from ourodb.schema.model import Keyspace, Replication, Table
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, decode_mutation
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.records.mutation import Mutation, decode_mutation
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.time_slices import Slicer
 
 START_NS = 1_700_000_000 * 1_000_000_000
 

@@ -32,7 +32,7 @@ from cassandra.policies import (
 from tests.harness.namespaces import Network
 from tests.harness.nodes import NodeProcess
 
-from ourodb.limits import GOSSIP_ROUND_MS
+from ourodb.base.limits import GOSSIP_ROUND_MS
 
 CQL_PORT = 9042
 PEER_PORT = 7000

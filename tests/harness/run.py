@@ -32,7 +32,7 @@ from tests.harness.pace import Pace, PacedStage
 from tests.harness.processors import Processors
 from tests.harness.ring import Ring, connect, connect_to, profile
 
-from ourodb.schema.model import EVENTUAL
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.availability import silent_seconds, success_share
 from ourodb.sim.history import Operation, Outcome

@@ -11,12 +11,12 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from ourodb.base.ports import Address, Link, NodeId, Ports
+from ourodb.cluster.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY, Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.connection import ServerConnection
-from ourodb.node import Node
-from ourodb.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY, Verb
-from ourodb.ports import Address, Link, NodeId, Ports
-from ourodb.session.dispatch import ServedSession
+from ourodb.node.node import Node
+from ourodb.query.session.dispatch import ServedSession
 from ourodb.sim.client import CqlClient
 from ourodb.sim.disk import Conditions
 from ourodb.sim.machine import Machine

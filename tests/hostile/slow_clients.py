@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from tests.harness.raw import Raw, bound, envelope
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cql.wire.client_messages import encode_query, encode_startup
 from ourodb.cql.wire.codes import OPTIONS, QUERY, STARTUP
 

@@ -13,7 +13,7 @@ import pytest
 from tests.harness.nodes import NodeProcess
 from tests.harness.raw import Raw, bound, envelope
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cql.wire.client_messages import decode_response, encode_query, encode_startup
 from ourodb.cql.wire.codes import ERROR, FLAG_COMPRESSED, OPTIONS, QUERY, STARTUP, SUPPORTED
 from ourodb.cql.wire.frames import HEADER_BYTES, pack_header, unpack_header

@@ -8,8 +8,8 @@ import struct
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb import limits
-from ourodb.bench.client import Client
+from ourodb.base import limits
+from ourodb.cli.bench.client import Client
 
 CLIENTS = 30
 SENT_BYTES = 15 << 20

@@ -7,7 +7,7 @@ import os
 import pytest
 from tests.harness.raw import Raw
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cql.wire.client_messages import Prepared, decode_response, encode_prepare
 from ourodb.cql.wire.codes import PREPARE, QUERY
 from ourodb.cql.wire.primitives import pack_int, pack_short

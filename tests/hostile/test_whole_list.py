@@ -13,7 +13,7 @@ from tests.hostile.conftest import Memory, Neighbour
 from tests.hostile.idle import IdleClients
 from tests.hostile.slow_clients import SlowClients
 
-from ourodb import limits
+from ourodb.base import limits
 
 pytestmark = pytest.mark.slow
 

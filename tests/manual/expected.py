@@ -249,14 +249,15 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "wait=false": Does(r'"York".*"mark"'),
         "--to https://": NotTyped(
             "it takes a web server",
-            "tests/following/test_command.py::test_posts_are_repeated_until_they_are_accepted",
+            "tests/connectors/following/test_command.py::test_posts_are_repeated_until_they_are_accepted",
         ),
         "--to kafka://": NotTyped(
             "it takes Kafka",
-            "tests/following/test_kafka.py::test_a_topic_has_debeziums_records_and_goes_on_from_its_position",
+            "tests/connectors/following/test_kafka.py::test_a_topic_has_debeziums_records_and_goes_on_from_its_position",
         ),
         "--to postgresql://": NotTyped(
-            "it takes an import", "tests/following/test_postgresql.py::test_every_type_returns_with_its_value"
+            "it takes an import",
+            "tests/connectors/following/test_postgresql.py::test_every_type_returns_with_its_value",
         ),
     },
     "docs/running.md": {

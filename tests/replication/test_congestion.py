@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb import limits
-from ourodb.peer.messages import CONGESTED, REPLY, Verb
-from ourodb.ports import NodeId
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
+from ourodb.cluster.peer.messages import CONGESTED, REPLY, Verb
 from ourodb.replication.congestion import Congestion
 
 

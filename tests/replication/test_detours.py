@@ -12,10 +12,10 @@ import pytest
 from tests.harness.ring import eventually
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, Ring, as_int, everything_passes
 
-from ourodb.admin.status import status_report
-from ourodb.peer.messages import Verb
-from ourodb.ports import DATA
+from ourodb.base.ports import DATA
+from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.detours import HEAD, Step, broken_links
+from ourodb.server.admin.status import status_report
 from ourodb.sim.faults.paths import between
 from ourodb.testing import cluster
 

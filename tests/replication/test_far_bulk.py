@@ -9,11 +9,11 @@ import pytest
 from tests.harness.distant import LEADERS, MBIT, RING, Distant
 from tests.harness.virtual_ring import LOSE, PASS, TWICE, Message
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
-from ourodb.peer.messages import Verb
 from ourodb.replication.peers import Peers
-from ourodb.ring.streaming.handing_over import HandingOver
+from ourodb.replication.ring.streaming.handing_over import HandingOver
 
 pytestmark = pytest.mark.slow
 

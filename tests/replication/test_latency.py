@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import pytest
 
-from ourodb import limits
-from ourodb.ports import NodeId
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.replication.latency import DECAY_EVERY, NEVER_MS, READINGS_MIN, UNKNOWN_MS, Latencies
 
 NEAR, FAR = NodeId(1), NodeId(2)

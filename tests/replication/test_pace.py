@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.replication.pace import Pace
 
 MS_NS = 1_000_000

@@ -8,13 +8,13 @@ from __future__ import annotations
 import pytest
 from tests.harness.lone_coordinator import Bench
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import BULK, DATA, URGENT, NodeId
+from ourodb.base.time_slices import finish
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Overloaded, RequestError
-from ourodb.ports import BULK, DATA, URGENT, NodeId
 from ourodb.replication.peers import MASK, STEP, TIMEOUTS_MS, RequestClass
-from ourodb.ring.write import writing_all
-from ourodb.time_slices import finish
+from ourodb.replication.ring.write import writing_all
 
 
 class Waiting:

@@ -15,13 +15,13 @@ from tests.harness.lone_coordinator import Clock, Scheduler
 from tests.storage.refusing import RefusingStore, on_disk, simulated
 from tests.storage.tables import PLAIN
 
+from ourodb.base.time_slices import Slicer
 from ourodb.cql.types.native import INT
 from ourodb.errors import Overloaded, RequestError
 from ourodb.replication.replica.writes import Writes
-from ourodb.storage.families import METADATA
-from ourodb.storage.mutation import MutationBuilder
+from ourodb.storage.engine.families import METADATA
+from ourodb.storage.records.mutation import MutationBuilder
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import Slicer
 
 NOW = 1_700_000_000
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from ourodb.base.ports import Address, Link, Ports
 from ourodb.cql.wire.connection import Request, ServerConnection
-from ourodb.ports import Address, Link, Ports
 from ourodb.sim.machine import Machine
 from ourodb.sim.world import World
 

@@ -2,7 +2,7 @@
 
 from tests.sim.talkers import send, talkers
 
-from ourodb.ports import BULK, DATA, URGENT
+from ourodb.base.ports import BULK, DATA, URGENT
 from ourodb.sim.tasks import S
 
 

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from tests.sim.talkers import Talker, talkers
 
+from ourodb.base.ports import LATER, Later, Write
 from ourodb.errors import Overloaded, StoreError, StoreReadOnly
-from ourodb.ports import LATER, Later, Write
 from ourodb.sim.world import World
-from ourodb.storage.families import DATA, LOG
+from ourodb.storage.engine.families import DATA, LOG
 
 pytestmark = pytest.mark.slow
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from tests.ranges.replica.test_snapshot_fetch import Led
+from tests.replication.ranges.replica.test_snapshot_fetch import Led
 
 from ourodb.sim.equal import unequal_copies
 from ourodb.sim.workloads.stage import KEYSPACE
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import TableKeys
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.keys import TableKeys
 
 pytestmark = pytest.mark.slow
 

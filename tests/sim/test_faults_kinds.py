@@ -14,9 +14,9 @@ from tests.harness.ending import assert_all_was_right
 from tests.sim.talkers import Talker, send, talkers
 from tests.sim.toy import toy_world
 
+from ourodb.base.limits import PEER_UNACKNOWLEDGED_MS_MAX
+from ourodb.base.ports import BULK, DATA, URGENT, Address
 from ourodb.cql.wire.codes import Consistency
-from ourodb.limits import PEER_UNACKNOWLEDGED_MS_MAX
-from ourodb.ports import BULK, DATA, URGENT, Address
 from ourodb.sim.chance import Chance
 from ourodb.sim.client import CqlClient
 from ourodb.sim.faults.kinds import FAULTS
@@ -30,7 +30,7 @@ from ourodb.sim.tasks import MS, S, Task
 from ourodb.sim.workloads.counter import CounterWorkload
 from ourodb.sim.workloads.set import SetWorkload
 from ourodb.sim.world import World
-from ourodb.storage.families import DATA as DATA_FAMILY
+from ourodb.storage.engine.families import DATA as DATA_FAMILY
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Ports
 from ourodb.cluster.metadata import consensus as consensus_module
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.entries import EntryLog
@@ -27,10 +28,9 @@ from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, Ring
 from ourodb.cluster.topology.strategies import Zone
 from ourodb.cluster.topology.strategies import zones_of as zones_of_production
-from ourodb.ports import NodeId, Ports
-from ourodb.ring.hints import Hints
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import Replication
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import Replication
+from ourodb.replication.ring.hints import Hints
 from ourodb.sim.client import CqlClient
 from ourodb.sim.faults.kinds import FAULTS
 from ourodb.sim.faults.paths import between

@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.sim.talkers import Talker, send, talkers
 
-from ourodb.ports import DATA
+from ourodb.base.ports import DATA
 from ourodb.sim.chance import Chance
 from ourodb.sim.clock import EPOCH_US, SimClock
 from ourodb.sim.loop import Loop
 from ourodb.sim.tasks import MS, Promise, S, Task, gather, kept, sleep
 from ourodb.sim.trace import Trace
-from ourodb.storage import families
+from ourodb.storage.engine import families
 
 pytestmark = pytest.mark.slow
 

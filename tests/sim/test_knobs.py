@@ -14,20 +14,20 @@ from pathlib import Path
 
 import pytest
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.sim.__main__ import judged
 from ourodb.sim.knobs import KNOBS, applied, format_limits, outgrow, parse_limits
 from ourodb.sim.profiles import drawn
 from ourodb.sim.run import Plan, Verdict
 from ourodb.sim.shrink import shrink
 
-PACKAGE = Path(limits.__file__).parents[1]
+PACKAGE = Path(limits.__file__).parents[2]
 SMALLEST = tuple((name, min(values)) for name, values in KNOBS.items())
 
 
 def test_no_knob_is_final() -> None:
     """mypyc would copy its value into compiled code."""
-    declared = "".join(path.read_text() for path in (PACKAGE / "limits").glob("*.py"))
+    declared = "".join(path.read_text() for path in (PACKAGE / "base" / "limits").glob("*.py"))
     assert [name for name in KNOBS if f"\n{name}: int = " not in declared] == []
 
 

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.sim.talkers import Talker, send, talkers
 
-from ourodb.limits import PEER_IDLE_PROBE_SECONDS, PEER_QUEUE_BYTES_MAX, PEER_UNACKNOWLEDGED_MS_MAX
-from ourodb.ports import BULK, DATA, URGENT
+from ourodb.base.limits import PEER_IDLE_PROBE_SECONDS, PEER_QUEUE_BYTES_MAX, PEER_UNACKNOWLEDGED_MS_MAX
+from ourodb.base.ports import BULK, DATA, URGENT
 from ourodb.sim.faults.paths import (
     PARTITIONS,
     between,

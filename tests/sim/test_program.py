@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import pytest
 
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.replication import routes
-from ourodb.schema.model import EVENTUAL
 from ourodb.sim.__main__ import main, told
 from ourodb.sim.chance import Chance
 from ourodb.sim.faults.kinds import FAULTS

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from ourodb.base.ports import URGENT, NodeId
 from ourodb.cluster.gossip import gossip as gossip_module
 from ourodb.cluster.gossip.messages import decode
+from ourodb.cluster.peer.frames import FrameDecoder, FrameEncoder
+from ourodb.cluster.peer.messages import HEADER, Verb
 from ourodb.cluster.topology.placement import Ring
-from ourodb.net.loop import SystemClock
-from ourodb.peer.frames import FrameDecoder, FrameEncoder
-from ourodb.peer.messages import HEADER, Verb
-from ourodb.ports import URGENT, NodeId
+from ourodb.server.net.loop import SystemClock
 from ourodb.sim.scale import gossip as gossip_figures
 from ourodb.sim.scale import placement, plots, report
 from ourodb.sim.scale.__main__ import main

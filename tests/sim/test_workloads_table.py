@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from ourodb import limits
-from ourodb.node import Node
-from ourodb.ports import Ports
+from ourodb.base import limits
+from ourodb.base.ports import Ports
+from ourodb.node.node import Node
 from ourodb.sim.checkers.rows import (
     MARKER,
     Change,
@@ -37,7 +37,7 @@ from ourodb.sim.workloads import table
 from ourodb.sim.workloads.table import TableWorkload
 from ourodb.sim.workloads.tables import draw_shape
 from ourodb.sim.world import World
-from ourodb.storage import expiry, upkeep
+from ourodb.storage.purge import expiry, upkeep
 
 pytestmark = pytest.mark.slow
 

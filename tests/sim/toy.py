@@ -18,19 +18,19 @@ from typing import Any
 
 import msgspec
 
+from ourodb.base.ports import DATA, LATER, URGENT, Address, Link, Ports
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.columns import ColumnSpec, RowsMetadata, encode_row
 from ourodb.cql.wire.connection import Request, ServerConnection
 from ourodb.cql.wire.requests import decode_execute, decode_prepare, decode_query
 from ourodb.cql.wire.responses import encode_prepared
 from ourodb.errors import InvalidRequest, Overloaded, RequestError, WriteTimeout
-from ourodb.ports import DATA, LATER, URGENT, Address, Link, Ports
 from ourodb.sim.machine import Build, Machine
 from ourodb.sim.workloads import counter, monotonic, register
 from ourodb.sim.workloads import set as elements
 from ourodb.sim.workloads.stage import bigint, from_bigint
 from ourodb.sim.world import World
-from ourodb.storage import families
+from ourodb.storage.engine import families
 
 BIGINT = b"\x00\x02"
 BOOLEAN = b"\x00\x04"

@@ -6,16 +6,16 @@ from collections.abc import Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
-from ourodb.cql.analysis.functions.core import Factory
-from ourodb.cql.analysis.functions.native import functions_by_name
 from ourodb.cql.types import CqlType, parse_type
-from ourodb.sql import engine as engines
-from ourodb.sql.arrow import Relation
-from ourodb.sql.catalog import Table
-from ourodb.sql.cells import Cells
-from ourodb.sql.engine import Engine, Task
-from ourodb.sql.fetching import Fetched
-from ourodb.sql.messages import Ask, Question
+from ourodb.query.analysis.functions.core import Factory
+from ourodb.query.analysis.functions.native import functions_by_name
+from ourodb.query.sql_messages import Ask, Question
+from ourodb.sql.engine import engine as engines
+from ourodb.sql.engine.engine import Engine, Task
+from ourodb.sql.fetch.arrow import Relation
+from ourodb.sql.fetch.catalog import Table
+from ourodb.sql.fetch.cells import Cells
+from ourodb.sql.fetch.fetching import Fetched
 
 Rows = Sequence[Sequence[str | bytes | None]]
 

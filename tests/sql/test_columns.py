@@ -18,12 +18,12 @@ from ourodb.cql.types import parse_type
 from ourodb.cql.wire.cells import transposed
 from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest
-from ourodb.sql import arrow, batches
-from ourodb.sql.batches import Batch, Condition
-from ourodb.sql.catalog import Table
-from ourodb.sql.cells import Cells
-from ourodb.sql.client import Page
-from ourodb.sql.reading import read
+from ourodb.sql.fetch import arrow, batches
+from ourodb.sql.fetch.batches import Batch, Condition
+from ourodb.sql.fetch.catalog import Table
+from ourodb.sql.fetch.cells import Cells
+from ourodb.sql.fetch.client import Page
+from ourodb.sql.translate.reading import read
 
 
 def test_pages_keep_their_cells(monkeypatch: pytest.MonkeyPatch) -> None:

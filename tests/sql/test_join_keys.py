@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 from cassandra.cluster import Cluster, Session
-from tests.coordinator.answers import VALUES
 from tests.harness.nodes import NodeProcess
 from tests.harness.variants import variants
+from tests.query.coordinator.answers import VALUES
 
 LAYOUTS = {
     "asked": "id int PRIMARY KEY, x {type}",

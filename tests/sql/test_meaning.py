@@ -15,7 +15,7 @@ from tests.sql.meaning import ANSWERS, TABLES
 
 from ourodb.cql.types import CqlType, parse_type
 from ourodb.errors import RequestError
-from ourodb.sql.texts import write_interval
+from ourodb.sql.translate.texts import write_interval
 
 pytestmark = pytest.mark.slow
 

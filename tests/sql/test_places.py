@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from ourodb.sql.places import LONG_PLACES, LONG_S, SHORT_PLACES, Places
+from ourodb.sql.engine.places import LONG_PLACES, LONG_S, SHORT_PLACES, Places
 
 pytestmark = pytest.mark.slow
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from ourodb.errors import InvalidRequest, Overloaded
-from ourodb.sql import results
-from ourodb.sql.messages import Answer
-from ourodb.sql.results import Head, Results, Rows
+from ourodb.query.sql_messages import Answer
+from ourodb.sql.engine import results
+from ourodb.sql.engine.results import Head, Results, Rows
 
 pytestmark = pytest.mark.slow
 

@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.bench.client import Client
+from ourodb.cli.bench.client import Client
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, ReadFailure
-from ourodb.sql import fetching
-from ourodb.sql.batches import Batch
-from ourodb.sql.client import NodeClient
-from ourodb.sql.engine import Engine, Task
-from ourodb.sql.messages import Ask, NotUnderstood, Question
+from ourodb.query.sql_messages import Ask, NotUnderstood, Question
+from ourodb.sql.engine.engine import Engine, Task
+from ourodb.sql.fetch import fetching
+from ourodb.sql.fetch.batches import Batch
+from ourodb.sql.fetch.client import NodeClient
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ from tests.sql.in_process import InProcess
 
 from ourodb.cql.types import INT, ListType, MapType, UserType, parse_type
 from ourodb.errors import RequestError
-from ourodb.sql.keys import of_literal
+from ourodb.sql.fetch.keys import of_literal
 
 pytestmark = pytest.mark.slow
 

@@ -16,15 +16,15 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.bench.client import Client
-from ourodb.bench.options import BenchError
+from ourodb.cli.bench.client import Client
+from ourodb.cli.bench.options import BenchError
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, RequestError
-from ourodb.sql.client import NodeClient
-from ourodb.sql.engine import Engine, Task
-from ourodb.sql.fetching import AT_NODES
-from ourodb.sql.messages import Ask, Question
+from ourodb.query.sql_messages import Ask, Question
+from ourodb.sql.engine.engine import Engine, Task
+from ourodb.sql.fetch.client import NodeClient
+from ourodb.sql.fetch.fetching import AT_NODES
 
 pytestmark = pytest.mark.slow
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from ourodb.storage.chunk import Chunk, Room, reading_range, reading_slices
-from ourodb.storage.keys import ALL_ROWS, Slice
+from ourodb.base.time_slices import finish
+from ourodb.storage.read.chunk import Chunk, Room, reading_range, reading_slices
+from ourodb.storage.records.keys import ALL_ROWS, Slice
 from ourodb.storage.rows import TableRows
-from ourodb.time_slices import finish
 
 
 def read_slices(

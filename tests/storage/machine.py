@@ -18,19 +18,19 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from tests.storage.model import Clustering, Covers, Model, Written
 from tests.storage.tables import COUNTERS, GC_GRACE_S, PLAIN, WIDE
 
-from ourodb import limits
-from ourodb.cluster.topology.tokens import token_of
+from ourodb.base import limits
+from ourodb.base.ports import LATER, Later, Store, get_each
+from ourodb.cql.schema.model import Column, Table
 from ourodb.cql.types.native import INT
-from ourodb.ports import LATER, Later, Store, get_each
-from ourodb.schema.model import Column, Table
-from ourodb.storage import counter
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import Slice, next_position, union
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder, RowBuilder, Stamp, decode_mutation
-from ourodb.storage.purge import purge
-from ourodb.storage.row import LiveRow, Wait
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import LiveRow, Wait
+from ourodb.storage.records import counter
+from ourodb.storage.records.keys import Slice, next_position, union
+from ourodb.storage.records.mutation import Mutation, MutationBuilder, RowBuilder, Stamp, decode_mutation
 from ourodb.storage.rows import Rows
+from ourodb.storage.tokens import token_of
 
 NODE = bytes(range(16))
 START_S = 1_700_000_000

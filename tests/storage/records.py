@@ -6,8 +6,8 @@ import struct
 
 from hypothesis import strategies as st
 
-from ourodb.storage.counter import increment, merge_shards
-from ourodb.storage.record import (
+from ourodb.storage.records.counter import increment, merge_shards
+from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,
     EXPIRING,

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 from tests.durability.folders import HandScheduler
 from tests.sim.talkers import talkers
 
-from ourodb import limits
-from ourodb.ports import Store
-from ourodb.storage.rocks import RocksStore
+from ourodb.base import limits
+from ourodb.base.ports import Store
+from ourodb.storage.engine.rocks import RocksStore
 
 
 class RefusingStore(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.memory import MemoryStore
 
 
 def store_of(family: int, pairs: Iterable[tuple[bytes, bytes]]) -> MemoryStore:

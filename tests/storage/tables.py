@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from uuid import UUID
 
+from ourodb.cql.schema.model import Column, ColumnKind, Table, TableOptions
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import ListType, MapType, SetType
 from ourodb.cql.types.composite import UserType
 from ourodb.cql.types.native import COUNTER, DECIMAL, INT, TEXT
-from ourodb.schema.model import Column, ColumnKind, Table, TableOptions
 
 GC_GRACE_S = 36_000
 

@@ -13,17 +13,17 @@ from tests.durability.folders import copy, logs, open_store, sync
 from tests.storage.refusing import on_disk
 from tests.storage.tables import PLAIN
 
-from ourodb import limits
-from ourodb.checksum import crc32
+from ourodb.base import limits
+from ourodb.base.checksum import crc32
+from ourodb.base.ports import Later, Store
+from ourodb.base.time_slices import finish
 from ourodb.errors import Overloaded, StoreDamaged
-from ourodb.ports import Later, Store
-from ourodb.storage.families import DATA, METADATA, TABLE_USE
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.merge import merge
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import EXPIRING, LIVE, TOMBSTONE, Cell, Row, encode_row
+from ourodb.storage.engine.families import DATA, METADATA, TABLE_USE
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.records.merge import merge
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import EXPIRING, LIVE, TOMBSTONE, Cell, Row, encode_row
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import finish
 
 NOW = 1_000
 START_US = NOW * 1_000_000

@@ -10,15 +10,15 @@ from tests.durability.folders import HandScheduler
 from tests.harness.virtual_ring import Ring
 from tests.storage.tables import PLAIN
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import value_of
 from ourodb.cluster import identity
 from ourodb.errors import StoreError
-from ourodb.ports import value_of
 from ourodb.replication.change_messages import Changes, ChangesRead
 from ourodb.sim.trace import Kind
 from ourodb.sim.workloads.stage import bigint
-from ourodb.storage.change_index import ChangeIndex, Note
-from ourodb.storage.change_names import (
+from ourodb.storage.changes.entries import ALL_COPIED
+from ourodb.storage.changes.names import (
     PARTITION_DELETED,
     RANGE_DELETED,
     ROW_CHANGED,
@@ -26,12 +26,12 @@ from ourodb.storage.change_names import (
     Cursor,
     expiry_bound,
 )
-from ourodb.storage.changes import ALL_COPIED
-from ourodb.storage.families import EXPIRY, METADATA
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.purge import purge
-from ourodb.storage.record import UniformShape
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.changes.table_index import ChangeIndex, Note
+from ourodb.storage.engine.families import EXPIRY, METADATA
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.record import UniformShape
 from ourodb.storage.rows import Rows
 
 COLUMNS = "(p int, c int, s int STATIC, v int, w int, tags set<int>, PRIMARY KEY (p, c))"

@@ -18,7 +18,7 @@ from tests.harness.mutations import TABLES, Changes, Copy, changes_of, scattered
 from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import COUNTERS, KEY_VALUE, PLAIN, WIDE
 
-from ourodb.storage.chunk import (
+from ourodb.storage.read.chunk import (
     Chunk,
     beyond,
     covered,
@@ -30,10 +30,10 @@ from ourodb.storage.chunk import (
     rows_of,
     shortest,
 )
-from ourodb.storage.keys import ALL_ROWS, Slice, next_position
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import CorruptRecord
-from ourodb.storage.row import LiveRow, Wait
+from ourodb.storage.read.row import LiveRow, Wait
+from ourodb.storage.records.keys import ALL_ROWS, Slice, next_position
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import TableRows
 
 seeds = st.integers(0, 1 << 32)

@@ -17,11 +17,11 @@ from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import GC_GRACE_S, PLAIN, WIDE
 from tests.storage.test_chunk import contents, merged, room, world
 
-from ourodb.storage.chunk import Chunk, cut, rows_of
-from ourodb.storage.keys import ALL_ROWS
-from ourodb.storage.meaning import Dropped, digest, dropped_from, lacking
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.record import is_plain
+from ourodb.storage.read.chunk import Chunk, cut, rows_of
+from ourodb.storage.read.meaning import Dropped, digest, dropped_from, lacking
+from ourodb.storage.records.keys import ALL_ROWS
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.record import is_plain
 from ourodb.storage.rows import TableRows
 
 seeds = st.integers(0, 1 << 32)

@@ -12,13 +12,13 @@ import pytest
 from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import PLAIN, WIDE
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
-from ourodb.schema.model import Table
-from ourodb.storage.chunk import Chunk, beyond
-from ourodb.storage.keys import ALL_ROWS, Slice, TableKeys, next_position, union
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import MutationBuilder
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.chunk import Chunk, beyond
+from ourodb.storage.records.keys import ALL_ROWS, Slice, TableKeys, next_position, union
+from ourodb.storage.records.mutation import MutationBuilder
 from ourodb.storage.rows import Rows, TableRows
 
 NOW_S = 1_700_000_000

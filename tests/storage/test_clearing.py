@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from ourodb.errors import StoreDamaged
-from ourodb.storage.clearing import Clearing
-from ourodb.storage.families import DATA
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.write.clearing import Clearing
 
 
 class Watched(MemoryStore):

@@ -12,13 +12,13 @@ import pytest
 from tests.durability.folders import HandScheduler, data_files, sync
 from tests.storage.tables import PLAIN
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import LATER, Later
 from ourodb.cql.types.native import INT
 from ourodb.errors import StoreDamaged
-from ourodb.ports import LATER, Later
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
 from ourodb.storage.rows import Rows
 
 CACHE_BYTES = 64 << 10

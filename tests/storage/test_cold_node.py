@@ -19,8 +19,8 @@ from tests.harness.raw import Raw, bound
 from ourodb.config import Config
 from ourodb.cql.wire.client_messages import Rows, decode_response, encode_query
 from ourodb.cql.wire.codes import QUERY
-from ourodb.daemon import Daemon
 from ourodb.errors import RequestError
+from ourodb.server.daemon import Daemon
 
 KEYS = 800
 VALUE_BYTES = 3_000

@@ -6,15 +6,15 @@ import pytest
 from tests.durability.folders import HandScheduler
 from tests.storage.tables import PLAIN
 
-from ourodb import limits
-from ourodb.net.loop import SystemClock
+from ourodb.base import limits
+from ourodb.base.time_slices import Slicer
 from ourodb.replication.replica.writes import Writes
-from ourodb.storage.families import DATA, METADATA
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import UniformShape
-from ourodb.storage.rocks import RocksStore
+from ourodb.server.net.loop import SystemClock
+from ourodb.storage.engine.families import DATA, METADATA
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import UniformShape
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import Slicer
 
 NOW = 1_700_000_000
 CACHE_BYTES = 64 << 10

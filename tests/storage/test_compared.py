@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.storage.tables import PLAIN
 
-from ourodb.storage.clearing import Clearing
-from ourodb.storage.compared import Compared
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.compared import Compared
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.clearing import Clearing
 
 POSITIONS = [bytes([first, second]) for first in range(6) for second in range(2)]
 POSITION = st.sampled_from(POSITIONS)

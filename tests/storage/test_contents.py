@@ -7,18 +7,18 @@ from random import Random
 import pytest
 from tests.storage.tables import GC_GRACE_S, PLAIN, WIDE
 
+from ourodb.base.time_slices import finish
+from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
-from ourodb.schema.model import Table
-from ourodb.storage.contents import look, sample
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import MutationBuilder
-from ourodb.storage.record import HEADER_FORMAT, decode_header
-from ourodb.storage.row import LiveRow
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.contents import look, sample
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.read.tombstones import TombstoneBounds, TombstoneWatch
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.mutation import MutationBuilder
+from ourodb.storage.records.record import HEADER_FORMAT, decode_header
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.storage.tombstones import TombstoneBounds, TombstoneWatch
-from ourodb.time_slices import finish
 
 NOW = 1_700_000_000
 

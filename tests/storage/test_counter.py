@@ -13,15 +13,15 @@ from tests.storage.chunks import read_slices
 from tests.storage.tables import COUNTERS, GC_GRACE_S
 
 from ourodb.cql.types.native import INT
-from ourodb.storage.chunk import Chunk
-from ourodb.storage.counter import SHARD_BYTES, increment, merge_shards, total
-from ourodb.storage.keys import ALL_ROWS
-from ourodb.storage.meaning import digest
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.merge import merge, merge_row_into
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.record import COUNTER, TOMBSTONE, Row, decode_row, encode_row, is_of_counters
-from ourodb.storage.row import LiveRow
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.chunk import Chunk
+from ourodb.storage.read.meaning import digest
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.counter import SHARD_BYTES, increment, merge_shards, total
+from ourodb.storage.records.keys import ALL_ROWS
+from ourodb.storage.records.merge import merge, merge_row_into
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.record import COUNTER, TOMBSTONE, Row, decode_row, encode_row, is_of_counters
 from ourodb.storage.rows import Rows, TableRows
 
 KEY = INT.encode(1)

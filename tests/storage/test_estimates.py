@@ -12,14 +12,14 @@ import pytest
 from tests.storage.stores import store_of
 from tests.storage.tables import PLAIN
 
-from ourodb import limits
-from ourodb.cluster.topology.tokens import TOKENS
+from ourodb.base import limits
+from ourodb.base.time_slices import finish
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.storage.estimates import estimate, estimate_ordered
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.memory import MemoryStore
-from ourodb.time_slices import finish
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.estimates import estimate, estimate_ordered
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.tokens import TOKENS
 
 ENDS = (TOKEN_MIN, -(1 << 62), -12345, 1 << 61, TOKEN_MIN)
 RANGES = list(pairwise(ENDS))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.harness.virtual_ring import Ring
 
+from ourodb.base.time_slices import finish
 from ourodb.storage.indexes import finding
 from ourodb.storage.indexes.finding import Runs, following
-from ourodb.time_slices import finish
 
 
 def test_rows_of_other_ranges_crowd_out_no_names(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,8 @@ from tests.harness.mutations import TABLES, Changes, Copy
 from tests.storage.chunks import read_range
 from tests.storage.test_chunk import ENDLESS, contents
 
-from ourodb.storage.fresh import written_between
-from ourodb.storage.mutation import MutationBuilder
+from ourodb.storage.records.fresh import written_between
+from ourodb.storage.records.mutation import MutationBuilder
 
 AT_US = 3
 

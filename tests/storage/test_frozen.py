@@ -10,10 +10,10 @@ from random import Random
 
 from tests.durability.folders import HandScheduler
 
-from ourodb.storage.families import DATA
-from ourodb.storage.frozen import FIRST_READING, READINGS_MAX, Readings
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.read.frozen import FIRST_READING, READINGS_MAX, Readings
 
 
 def test_scans_on_disk_that_take_turns(tmp_path: Path) -> None:

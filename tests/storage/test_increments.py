@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from tests.harness.native import twins
 
-from ourodb.ports import LATER
-from ourodb.storage.counter import increment
-from ourodb.storage.merge import shadow
-from ourodb.storage.record import COUNTER, LIVE, TOMBSTONE, CorruptRecord, Row, encode_row
+from ourodb.base.ports import LATER
+from ourodb.storage.records.counter import increment
+from ourodb.storage.records.merge import shadow
+from ourodb.storage.records.record import COUNTER, LIVE, TOMBSTONE, CorruptRecord, Row, encode_row
 
 pytestmark = pytest.mark.slow
 
@@ -69,7 +69,7 @@ def arguments_of(draw: Random) -> tuple[Any, ...]:
 
 
 def test_both_give_the_same_bytes() -> None:
-    (python, native), draw, added = twins("ourodb.storage.increments"), Random(1), 0
+    (python, native), draw, added = twins("ourodb.storage.write.increments"), Random(1), 0
     for _ in range(500):
         arguments = arguments_of(draw)
         expected = python.add_amounts(*arguments)
@@ -79,7 +79,7 @@ def test_both_give_the_same_bytes() -> None:
 
 
 def test_a_row_that_is_cut_off_is_reported() -> None:
-    (_, native), draw = twins("ourodb.storage.increments"), Random(2)
+    (_, native), draw = twins("ourodb.storage.write.increments"), Random(2)
     amounts = encode_row(Row(cells={300: (1, LIVE, 0, bytes(8), 0)}))
     for stored in filter(None, [stored_row(draw) for _ in range(20)]):
         for size in range(len(stored)):
@@ -88,7 +88,7 @@ def test_a_row_that_is_cut_off_is_reported() -> None:
 
 
 def test_nothing_stays_behind() -> None:
-    (_, native), draw = twins("ourodb.storage.increments"), Random(3)
+    (_, native), draw = twins("ourodb.storage.write.increments"), Random(3)
     calls = [arguments_of(draw) for _ in range(30)]
     for _, found, *_ in calls[::3]:
         found[2] = b"damaged"

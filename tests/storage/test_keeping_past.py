@@ -11,14 +11,14 @@ from random import Random
 import pytest
 from tests.storage.tables import KEY_VALUE, PLAIN
 
-from ourodb.ports import MICROS
-from ourodb.storage.families import DATA, PAST
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.past import Past
-from ourodb.storage.record import UniformShape
+from ourodb.base.ports import MICROS
+from ourodb.storage.engine.families import DATA, PAST
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.record import UniformShape
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.past import Past
 
 START_US = 1_700_000_000 * MICROS
 

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.cql.types.values import model_compare, values
 
+from ourodb.cql.schema.types import mapped
 from ourodb.cql.types import (
     BOOLEAN,
     DECIMAL,
@@ -24,8 +25,7 @@ from ourodb.cql.types import (
     UserType,
     VectorType,
 )
-from ourodb.schema.types import mapped
-from ourodb.storage.key_types import key_codec, key_type
+from ourodb.storage.records.key_types import key_codec, key_type
 
 FOLLOWING = [b"", b"\x01\x00\x05\x20abc\x00\x01", b"\x20\x80\x00\x00\x05", b"\xdf\x7f\xff\xff\xfa", b"\xff"]
 """What comes after a clustering value in a key: nothing, an element, another column, a bound's end."""

@@ -10,9 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.storage.tables import KEY_VALUE, NORMALIZING, PLAIN, WIDE, table
 
-from ourodb.cluster.topology.tokens import token_of
 from ourodb.cql.types.native import BIGINT, DECIMAL, INT, TEXT, VARINT
-from ourodb.storage.keys import (
+from ourodb.storage.records.keys import (
     FIRST,
     LAST,
     TableKeys,
@@ -24,6 +23,7 @@ from ourodb.storage.keys import (
     token_start,
     union,
 )
+from ourodb.storage.tokens import token_of
 
 MIXED = TableKeys(
     table([("p", TEXT)], [("a", INT, False), ("b", TEXT, True), ("c", VARINT, False)], [], [("v", INT)])

@@ -11,9 +11,9 @@ import pytest
 from tests.durability.folders import HandScheduler
 
 from ourodb.errors import Overloaded
-from ourodb.storage.families import DATA
-from ourodb.storage.opening import BLOCK_BYTES
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.opening import BLOCK_BYTES
+from ourodb.storage.engine.rocks import RocksStore
 
 KEYS = 1_000_000
 AT_ONCE = 20_000

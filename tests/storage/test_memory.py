@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.storage.stores import store_of
 
-from ourodb.storage.families import DATA, LOG
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.families import DATA, LOG
+from ourodb.storage.engine.memory import MemoryStore
 
 keys = st.binary(max_size=2)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from random import Random
 
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.memory import MemoryStore
 
 KEYS = [bytes([number]) for number in range(8)]
 

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.storage.records import cells, counter_records, element_records, header_records, row_records
 
-from ourodb.storage.merge import merge, merge_row_into, reconcile
-from ourodb.storage.record import (
+from ourodb.storage.records.merge import merge, merge_row_into, reconcile
+from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,
     EXPIRING,

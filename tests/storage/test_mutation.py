@@ -9,9 +9,9 @@ from tests.storage.records import expiring_record
 from tests.storage.tables import NORMALIZING, PLAIN, WIDE
 
 from ourodb.cql.types.native import DECIMAL, INT
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.mutation import Mutation, MutationBuilder, decode_mutation, row_suffix
-from ourodb.storage.record import (
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.mutation import Mutation, MutationBuilder, decode_mutation, row_suffix
+from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     EXPIRING,
     LIVE,

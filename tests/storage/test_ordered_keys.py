@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.storage.tables import table
 
 from ourodb.cql.types.native import DECIMAL, INT, TEXT
-from ourodb.storage.keys import TableKeys, next_position
+from ourodb.storage.records.keys import TableKeys, next_position
 
 ONE = TableKeys(replace(table([("p", TEXT)], [], [], [("v", INT)]), is_ordered=True))
 TWO = TableKeys(

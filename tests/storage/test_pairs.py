@@ -8,12 +8,12 @@ from random import Random
 
 import pytest
 from rocksdict import Options, Rdict
-from tests.cql.plan.random_rows import random_partition, random_writes
 from tests.harness.native import twins
+from tests.query.plan.random_rows import random_partition, random_writes
 from tests.storage.tables import PLAIN
 
 from ourodb.errors import StoreDamaged
-from ourodb.storage.keys import TableKeys
+from ourodb.storage.records.keys import TableKeys
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +31,7 @@ def test_a_scan_seeks_late_keeps_its_pairs_apart_and_reports_its_end_once(tmp_pa
     def damaged(iterator, end: bytes) -> None:
         raise StoreDamaged(end.decode())
 
-    for module in twins("ourodb.storage.pairs"):
+    for module in twins("ourodb.storage.engine.pairs"):
         iterator, ends = engine.iter(), []
         pairs = module.forward(iterator, b"\x02", b"z", seek, lambda *given, ends=ends: ends.append(given))
         assert not iterator.valid()
@@ -51,7 +51,7 @@ def test_c_takes_and_joins_as_python_does() -> None:
         stored = [(draw.choice([b"ab", b"ab", b"ab", b"a"]) + suffix, record) for suffix, record in writes]
         most, room, length = draw.randrange(4), draw.choice([0, 90, 999]), draw.choice([0, 17, 99, 99, 99])
         found = []
-        for module in twins("ourodb.storage.pairs"):
+        for module in twins("ourodb.storage.engine.pairs"):
             pairs, taken = iter(stored), []
             result = module.take(next(pairs), pairs, b"ab", most, room, taken)
             joined = module.joined_if_plain([(suffix, record[:length]) for suffix, record in writes])

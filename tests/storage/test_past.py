@@ -16,10 +16,10 @@ import pytest
 from tests.durability.folders import open_store, write
 from tests.harness.variants import variants
 
-from ourodb.ports import MICROS, Write
-from ourodb.storage.families import DATA, PAST
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.past import STEPS_MAX, Past
+from ourodb.base.ports import MICROS, Write
+from ourodb.storage.engine.families import DATA, PAST
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.write.past import STEPS_MAX, Past
 
 KEYS = [b"k", b"k\x01", b"ka", b"k\xff", b"l\x00", b"m\x40a", b"m\x40a\x01\x00\x02x", b"m\x40ab"]
 BOUNDS = [b"", b"k", b"k\x00", b"k\x01", b"ka\x00", b"l", b"l\x00\x00", b"m", b"m\x40a\x00", b"m\xff", b"z"]

@@ -7,9 +7,10 @@ from random import Random
 import pytest
 from tests.harness.native import twins
 
-from ourodb.storage.merge import merge_row_into
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import (
+from ourodb.base.time_slices import finish
+from ourodb.storage.records.merge import merge_row_into
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import (
     EXPIRING,
     LIVE,
     NEVER,
@@ -19,8 +20,7 @@ from ourodb.storage.record import (
     encode_row,
     greatest_timestamp,
 )
-from ourodb.storage.shift import _shift_row
-from ourodb.time_slices import finish
+from ourodb.storage.records.shift import _shift_row
 
 pytestmark = pytest.mark.slow
 
@@ -46,7 +46,7 @@ def drawn_row(draw: Random) -> bytes:
 
 
 def test_rows_are_merged_as_their_cells_would_be() -> None:
-    (python, native), draw, ways = twins("ourodb.storage.plain"), Random(1), Counter[str]()
+    (python, native), draw, ways = twins("ourodb.storage.records.plain"), Random(1), Counter[str]()
     for _ in range(10_000):
         stored, incoming = drawn_row(draw), drawn_row(draw)
         merged = python.overwritten(stored, incoming)
@@ -67,7 +67,7 @@ def test_rows_are_merged_as_their_cells_would_be() -> None:
 
 
 def test_rows_are_stamped_as_their_cells_would_be() -> None:
-    (python, native), draw, count = twins("ourodb.storage.plain"), Random(2), 0
+    (python, native), draw, count = twins("ourodb.storage.records.plain"), Random(2), 0
     for _ in range(500):
         record, at_us = drawn_row(draw), draw.choice(TIMES)
         stamped = python.stamped(record, at_us)
@@ -83,7 +83,7 @@ def test_rows_are_stamped_as_their_cells_would_be() -> None:
 
 
 def test_mutations_are_coded_alike_also_where_they_are_damaged() -> None:
-    (python, native), draw = twins("ourodb.storage.plain"), Random(3)
+    (python, native), draw = twins("ourodb.storage.records.plain"), Random(3)
     for _ in range(2_000):
         before, position, suffix, record = (draw.randbytes(draw.randrange(10)) for _ in range(4))
         incarnation, write = draw.getrandbits(32), (suffix, record)

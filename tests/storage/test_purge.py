@@ -8,19 +8,19 @@ from dataclasses import replace
 import pytest
 from tests.storage.tables import GC_GRACE_S, PLAIN, WIDE
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
 from ourodb.errors import StoreDamaged, StoreReadOnly
-from ourodb.schema.model import Table
-from ourodb.storage.apply import UnknownIncarnation
-from ourodb.storage.expiry import HOUR_S
-from ourodb.storage.families import DATA, EXPIRY
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import MutationBuilder
-from ourodb.storage.purge import purge
-from ourodb.storage.record import decode_header, decode_row
-from ourodb.storage.row import LiveRow, Pause
+from ourodb.storage.engine.families import DATA, EXPIRY
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import LiveRow, Pause
+from ourodb.storage.records.mutation import MutationBuilder
+from ourodb.storage.records.record import decode_header, decode_row
 from ourodb.storage.rows import Rows, TableRows
+from ourodb.storage.write.apply import UnknownIncarnation
 
 NOW = 1_700_000_000 // HOUR_S * HOUR_S
 ONE, TWO = INT.encode(1), INT.encode(2)

@@ -11,12 +11,12 @@ import pytest
 from tests.storage.tables import GC_GRACE_S, PLAIN, WIDE
 from tests.storage.test_purge import END, NOW, ONE, Scene
 
-from ourodb import limits
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import Keyspace, Replication, Schema, Table, frozen_map
-from ourodb.storage.expiry import HOUR_S
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, MutationBuilder
+from ourodb.base import limits
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import Keyspace, Replication, Schema, Table, frozen_map
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
 
 DAY_S = 24 * HOUR_S
 AGE_S = GC_GRACE_S + limits.HINT_WINDOW_S + limits.PURGE_MARGIN_S

@@ -12,18 +12,18 @@ from random import Random
 import pytest
 from tests.storage.tables import table
 
+from ourodb.base.ports import MICROS
+from ourodb.cql.schema.model import ColumnKind, DroppedColumn
 from ourodb.cql.types.collection import MapType, SetType
 from ourodb.cql.types.native import INT
-from ourodb.ports import MICROS
-from ourodb.schema.model import ColumnKind, DroppedColumn
-from ourodb.storage.expiry import HOUR_S
-from ourodb.storage.families import DATA, EXPIRY
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import MutationBuilder, RowBuilder
-from ourodb.storage.past import Past
-from ourodb.storage.purge import purge
-from ourodb.storage.row import LiveRow
+from ourodb.storage.engine.families import DATA, EXPIRY
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.mutation import MutationBuilder, RowBuilder
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.past import Past
 
 KEPT_S = 600
 START_S = 1_700_000_000

@@ -7,10 +7,10 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ourodb.storage.families import DATA
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.ranges import Fragment, RangeCursor, add, covering, overlapping
-from ourodb.storage.record import NEVER, encode_range
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.records.ranges import Fragment, RangeCursor, add, covering, overlapping
+from ourodb.storage.records.record import NEVER, encode_range
 
 POINTS = [bytes([at]) for at in range(8)]
 points = st.sampled_from(POINTS)

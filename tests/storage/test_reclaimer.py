@@ -10,11 +10,11 @@ import pytest
 from tests.durability.folders import open_store
 from tests.durability.test_full_disk import until
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Space
 from ourodb.errors import StoreReadOnly
-from ourodb.ports import Space
-from ourodb.storage.families import DATA, HINTS, METADATA, PAXOS
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA, HINTS, METADATA, PAXOS
+from ourodb.storage.engine.rocks import RocksStore
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.storage.records import cells, deletions, expiring_record, rows, uniform_records
 
-from ourodb.storage.record import (
+from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     ELEMENT_FORMAT,
     EXPIRING,

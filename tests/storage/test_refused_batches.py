@@ -17,10 +17,10 @@ from tests.storage.tables import GC_GRACE_S, PLAIN
 
 from ourodb.cql.types.native import INT
 from ourodb.errors import Overloaded
-from ourodb.storage.expiry import HOUR_S
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.purge import purge
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
 from ourodb.storage.rows import Rows
 
 NOW = 1_700_000_000 // HOUR_S * HOUR_S

@@ -12,18 +12,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.storage.tables import GC_GRACE_S, table
 
-from ourodb.compat.release_1.old_keys import respell
-from ourodb.compat.release_1.respelling import RestoredKeys
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.types import type_of_paths
 from ourodb.cql.types import INT, TEXT, MapType, SetType, TupleType, UserType
-from ourodb.schema.model import Table
-from ourodb.schema.types import type_of_paths
-from ourodb.storage.families import DATA
-from ourodb.storage.keys import ALL_ROWS, position_end
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder
-from ourodb.storage.purge import purge
-from ourodb.storage.record import CorruptRecord
-from ourodb.storage.row import LiveRow
+from ourodb.node.compat.release_1.old_keys import respell
+from ourodb.node.compat.release_1.respelling import RestoredKeys
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.purge.purge import purge
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.keys import ALL_ROWS, position_end
+from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows
 
 NOW_S = 1_700_000_000

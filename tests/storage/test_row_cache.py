@@ -9,12 +9,12 @@ import pytest
 from tests.durability.folders import open_store
 from tests.storage.refusing import on_disk
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Store, Write
 from ourodb.errors import Overloaded
-from ourodb.ports import Store, Write
-from ourodb.storage.families import DATA, METADATA
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.row_cache import ADMITS_ONE_IN, ENTRY_BYTES, RowCache
+from ourodb.storage.engine.families import DATA, METADATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.row_cache import ADMITS_ONE_IN, ENTRY_BYTES, RowCache
 
 KEYS = [b"%02d" % number for number in range(30)]
 BYTES_MAX = 1 << 20

@@ -10,19 +10,19 @@ from types import MappingProxyType
 import pytest
 from tests.storage.tables import NORMALIZING, PLAIN, WIDE
 
+from ourodb.base.ports import LATER, Later, Write
+from ourodb.cql.schema.model import DroppedColumn, Table
 from ourodb.cql.types.native import DECIMAL, INT
 from ourodb.errors import Overloaded
-from ourodb.ports import LATER, Later, Write
-from ourodb.schema.model import DroppedColumn, Table
-from ourodb.storage.apply import UnknownIncarnation
-from ourodb.storage.families import DATA, EXPIRY, METADATA
-from ourodb.storage.keys import next_position
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import Mutation, MutationBuilder, row_suffix
-from ourodb.storage.record import ANY_PARTS, UniformShape
-from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
+from ourodb.storage.engine.families import DATA, EXPIRY, METADATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause, Wait
+from ourodb.storage.read.scan import SKIP_KEYS_MAX
+from ourodb.storage.records.keys import next_position
+from ourodb.storage.records.mutation import Mutation, MutationBuilder, row_suffix
+from ourodb.storage.records.record import ANY_PARTS, UniformShape
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.storage.scan import SKIP_KEYS_MAX
+from ourodb.storage.write.apply import UnknownIncarnation
 
 NOW = 1_700_000_000
 ONE, TWO, THREE = (INT.encode(number) for number in (1, 2, 3))

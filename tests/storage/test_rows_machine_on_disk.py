@@ -12,8 +12,8 @@ from hypothesis import HealthCheck, settings
 from tests.durability.folders import HandScheduler
 from tests.storage.machine import RowsMachine
 
-from ourodb.ports import Store
-from ourodb.storage.rocks import RocksStore
+from ourodb.base.ports import Store
+from ourodb.storage.engine.rocks import RocksStore
 
 
 class RowsOnDisk(RowsMachine):

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import pytest
 
-from ourodb.cql.analysis.operations import BallotCellIds
 from ourodb.cql.types.uuids import TIMEUUID
-from ourodb.storage.counter import increment, surviving, total
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import (
+from ourodb.query.analysis.operations import BallotCellIds
+from ourodb.storage.records.counter import increment, surviving, total
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,
     EXPIRING,
@@ -29,7 +29,7 @@ from ourodb.storage.record import (
     encode_range,
     encode_row,
 )
-from ourodb.storage.shift import UNNAMED_US, taking_place
+from ourodb.storage.records.shift import UNNAMED_US, taking_place
 
 AT_US = 1_700_000_000_000_000
 ROW_SUFFIX = b"\x40row"

@@ -10,13 +10,13 @@ import pytest
 from tests.storage.refusing import on_disk
 from tests.storage.stores import store_of
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Write
 from ourodb.errors import Overloaded
-from ourodb.ports import Write
-from ourodb.storage.families import DATA
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.row_cache import RowCache
-from ourodb.storage.slice_cache import ADMITS_ONE_IN, SliceCache
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.row_cache import RowCache
+from ourodb.storage.engine.slice_cache import ADMITS_ONE_IN, SliceCache
 
 KEYS = sorted(b"%02d%b" % (number, end) for number in range(30) for end in (b"", b"\x00"))
 BYTES_MAX = 1 << 20

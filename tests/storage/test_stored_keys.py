@@ -6,8 +6,8 @@ from pathlib import Path
 
 from tests.durability.folders import HandScheduler
 
-from ourodb.storage.families import DATA
-from ourodb.storage.rocks import RocksStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.rocks import RocksStore
 
 KEYS = 10_000
 PARTS = 5

@@ -9,16 +9,16 @@ import pytest
 from structlog.testing import capture_logs
 from tests.storage.tables import KEY_VALUE, PLAIN, WIDE
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.time_slices import finish
 from ourodb.config import Config
+from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
-from ourodb.schema.model import Table
-from ourodb.storage.memory import MemoryStore
-from ourodb.storage.mutation import MutationBuilder
-from ourodb.storage.row import LiveRow, Pause
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.row import LiveRow, Pause
+from ourodb.storage.read.tombstones import TombstoneBounds, TombstoneWatch, TooManyTombstones
+from ourodb.storage.records.mutation import MutationBuilder
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.storage.tombstones import TombstoneBounds, TombstoneWatch, TooManyTombstones
-from ourodb.time_slices import finish
 
 NOW = 1_700_000_000
 ONE, TWO = INT.encode(1), INT.encode(2)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.harness.virtual_ring import Ring
 
-from ourodb.storage.families import DATA
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifying import Drift
 
 TABLE = """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ourodb.schema.model import Index
+from ourodb.cql.schema.model import Index
 from ourodb.storage.indexes.texts import words_of
 
 CLASS = "org.apache.cassandra.index.sasi.SASIIndex"

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from tests.ring.test_faults import CREWS
+from tests.replication.ring.test_faults import CREWS
 
-from ourodb.schema.model import EVENTUAL, GLOBAL
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.profiles import ONLY_LED
 from ourodb.sim.workloads import WORKLOADS
 from ourodb.testing import cluster

@@ -14,12 +14,13 @@ from __future__ import annotations
 import struct
 from operator import itemgetter
 
-from ourodb.schema.model import Table
-from ourodb.schema.types import fields_in_keys
-from ourodb.storage.counter import SHARD_BYTES, counted_at
-from ourodb.storage.keys import ELEMENT_MARK, HEADER, ROW, ROW_BYTE, STATIC_ELEMENT, TableKeys
-from ourodb.storage.mutation import KeyedRecord, Mutation
-from ourodb.storage.record import (
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.types import fields_in_keys
+from ourodb.storage.read.resolve import EVER
+from ourodb.storage.records.counter import SHARD_BYTES, counted_at
+from ourodb.storage.records.keys import ELEMENT_MARK, HEADER, ROW, ROW_BYTE, STATIC_ELEMENT, TableKeys
+from ourodb.storage.records.mutation import KeyedRecord, Mutation
+from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,
     ELEMENT_FORMAT,
@@ -43,7 +44,6 @@ from ourodb.storage.record import (
     greatest_timestamp,
     is_plain,
 )
-from ourodb.storage.resolve import EVER
 
 _COLUMN = struct.Struct(">H")
 _CLOCK = struct.Struct(">q")

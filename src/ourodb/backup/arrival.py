@@ -14,9 +14,9 @@ import struct
 from typing import Final
 
 from ourodb.errors import InvalidRequest
-from ourodb.storage.counter import SHARD_BYTES
-from ourodb.storage.expiry import HOUR_S
-from ourodb.storage.keys import (
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.records.counter import SHARD_BYTES
+from ourodb.storage.records.keys import (
     ELEMENT_MARK,
     HEADER,
     HEADER_BYTE,
@@ -25,8 +25,8 @@ from ourodb.storage.keys import (
     STATIC_ELEMENT,
     TableKeys,
 )
-from ourodb.storage.mutation import KeyedRecord, Mutation
-from ourodb.storage.record import (
+from ourodb.storage.records.mutation import KeyedRecord, Mutation
+from ourodb.storage.records.record import (
     COUNTER,
     DELETION,
     ELEMENT_FORMAT,

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from ourodb.base.ports import BULK, Link, NodeId
+from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import InvalidRequest, OuroError, Overloaded
-from ourodb.peer.messages import Verb
-from ourodb.ports import BULK, Link, NodeId
 from ourodb.replication.asking import Heard, ask
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers, RequestClass

@@ -1,7 +1,7 @@
 """Checks whether a snapshot's rows fit another keyspace, whose tables are matched by name.
 
 An operator may have created these tables, or the restore itself, from the old tables' statements (``missing_from``).
-Unlike tables that are restored as they were (``schema.restoration``), they have their own table and column ids, so
+Unlike tables that are restored as they were (``cql.schema.restoration``), they have their own table and column ids, so
 ``backup.adapting`` converts the rows.
 """
 
@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ourodb.cql.schema import cql_text
+from ourodb.cql.schema.model import Column, Keyspace, Table
+from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.types import in_dependency_order
 from ourodb.errors import InvalidRequest
-from ourodb.schema import cql_text
-from ourodb.schema.model import Column, Keyspace, Table
-from ourodb.schema.names import qualified
-from ourodb.schema.types import in_dependency_order
 
 
 def missing_from(present: Keyspace | None, restored: Keyspace) -> Iterator[str]:

@@ -27,9 +27,9 @@ from typing import IO, Any, Final, Literal
 
 import msgspec
 
-from ourodb import limits
-from ourodb.machine import end_first
-from ourodb.net.worker_process import NICE
+from ourodb.base import limits
+from ourodb.base.machine import end_first
+from ourodb.server.net.worker_process import NICE
 
 ERROR_LINES: Final = 3
 """How many of the last lines of a job's standard error say why it failed."""

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from ourodb.cql.schema.keyspaces import centers_with_replicas
+from ourodb.cql.schema.model import Keyspace, Replication
 from ourodb.errors import InvalidRequest
-from ourodb.schema.keyspaces import centers_with_replicas
-from ourodb.schema.model import Keyspace, Replication
 
 
 def located(

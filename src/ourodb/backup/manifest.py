@@ -44,7 +44,7 @@ class File(msgspec.Struct, frozen=True, omit_defaults=True):
         name: in the store's folder. A reader makes a file of this name, so it is never a path.
         checksum: XXH3-128, in hexadecimal.
         object: its path in the target; empty if the backup doesn't need the file.
-        family: of a data file (``storage.families``); empty for the small files that open the store.
+        family: of a data file (``storage.engine.families``); empty for the small files that open the store.
         level: of a data file in the engine's tree.
         first, last: a data file's least and greatest key.
     """

@@ -16,10 +16,10 @@ from typing import Any
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
-from ourodb.node import Node
-from ourodb.ranges.client.read_requests import ask_last_change
-from ourodb.ranges.routes import RangeRoute
+from ourodb.node.node import Node
 from ourodb.replication.peers import RequestClass
+from ourodb.replication.ranges.client.read_requests import ask_last_change
+from ourodb.replication.ranges.routes import RangeRoute
 
 
 def settle(node: Node, done: Callable[[list[str]], None]) -> None:

@@ -16,7 +16,7 @@ The node bounds the mutations in flight and the bytes per loop pass, so that it 
 Request bodies are msgpack for a keyspace (``BringKeyspace``), and for rows
 ``u8 format = 1 | u8 consistency level | u32 CRC-32 of what follows | mutations``. Format 2 is for counters: the
 mutations follow the ``u32`` incarnation of their source, and the node names their shards
-(``compat.release_3.local_shards``).
+(``node.compat.release_3.local_shards``).
 """
 
 from __future__ import annotations
@@ -31,19 +31,20 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
-from ourodb import limits
 from ourodb.backup.arrival import arriving
 from ourodb.backup.fitting import check_fits, dropped_columns, missing_from
 from ourodb.backup.locations import located
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.commands import PROPOSAL_ID_BYTES, ChangeSchema, Proposal, encode_proposal
 from ourodb.cluster.metadata.evolution import check_change
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.compat.release_1.respelling import RestoredKeys
-from ourodb.compat.release_3.local_shards import CounterMerge
-from ourodb.cql.analysis.ddl import analyse_ddl
-from ourodb.cql.analysis.ddl_keyspaces import create_keyspace
+from ourodb.cql.schema.changes import Change, CreateKeyspace, RestoreKeyspace, encode_change
+from ourodb.cql.schema.model import Keyspace, Replication, frozen_map
+from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.restoration import check_same, definition_of, keyspace_of
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import DdlStatement
 from ourodb.cql.syntax.parser import parse
@@ -61,22 +62,21 @@ from ourodb.errors import (
     Unavailable,
     WriteFailure,
 )
-from ourodb.ports import MICROS
-from ourodb.ranges.routes import RangeRoute, RangeRoutes
+from ourodb.node.compat.release_1.respelling import RestoredKeys
+from ourodb.node.compat.release_3.local_shards import CounterMerge
+from ourodb.query.analysis.ddl import analyse_ddl
+from ourodb.query.analysis.ddl_keyspaces import create_keyspace
+from ourodb.replication.ranges.routes import RangeRoute, RangeRoutes
 from ourodb.replication.routes import KeyspaceRoutes
-from ourodb.schema.changes import Change, CreateKeyspace, RestoreKeyspace, encode_change
-from ourodb.schema.model import Keyspace, Replication, frozen_map
-from ourodb.schema.names import is_system_keyspace
-from ourodb.schema.restoration import check_same, definition_of, keyspace_of
-from ourodb.storage.apply import UnknownIncarnation
-from ourodb.storage.mutation import Mutation, decode_mutation
-from ourodb.storage.record import CorruptRecord
+from ourodb.storage.records.mutation import Mutation, decode_mutation
+from ourodb.storage.records.record import CorruptRecord
+from ourodb.storage.records.times import latest_of
 from ourodb.storage.rows import TableRows
-from ourodb.storage.times import latest_of
+from ourodb.storage.write.apply import UnknownIncarnation
 
 if TYPE_CHECKING:
     # ``ouro restore`` imports this module for the bodies of its requests, and needs no node.
-    from ourodb.node import Node
+    from ourodb.node.node import Node
 
 AHEAD_S_MAX: Final = 3_600
 """How far ahead of this node's clock a row restored through a leader may be: later writes to its range get still later
@@ -98,7 +98,7 @@ class BringKeyspace(msgspec.Struct, frozen=True):
     """The request to restore a keyspace.
 
     Attributes:
-        definition: see ``schema.restoration``.
+        definition: see ``cql.schema.restoration``.
         consistency: name of the level at which its rows will be written.
         replication: replaces the snapshot's replication; includes ``class``.
         add: an earlier restore created the keyspace; add rows to it.

@@ -29,13 +29,13 @@ from typing import Any, Final
 
 import msgspec
 
-from ourodb import limits
 from ourodb.backup.stores import ReadOnlyStore, files_in
+from ourodb.base import limits
+from ourodb.cql.schema.model import Schema
+from ourodb.cql.schema.snapshot import decode_schema
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
-from ourodb.schema.model import Schema
-from ourodb.schema.snapshot import decode_schema
-from ourodb.storage.families import DATA, FORMAT_KEY, METADATA
-from ourodb.storage.families import FORMAT as STORE_FORMAT
+from ourodb.storage.engine.families import DATA, FORMAT_KEY, METADATA
+from ourodb.storage.engine.families import FORMAT as STORE_FORMAT
 
 FORMAT: Final = 1
 MANIFEST: Final = "snapshot.json"

@@ -13,12 +13,12 @@ from ourodb import __version__
 from ourodb.backup.jobs import Job
 from ourodb.backup.range_replicas import ranges_held, settle
 from ourodb.backup.snapshot import MANIFEST, PARTIAL, SCHEMA, STORE, check_name, discard, read_manifest, seal
+from ourodb.cql.schema.describe import schema_text
+from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, StoreError
-from ourodb.net.admin import AdminServer, answered
-from ourodb.node import Node
-from ourodb.schema.describe import schema_text
-from ourodb.schema.snapshot import encode_schema
-from ourodb.storage.rocks import RocksStore
+from ourodb.node.node import Node
+from ourodb.server.net.admin import AdminServer, answered
+from ourodb.storage.engine.rocks import RocksStore
 
 SNAPSHOTS: Final = "snapshots"
 """Folder in the data folder."""

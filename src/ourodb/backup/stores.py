@@ -8,7 +8,7 @@ the private copy of ``MANIFEST``, as a compaction would. A key's value depends o
 the key. All other keys read as before, but those within the bounds of a deleted file may be absent or stale: the caller
 must not ask for them (``backup.contents.files``).
 
-Source: RocksDB's ``db/version_edit.h``. ``MANIFEST`` has the format of a log (``storage.wal``).
+Source: RocksDB's ``db/version_edit.h``. ``MANIFEST`` has the format of a log (``storage.engine.wal``).
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from typing import Any, Final, Self
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions
 
-from ourodb import limits
 from ourodb.backup.manifest import File
+from ourodb.base import limits
+from ourodb.base.ports import Pairs
 from ourodb.errors import StoreDamaged, StoreError
-from ourodb.ports import Pairs
-from ourodb.storage.families import NAMES
-from ourodb.storage.pairs import forward
-from ourodb.storage.wal import BLOCK_BYTES, FIRST, FULL, HEADER, MIDDLE
+from ourodb.storage.engine.families import NAMES
+from ourodb.storage.engine.pairs import forward
+from ourodb.storage.engine.wal import BLOCK_BYTES, FIRST, FULL, HEADER, MIDDLE
 
 DATA_FILES: Final = ".sst"
 """The suffix of the engine's immutable files."""

@@ -10,7 +10,7 @@ import ctypes
 from pathlib import Path
 from typing import Final
 
-from ourodb.limits.backup import WRITE_BEHIND_BYTES
+from ourodb.base.limits.backup import WRITE_BEHIND_BYTES
 
 _WAIT_BEFORE_AND_WRITE: Final = 1 | 2
 

@@ -20,13 +20,13 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+from ourodb.base.contact import is_running
 from ourodb.cli.credentials import SECRET_VARIABLE, Credentials, current
 from ourodb.cli.local.layout import LayoutError, is_there, load
 from ourodb.cli.local.residents import Resident, folder_here, residents
 from ourodb.cli.local.ring import how_to_start, shown
 from ourodb.config import expanded, host_and_port
 from ourodb.errors import ConfigurationProblem
-from ourodb.net.contact import is_running
 
 DEFAULT_ADMIN: Final = "127.0.0.1:7070"
 

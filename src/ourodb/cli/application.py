@@ -18,7 +18,8 @@ from typing import Annotated, Any, Literal
 
 import typer
 
-from ourodb import __version__, limits
+from ourodb import __version__
+from ourodb.base import limits
 from ourodb.cli.admin import AdminError
 from ourodb.cli.arguments import HERE, AsJson, Commands, Data, with_port
 from ourodb.cli.backup.commands import backup_job, backup_probe, backup_scheduled
@@ -425,9 +426,9 @@ def bench(
     quiet: Annotated[bool, typer.Option("--quiet", help="Show no progress.")] = False,
 ) -> int:
     """Put load on a CQL server, Cassandra included, and measure throughput and latency."""
-    from ourodb.bench.options import BenchError, Options
-    from ourodb.cli.bench import bench as run_bench
-    from ourodb.cli.bench import parse_replication, servers
+    from ourodb.cli.bench.command import bench as run_bench
+    from ourodb.cli.bench.command import parse_replication, servers
+    from ourodb.cli.bench.options import BenchError, Options
 
     try:
         asked = servers(hosts, data)

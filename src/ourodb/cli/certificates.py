@@ -18,12 +18,12 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from ourodb.base.secret import replace_file
 from ourodb.cli.credentials import CA
 from ourodb.cli.folding import refuse
 from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES, PUBLIC, Signed, issue, new_authority
 from ourodb.config import expanded
 from ourodb.errors import ConfigurationProblem
-from ourodb.secret import replace_file
 
 CA_KEY: Final = "ca.key"
 NAME: Final = re.compile(r"(\*\.)?[A-Za-z0-9_][A-Za-z0-9_-]{0,62}(\.[A-Za-z0-9_-]{1,63})*")

@@ -9,11 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.machine import memory_bytes, usable_cores
 from ourodb.cli.local import layout
 from ourodb.cli.local.process import who_listens
 from ourodb.config import Config
-from ourodb.machine import memory_bytes, usable_cores
 
 PLAIN_OPTIONS: Final = {"data", "durability", "auth", "log_level"}
 """They mean the same for several processes as for one, unlike an address, a port or a size of memory."""

@@ -25,6 +25,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ourodb import NOT_COMPILED, __version__
+from ourodb.base.contact import is_running
+from ourodb.base.trust import Trust
 from ourodb.cli.comeback import program
 from ourodb.cli.credentials import Credentials
 from ourodb.cli.folding import say
@@ -35,9 +37,7 @@ from ourodb.cli.local.process import CANT_START, WAS_REMOVED, how_it_ended, offs
 from ourodb.cli.local.residents import residents
 from ourodb.cli.local.ring import LocalRing
 from ourodb.config import CORES_VARIABLE, Config
-from ourodb.net.contact import is_running
-from ourodb.net.names import resolved
-from ourodb.trust import Trust
+from ourodb.server.net.names import resolved
 
 READY: Final = " ready: "
 PAUSES_S: Final = (0.0, 1.0, 2.0, 5.0, 10.0, 30.0)

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field, replace
 from getpass import getpass
 from pathlib import Path
 
+from ourodb.base.contact import Contact, is_running, read_contact
+from ourodb.base.ports import Address
+from ourodb.base.secret import proof, secret_of
+from ourodb.base.trust import NO_TLS, Trust, trust_of
 from ourodb.cli.local.residents import FOLDERS, Resident
 from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import ConfigurationProblem
-from ourodb.net.contact import Contact, is_running, read_contact
-from ourodb.ports import Address
-from ourodb.secret import proof, secret_of
-from ourodb.trust import NO_TLS, Trust, trust_of
 
 USER = f"{ENVIRONMENT_PREFIX}USER"
 PASSWORD = f"{ENVIRONMENT_PREFIX}PASSWORD"
@@ -42,7 +42,7 @@ class Credentials:
         secret: the cluster's secret, or @FILE, for nodes that keep it in no file.
         homes: these nodes' data folders, by their CQL and admin addresses.
         is_bound: such an address means that folder's node only, not another process that listens there.
-        key: of a job, for the admin port of the node that started it (``net.gate``); then nothing else counts.
+        key: of a job, for the admin port of the node that started it (``server.net.gate``); then nothing else counts.
     """
 
     user: str = field(default_factory=lambda: os.environ.get(USER, ""))

@@ -19,8 +19,8 @@ from ourodb.config import expanded
 from ourodb.errors import OuroError
 
 if TYPE_CHECKING:
-    from ourodb.exporting.run import Outcome
-    from ourodb.importing.manifest import Format
+    from ourodb.connectors.exporting.run import Outcome
+    from ourodb.connectors.importing.manifest import Format
 
 _FORMATS: Final[dict[str, "Format"]] = {
     "parquet": "parquet",
@@ -64,12 +64,12 @@ def export(
 
     The file gets its name once it is whole. With leaders, all its rows are of one moment.
     """
-    from ourodb.bench.options import BenchError
-    from ourodb.cli.bench import servers
+    from ourodb.cli.bench.command import servers
+    from ourodb.cli.bench.options import BenchError
     from ourodb.cli.import_progress import Progress
     from ourodb.cli.shell.output import harmless
-    from ourodb.exporting.run import Target, run
-    from ourodb.importing.cluster import Access
+    from ourodb.connectors.exporting.run import Target, run
+    from ourodb.connectors.importing.cluster import Access
 
     path = None if file in ("-", "/dev/stdout") else expanded(file)
     form = _format(format, path)

@@ -12,7 +12,7 @@ from itertools import chain
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cli.admin import (
     UNAUTHORIZED,
     AdminError,
@@ -23,8 +23,8 @@ from ourodb.cli.admin import (
     split,
 )
 from ourodb.cli.credentials import current
+from ourodb.connectors.following.sink import Away, FollowProblem, Say, Table
 from ourodb.cql.types.identifiers import quote_identifier
-from ourodb.following.sink import Away, FollowProblem, Say, Table
 
 _NAME: Final = re.compile(r'("[^"]+"|[^".]+)(?:\.("[^"]+"|[^".]+))?')
 

@@ -22,18 +22,18 @@ from ourodb.cli.credentials import read_password
 from ourodb.cli.folding import width
 from ourodb.cli.follow_nodes import AdminPorts
 from ourodb.config import expanded
+from ourodb.connectors.following.debezium import as_debezium_json
+from ourodb.connectors.following.follower import Follower, Progress
+from ourodb.connectors.following.lines import Lines, ReaderGone
+from ourodb.connectors.following.postgresql.omissions import omissions
+from ourodb.connectors.following.posts import Posts
+from ourodb.connectors.following.sink import FollowProblem, Say, Sink, SinkChanged, Table
+from ourodb.connectors.importing import addresses, plan_file
+from ourodb.connectors.importing.plan import Plan
+from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.importing.source import ROW_NUMBER
+from ourodb.connectors.importing.state import State
 from ourodb.cql.types.identifiers import quote_identifier
-from ourodb.following.debezium import as_debezium_json
-from ourodb.following.follower import Follower, Progress
-from ourodb.following.lines import Lines, ReaderGone
-from ourodb.following.postgresql.omissions import omissions
-from ourodb.following.posts import Posts
-from ourodb.following.sink import FollowProblem, Say, Sink, SinkChanged, Table
-from ourodb.importing import addresses, plan_file
-from ourodb.importing.plan import Plan
-from ourodb.importing.problems import ImportProblem
-from ourodb.importing.source import ROW_NUMBER
-from ourodb.importing.state import State
 
 SOURCE_PASSWORD: Final = "OURO_SOURCE_PASSWORD"
 STDOUT: Final = 1
@@ -260,10 +260,10 @@ def _sink(asked: Asked, kind: str, plan: Plan | None, display: Display) -> Sink:
         if kind == "http":
             return Posts(asked.to, _lines(asked.headers), position)
         if kind == "kafka":
-            from ourodb.following.kafka import Kafka
+            from ourodb.connectors.following.kafka import Kafka
 
             return Kafka(asked.to, _lines(asked.settings), _feed_name(asked, plan))
-        from ourodb.following.postgresql.sink import Postgresql
+        from ourodb.connectors.following.postgresql.sink import Postgresql
 
         password = read_password(asked.password) or os.environ.get(SOURCE_PASSWORD, "")
         return Postgresql(

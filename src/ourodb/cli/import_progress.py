@@ -17,7 +17,7 @@ from rich.text import Text
 from ourodb.cli.console import Bar, console, fitted, news, sentence
 from ourodb.cli.folding import say, say_json, width
 from ourodb.cli.shell.output import harmless
-from ourodb.importing.job import Compared, Outcome
+from ourodb.connectors.importing.job import Compared, Outcome
 
 _LINE_SECONDS: Final = 5.0
 _NUMBERS: Final = ("source rows", "cluster rows", "rejected")

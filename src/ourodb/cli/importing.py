@@ -24,10 +24,10 @@ from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import OuroError
 
 if TYPE_CHECKING:
-    from ourodb.importing.addresses import Address
-    from ourodb.importing.cluster import Access
-    from ourodb.importing.plan import Plan
-    from ourodb.importing.planning import Planned, Wishes
+    from ourodb.connectors.importing.addresses import Address
+    from ourodb.connectors.importing.cluster import Access
+    from ourodb.connectors.importing.plan import Plan
+    from ourodb.connectors.importing.planning import Planned, Wishes
 
 SOURCE_PASSWORD: Final = f"{ENVIRONMENT_PREFIX}SOURCE_PASSWORD"
 
@@ -103,7 +103,7 @@ def import_(
     For a plan it creates the tables, copies the rows and compares them. Run it again to go on after an interruption.
     """
     from ourodb.cli.shell.output import harmless
-    from ourodb.importing.sources import needing_libraries
+    from ourodb.connectors.importing.sources import needing_libraries
 
     mode = _mode(yes=yes, follow=follow, switch=switch, mend=mend, report=report)
     if accept_loss and not switch:
@@ -118,8 +118,8 @@ def import_(
     saved: Path | None = None
     try:
         with needing_libraries():
-            from ourodb.importing import addresses, planning
-            from ourodb.importing.files import pipes
+            from ourodb.connectors.importing import addresses, planning
+            from ourodb.connectors.importing.files import pipes
 
             if len(source) == 1 and source[0].lower().endswith(planning.SUFFIX):
                 _refuse_wishes(source[0], plan=plan, keyspace=keyspace, table=table, into=into, option=option)
@@ -158,8 +158,8 @@ def import_(
 
 
 def _make(address: "Address", wishes: "Wishes", queries: Path | None, access: "Access | None") -> "Planned":
-    from ourodb.importing import planning, run
-    from ourodb.importing.cluster import Cluster
+    from ourodb.connectors.importing import planning, run
+    from ourodb.connectors.importing.cluster import Cluster
 
     if wishes.into and address.kind != "files":
         raise typer.BadParameter("it is for files; name a database's tables in its plan", param_hint="--into")
@@ -235,7 +235,7 @@ def _show(planned: "Planned", *, goes_on: bool, has_password: bool, as_json: boo
     import msgspec
 
     from ourodb.cli.shell.output import harmless
-    from ourodb.importing.report import lines_of
+    from ourodb.connectors.importing.report import lines_of
 
     if as_json:
         # The outcome is the one document of a command that goes on.
@@ -267,9 +267,9 @@ def _mention(path: Path, left_out: list[str], shown_max: int = 5) -> None:
 
 
 def _access(hosts: str | None, data: str | None) -> "Access":
-    from ourodb.bench.options import BenchError
-    from ourodb.cli.bench import servers
-    from ourodb.importing.cluster import Access
+    from ourodb.cli.bench.command import servers
+    from ourodb.cli.bench.options import BenchError
+    from ourodb.connectors.importing.cluster import Access
 
     try:
         nodes = servers(hosts, data)
@@ -290,7 +290,7 @@ def _carry_out(
     notes: list[str] | None = None,
 ) -> int:
     from ourodb.cli.import_progress import Progress, print_outcome
-    from ourodb.importing.run import run
+    from ourodb.connectors.importing.run import run
 
     cluster = access()
     with Progress() as display:

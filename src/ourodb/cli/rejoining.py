@@ -1,8 +1,8 @@
 """``ouro serve --rejoin on``: a removed node empties its store, and joins again as a new member.
 
-It does so only after it has handed over its writes (``ring.former_member``). Snapshots, the audit log and the secret
-stay in the folder, and so do the files of a node that wasn't decommissioned. A marker file says that the store is being
-deleted: half a store would look like a damaged one at the next start.
+It does so only after it has handed over its writes (``replication.ring.former_member``). Snapshots, the audit log and
+the secret stay in the folder, and so do the files of a node that wasn't decommissioned. A marker file says that the
+store is being deleted: half a store would look like a damaged one at the next start.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def empty(folder: Path) -> None:
     """Delete the store. Raises StoreError: that can't be done; the next start tries again."""
     from ourodb.backup.snapshot import RESTORED, sync
     from ourodb.cluster.identity import SECOND_CLUSTER
-    from ourodb.storage.opening import destroy
+    from ourodb.storage.engine.opening import destroy
 
     try:
         (folder / EMPTYING).touch()

@@ -105,7 +105,7 @@ def serve(arguments: Sequence[str]) -> int:
 
 def _run(config: Config, arguments: Sequence[str]) -> int:
     """Run one node, and handle its removal from the cluster. Raises as ``daemon.run``."""
-    from ourodb.daemon import run
+    from ourodb.server.daemon import run
 
     # The collection at the end of the node's start needn't scan the modules.
     gc.freeze()

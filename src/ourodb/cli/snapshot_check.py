@@ -9,7 +9,7 @@ from ourodb.errors import StoreError
 def snapshot_check(folder: Path) -> int:
     """Look for damage in a snapshot's store; the node runs this."""
     from ourodb.backup.stores import ReadOnlyStore, files_in
-    from ourodb.storage.families import NAMES
+    from ourodb.storage.engine.families import NAMES
 
     try:
         with ReadOnlyStore(files_in(folder), "the node's store", scratch=folder.parent) as store:

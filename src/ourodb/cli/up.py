@@ -26,6 +26,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ourodb import NOT_COMPILED, is_compiled
+from ourodb.base.contact import is_running
 from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.credentials import CA, current
@@ -40,7 +41,6 @@ from ourodb.cli.local.ring import LocalRing, data_option, how_to_start, shown
 from ourodb.cli.serve import parser
 from ourodb.config import Config, expanded, load
 from ourodb.errors import ConfigurationProblem
-from ourodb.net.contact import is_running
 
 UP_SECONDS_MAX: Final = 120.0
 DOWN_SECONDS_MAX: Final = 60.0

@@ -1,8 +1,8 @@
 """What a node stores about itself: its identity, whether it stopped cleanly, and whether it was removed.
 
 The host id names the node for ever. The counter incarnation grows after each unclean stop, because the last increments
-of a counter shard may then be lost, and a shard must never go back in time (see ``storage.counter``). It grows at least
-to the wall clock's second, so a store that was restored from a snapshot doesn't reuse an incarnation.
+of a counter shard may then be lost, and a shard must never go back in time (see ``storage.records.counter``). It grows
+at least to the wall clock's second, so a store that was restored from a snapshot doesn't reuse an incarnation.
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ from uuid import UUID
 
 import msgspec
 
+from ourodb.base.ports import Random, Store, value_of
 from ourodb.errors import StoreDamaged
-from ourodb.ports import Random, Store, value_of
-from ourodb.storage.families import CHANGE_INDEX, METADATA, TABLE_USE
+from ourodb.storage.engine.families import CHANGE_INDEX, METADATA, TABLE_USE
 
 KEY = b"node/identity"
 CLEAN_KEY = b"node/clean"
@@ -33,7 +33,7 @@ class Identity:
     Attributes:
         counter_incarnation: of this run of the node.
         had_former_peers: nodes of release 1 may have been members when the node last ran.
-        asked: the security that it required of its clients (``auth.demands``) when it last served them. Empty: it
+        asked: the security that it required of its clients (``cql.auth.demands``) when it last served them. Empty: it
             hasn't served any. None: the release that ran last didn't record it.
         stop_note: what the last run left for this one, if it stopped cleanly.
     """

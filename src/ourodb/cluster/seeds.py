@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from ourodb.ports import Address, Resolve
+from ourodb.base.ports import Address, Resolve
 
 
 class Seeds:

@@ -1,4 +1,6 @@
-"""What both kinds of keyspace, ``ring`` and ``ranges``, are built on.
+"""Keeps copies of rows on several nodes: in keyspaces on the ``ring``, and in ``ranges`` with leaders.
+
+The other modules serve both kinds.
 
 A coordinator looks up a position's replicas (``routes``), works out how many must respond (``consistency``), and sends
 them ``messages``. ``peers`` matches the responses and times requests out. On the other side ``replica`` reads and

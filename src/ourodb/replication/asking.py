@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum, auto
 
-from ourodb.peer.messages import FAILED
-from ourodb.ports import BULK, DATA, NodeId
+from ourodb.base.ports import BULK, DATA, NodeId
+from ourodb.cluster.peer.messages import FAILED
 from ourodb.replication.messages import decode_failure
 from ourodb.replication.peers import ON_BULK, Peers, RequestClass
 

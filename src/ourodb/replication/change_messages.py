@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from ourodb.storage.change_names import Change, Cursor
+from ourodb.storage.changes.names import Change, Cursor
 
 
 class ChangesRead(msgspec.Struct, array_like=True):

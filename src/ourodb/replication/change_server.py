@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Link, NodeId
+from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
-from ourodb.peer.messages import Verb
-from ourodb.ports import Link, NodeId
 from ourodb.replication.asking import Heard, ask
 from ourodb.replication.change_messages import Changes, ChangesRead, decode_changes, decode_changes_read
 from ourodb.replication.messages import encode, encode_failure
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
-from ourodb.storage.change_index import ChangeIndex
-from ourodb.storage.change_indexes import ChangeIndexes
+from ourodb.storage.changes.node_indexes import ChangeIndexes
+from ourodb.storage.changes.table_index import ChangeIndex
 
 OnChanges = Callable[[Changes | None], None]
 """Called with a node's answer; with None if the node is down, has failed or took too long."""

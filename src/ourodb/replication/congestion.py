@@ -3,8 +3,8 @@
 A node does everything on one event loop, so the lateness of a timer is the queueing delay of all work on that node,
 whether the cause is too many requests or a shared processor. While the node has requests, a timer measures this delay.
 A late node sets a flag in the header of its replies. A coordinator that is late itself, or sees the flag from most
-other nodes, admits fewer requests (``session.admission``). The delay is thus reported where it arises, not guessed from
-response times, which also depend on distance, dead replicas and locks.
+other nodes, admits fewer requests (``query.session.admission``). The delay is thus reported where it arises, not
+guessed from response times, which also depend on distance, dead replicas and locks.
 
 A single late node throttles only its own clients, so the cluster isn't as slow as its slowest machine. That node sheds
 load: once its loop has stalled for ``STUCK_MS``, it refuses the requests that have waited that long, which costs far
@@ -18,9 +18,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ourodb import limits
-from ourodb.peer.messages import CONGESTED, REPLY, Verb
-from ourodb.ports import MS_NS, Clock, NodeId, Scheduler
+from ourodb.base import limits
+from ourodb.base.ports import MS_NS, Clock, NodeId, Scheduler
+from ourodb.cluster.peer.messages import CONGESTED, REPLY, Verb
 
 WEIGHT: Final = 1 / 4
 """The weight of the latest measurement in the mean."""

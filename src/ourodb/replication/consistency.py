@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from ourodb.cql.schema.keyspaces import copies
+from ourodb.cql.schema.model import Keyspace, Table
 from ourodb.cql.wire.codes import ANY, CONSISTENCY_NAMES, LOCAL_SERIAL, SERIAL, Consistency
 from ourodb.errors import InvalidRequest, RequestError, Unavailable
-from ourodb.schema.keyspaces import copies
-from ourodb.schema.model import Keyspace, Table
 
 _FIXED: Final = {
     int(Consistency.ONE): 1,

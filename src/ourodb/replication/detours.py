@@ -31,12 +31,12 @@ from typing import Final
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import URGENT, Address, DivertibleLink, NodeId, Ports, Receive
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import DETOURS
-from ourodb.peer.handshake import LANES
-from ourodb.peer.messages import Verb
-from ourodb.ports import URGENT, Address, DivertibleLink, NodeId, Ports, Receive
+from ourodb.cluster.peer.handshake import LANES
+from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.hold_down import HoldDown
 from ourodb.replication.peers import Peers
 

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
+from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.ports import Address, NodeId
 from ourodb.replication.peers import Peers
 from ourodb.replication.whereabouts import Whereabouts
 

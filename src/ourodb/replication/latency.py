@@ -15,8 +15,8 @@ import math
 import re
 from typing import Final
 
-from ourodb import limits
-from ourodb.ports import NodeId
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 
 WEIGHT: Final = 0.1
 """The weight of a new reading in the mean."""

@@ -12,14 +12,14 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ourodb.cql.analysis.functions.subtotals import Subtotal
+from ourodb.base.limits import CHUNK_BYTES_MAX
 from ourodb.errors import OuroError, Overloaded, RequestError, StoreReadOnly
-from ourodb.limits import CHUNK_BYTES_MAX
-from ourodb.storage.apply import UnknownIncarnation
+from ourodb.query.analysis.functions.subtotals import Subtotal
 from ourodb.storage.indexes.finding import Probe, Runs
 from ourodb.storage.indexes.nearest import Nearest
-from ourodb.storage.keys import Slice
-from ourodb.storage.tombstones import TooManyTombstones
+from ourodb.storage.read.tombstones import TooManyTombstones
+from ourodb.storage.records.keys import Slice
+from ourodb.storage.write.apply import UnknownIncarnation
 
 DIGEST: Final = 0x01
 """Flag of a read: the digest is enough."""

@@ -13,8 +13,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from ourodb import limits
-from ourodb.ports import MS_NS, Clock, Scheduler
+from ourodb.base import limits
+from ourodb.base.ports import MS_NS, Clock, Scheduler
 
 WEIGHT: Final = 1 / 4
 """The weight of the last piece in the mean lateness."""

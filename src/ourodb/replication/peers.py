@@ -1,9 +1,10 @@
 """Tracks requests to other nodes: matches replies to them and times them out.
 
-A request is one message: the header of ``peer.messages`` and a body. Every receiver gets the same bytes. Each reply
-carries the request's number, and the operation that sent it gets ``on_reply`` once per node. An operation is a small
-object that counts replies. It stays in the table of its ``RequestClass`` until it reports that it is done. The tables
-are thus ordered by age, and one shared tick finds the timeouts without scanning the rest; no request has its own timer.
+A request is one message: the header of ``cluster.peer.messages`` and a body. Every receiver gets the same bytes. Each
+reply carries the request's number, and the operation that sent it gets ``on_reply`` once per node. An operation is a
+small object that counts replies. It stays in the table of its ``RequestClass`` until it reports that it is done. The
+tables are thus ordered by age, and one shared tick finds the timeouts without scanning the rest; no request has its own
+timer.
 
 ``Peers`` also holds the link to each member and the failure detector's verdict on it, and puts this node's clock and
 epoch into every outgoing header.
@@ -18,11 +19,11 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Final, Protocol
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import BULK, DATA, Link, NodeId, Ports, Space, Timer
 from ourodb.cluster.gossip.round_trips import RoundTrips
+from ourodb.cluster.peer.messages import FAILED, HEADER
 from ourodb.errors import Overloaded
-from ourodb.peer.messages import FAILED, HEADER
-from ourodb.ports import BULK, DATA, Link, NodeId, Ports, Space, Timer
 from ourodb.replication.congestion import Congestion
 from ourodb.replication.timestamps import Timestamps
 from ourodb.replication.witness import Witness

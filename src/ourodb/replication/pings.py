@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import structlog
 
+from ourodb.base.ports import URGENT, Clock, Link, NodeId
 from ourodb.cluster.gossip.common_time import CommonTime
 from ourodb.cluster.gossip.skew import Skews
-from ourodb.peer.messages import REPLY, Verb
-from ourodb.ports import URGENT, Clock, Link, NodeId
+from ourodb.cluster.peer.messages import REPLY, Verb
 from ourodb.replication.peers import Peers
 
 log = structlog.get_logger()

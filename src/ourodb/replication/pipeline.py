@@ -25,8 +25,8 @@ from typing import Final, Generic, TypeVar
 import msgspec
 from msgspec import structs
 
-from ourodb import limits
-from ourodb.ports import NodeId
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.replication import asking
 from ourodb.replication.asking import Heard, Silence
 from ourodb.replication.peers import Peers, RequestClass

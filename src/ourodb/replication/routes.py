@@ -19,12 +19,13 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.topology.moves import overlaid
 from ourodb.cluster.topology.placement import Placement, ReplicaSet
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, RequestError
-from ourodb.ports import Link, NodeId
 from ourodb.replication.consistency import (
     LOCAL_LEVELS,
     knows_data_centers,
@@ -36,8 +37,7 @@ from ourodb.replication.consistency import (
     unavailable,
 )
 from ourodb.replication.peers import Peers
-from ourodb.schema.model import Keyspace
-from ourodb.storage.mutation import Mutation
+from ourodb.storage.records.mutation import Mutation
 
 Distance = Callable[[NodeId], float]
 """Returns a live member's distance, for comparison only; smaller is nearer."""
@@ -122,7 +122,8 @@ class Route:
         remote: the other live replicas of both sets with their links, nearest first.
         down: replicas of both sets that the failure detector considers down.
         data_centers: the data centre of each replica.
-        range: the range whose leader gets the requests (``ranges.routes``); None on the ring, which has no leaders.
+        range: the range whose leader gets the requests (``replication.ranges.routes``); None on the ring, which has no
+            leaders.
     """
 
     __slots__ = (

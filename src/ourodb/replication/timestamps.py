@@ -13,8 +13,8 @@ Source: Kulkarni et al. 2014, "Logical Physical Clocks and Consistent Snapshots 
 
 from __future__ import annotations
 
-from ourodb import limits
-from ourodb.ports import Clock
+from ourodb.base import limits
+from ourodb.base.ports import Clock
 
 
 class Timestamps:

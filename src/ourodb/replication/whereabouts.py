@@ -20,14 +20,14 @@ from uuid import UUID
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import URGENT, Address, Link, NodeId, Scheduler, Timer, Transport
 from ourodb.cluster.metadata.commands import UpdateMember
 from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.peer.messages import REPLY, Verb
 from ourodb.cluster.seeds import Seeds
 from ourodb.cluster.topology.model import Member
 from ourodb.errors import OuroError
-from ourodb.peer.messages import REPLY, Verb
-from ourodb.ports import URGENT, Address, Link, NodeId, Scheduler, Timer, Transport
 from ourodb.replication.peers import Peers
 
 log = structlog.get_logger()

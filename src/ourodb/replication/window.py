@@ -16,8 +16,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from ourodb import limits
-from ourodb.ports import NodeId
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 
 
 class Window:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
 
 
 class Witness:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Siz
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from ourodb.schema.model import EVENTUAL, GLOBAL
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.faults.kinds import FAULTS, kinds_of
 from ourodb.sim.knobs import KNOBS, parse_limits
 from ourodb.sim.network import CLIENTS

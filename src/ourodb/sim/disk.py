@@ -27,14 +27,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
+from ourodb.base.ports import LATER, FrozenStore, Later, Space, Write, get_each
 from ourodb.errors import OuroError, Overloaded, StoreError, StoreReadOnly
-from ourodb.ports import LATER, FrozenStore, Later, Space, Write, get_each
 from ourodb.sim.chance import Chance
 from ourodb.sim.loop import Loop
 from ourodb.sim.trace import Kind, Trace
-from ourodb.storage.families import DATA
-from ourodb.storage.memory import GatheredBatch, MemoryStore
-from ourodb.storage.reserve import is_housekeeping
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import GatheredBatch, MemoryStore
+from ourodb.storage.engine.reserve import is_housekeeping
 
 Undo = list[Write]
 """The previous values, in the order in which they were overwritten."""
@@ -63,7 +63,7 @@ class Conditions:
         sync_stall_one_in: one in this many fsyncs takes ``sync_stall_us`` longer; 0 is never.
         later_one_in: one in this many reads of an uncached key returns LATER; 0 is never.
         fetch_us, fetch_jitter_us: the time of a fetch, as for an fsync.
-        space: how much of the reserve is left (``storage.reserve``).
+        space: how much of the reserve is left (``storage.engine.reserve``).
         is_full: not a byte is left, and all writes are refused.
         fails_syncs: the next fsync fails, and the store is read-only from then on.
         refuses_settle_one_in: the engine refuses one in this many batches; 0 is never.

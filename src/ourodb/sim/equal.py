@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.model import Table
 from ourodb.errors import OuroError
-from ourodb.node import Node
-from ourodb.ports import NodeId
-from ourodb.schema.model import Table
+from ourodb.node.node import Node
 from ourodb.sim.workloads.stage import Script, Stage
-from ourodb.storage.families import DATA
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifying import Drift
-from ourodb.storage.keys import TableKeys
-from ourodb.storage.record import RANGE_FORMAT, decode_range
+from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.record import RANGE_FORMAT, decode_range
 
 SCAN_SECONDS = 5
 """Time that the nodes get to compare their indexes with their rows."""

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.sim.chance import Chance
 
 Settings = tuple[tuple[str, int], ...]

@@ -1,8 +1,8 @@
 """The simulator's ``ports.Transport`` and ``ports.Link``: the links between nodes, as a process sees them.
 
-They behave like ``net.peer_links`` on sockets, with the same limits, and connect by the same code (``peer.links``). A
-link is one-way. Each of its lanes is a connection that the process opens with the lane's first message. Messages are
-buffered in a bounded queue during a pass, and sent at its end.
+They behave like ``server.net.peer_links`` on sockets, with the same limits, and connect by the same code
+(``cluster.peer.links``). A link is one-way. Each of its lanes is a connection that the process opens with the lane's
+first message. Messages are buffered in a bounded queue during a pass, and sent at its end.
 
 All of this runs in passes of the process, so a paused process notices nothing.
 
@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
-from ourodb.limits import (
+from ourodb.base.limits import (
     PEER_CONNECT_MS_MAX,
     PEER_HANDSHAKE_MS_MAX,
     PEER_IDLE_PROBE_SECONDS,
@@ -30,9 +30,9 @@ from ourodb.limits import (
     PEER_QUEUE_BYTES_MAX,
     PEER_UNACKNOWLEDGED_MS_MAX,
 )
-from ourodb.peer.handshake import LANES
-from ourodb.peer.links import FRESH_S, STEADY_S, BaseLane, LaneState, LinkOwner, RetryingLink
-from ourodb.ports import Address, Scheduler
+from ourodb.base.ports import Address, Scheduler
+from ourodb.cluster.peer.handshake import LANES
+from ourodb.cluster.peer.links import FRESH_S, STEADY_S, BaseLane, LaneState, LinkOwner, RetryingLink
 from ourodb.sim.network import PACKET_BYTES, PACKET_PAYLOAD_BYTES, Channel, Host, Network
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import MS, S

@@ -27,10 +27,10 @@ from collections.abc import Callable
 from operator import call
 from typing import Any, Final, Protocol
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Address, Ports
 from ourodb.config import Config
 from ourodb.errors import OuroError
-from ourodb.ports import Address, Ports
 from ourodb.sim.chance import Chance
 from ourodb.sim.clock import SimClock
 from ourodb.sim.disk import Disk, SimStore

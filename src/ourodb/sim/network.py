@@ -20,7 +20,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from ourodb.ports import Address
+from ourodb.base.ports import Address
 from ourodb.sim.bottleneck import Bottleneck
 from ourodb.sim.chance import Chance
 from ourodb.sim.loop import Action, Loop

@@ -12,21 +12,22 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from ourodb.admin.operations import rebalance
-from ourodb.admin.ranges import lead, merge, split
+from ourodb.base.ports import Address, NodeId, Ports
+from ourodb.base.time_slices import finish
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.config import Config
+from ourodb.cql.schema.changes import AddColumns, AlterKeyspace, Change, ColumnSpec, DropColumns
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import GLOBAL, Table
+from ourodb.cql.schema.tombstone_gc import comparable_s
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError, YetToHandOver
-from ourodb.node import Node
-from ourodb.ports import Address, NodeId, Ports
+from ourodb.node.node import Node
 from ourodb.replication.consistency import replicas
 from ourodb.replication.entrance import REMOVED
-from ourodb.ring.former_member import HANDED_OVER
-from ourodb.schema.changes import AddColumns, AlterKeyspace, Change, ColumnSpec, DropColumns
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import GLOBAL, Table
-from ourodb.schema.tombstone_gc import comparable_s
+from ourodb.replication.ring.former_member import HANDED_OVER
+from ourodb.server.admin.operations import rebalance
+from ourodb.server.admin.ranges import lead, merge, split
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.convergence import check_convergence
 from ourodb.sim.clock import EPOCH_US
@@ -37,10 +38,9 @@ from ourodb.sim.program import Program
 from ourodb.sim.tasks import S
 from ourodb.sim.workloads.stage import KEYSPACE, SPARE, Script, Stage, read_all
 from ourodb.sim.world import World
-from ourodb.storage.chunk import Room, reading_range
-from ourodb.storage.keys import ALL_ROWS
-from ourodb.storage.meaning import digest, dropped_from
-from ourodb.time_slices import finish
+from ourodb.storage.read.chunk import Room, reading_range
+from ourodb.storage.read.meaning import digest, dropped_from
+from ourodb.storage.records.keys import ALL_ROWS
 
 CLUSTER_NAME: Final = "simulated"
 SECRET: Final = b"of the simulated cluster"
@@ -238,7 +238,8 @@ def build_unwatched(machine: Machine, ports: Ports) -> Program:
 
 
 def refuses(mine: OuroProgram, theirs: OuroProgram, address: Address, called: Address | None) -> str | None:
-    """Make the admission check that the handshake of ``net.peers`` makes once both ends have proved the secret."""
+    """Make the admission check that the handshake of ``server.net.peers`` makes once both ends have proved the
+    secret."""
     one, other = mine.node, theirs.node
     if one.is_member and other.is_member and one.view.cluster_id != other.view.cluster_id:
         return "it belongs to another cluster"

@@ -15,10 +15,10 @@ from collections.abc import Callable
 from itertools import permutations, product
 from typing import Final
 
+from ourodb.base.ports import MICROS
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node import Node
-from ourodb.ports import MICROS
-from ourodb.ring.repair.wishes import Wish
+from ourodb.node.node import Node
+from ourodb.replication.ring.repair.wishes import Wish
 from ourodb.sim import ouro
 from ourodb.sim.client import CqlClient
 from ourodb.sim.machine import Machine

@@ -11,7 +11,7 @@ from collections import Counter
 from math import inf, isfinite
 from typing import Any, Final
 
-from ourodb.admin.ranges import ranges_report
+from ourodb.server.admin.ranges import ranges_report
 from ourodb.sim.checkers.places import Pin, check_places
 from ourodb.sim.client import CqlClient
 from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, insist

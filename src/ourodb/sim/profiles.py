@@ -19,8 +19,8 @@ from collections.abc import Sequence
 from dataclasses import fields
 from typing import Any, Final
 
-from ourodb import limits
-from ourodb.schema.model import EVENTUAL, GLOBAL
+from ourodb.base import limits
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.faults.kinds import FAULTS
 from ourodb.sim.knobs import KNOBS, LOCAL, draw_limits, format_limits

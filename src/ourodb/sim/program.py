@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
+from ourodb.base.ports import Address, Link
 from ourodb.cql.wire.connection import Request, ServerConnection
-from ourodb.ports import Address, Link
 
 
 class Session(Protocol):
-    """A program's state for one client; see ``session.dispatch``."""
+    """A program's state for one client; see ``query.session.dispatch``."""
 
     def take(self, requests: list[Request]) -> None: ...
 

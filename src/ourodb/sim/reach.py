@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from itertools import combinations, product
 from typing import Final
 
-from ourodb.ports import Space
+from ourodb.base.ports import Space
 from ourodb.sim.history import Operation
 from ourodb.sim.machine import Machine
 from ourodb.sim.network import Network, Path

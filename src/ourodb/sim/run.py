@@ -20,9 +20,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import EVENTUAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.availability import undisturbed, unserved
 from ourodb.sim.checkers.linearizability import TooTangled

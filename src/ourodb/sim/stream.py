@@ -1,7 +1,8 @@
 """A simulated TCP connection between a client and a node.
 
 ``ClientEnd`` dials a machine and carries bytes both ways, in order and with the path's latency. ``ServerEnd`` connects
-these bytes to the wire protocol's ``ServerConnection`` and the program's session, as ``net.clients`` does for sockets.
+these bytes to the wire protocol's ``ServerConnection`` and the program's session, as ``server.net.clients`` does for
+sockets.
 
 A cut path breaks the stream for good: the bytes are lost, and the client notices after ``SILENCE_NS``, as a driver's
 heartbeat would. When the process dies the client notices at once, unless the machine died too.

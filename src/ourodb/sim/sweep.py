@@ -27,7 +27,7 @@ from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from typing import Final
 
-from ourodb.net.loop import SystemClock
+from ourodb.server.net.loop import SystemClock
 from ourodb.sim.run import QUORUM, Plan, Verdict
 from ourodb.sim.tasks import S
 

@@ -17,9 +17,7 @@ from contextlib import suppress
 from typing import Final
 
 from ourodb.errors import InvalidRequest, RequestError, ServerError
-from ourodb.sql.engine import MEMORY, Engine, GivenUp, PutBack, Task
-from ourodb.sql.memory import Memory
-from ourodb.sql.messages import (
+from ourodb.query.sql_messages import (
     HEAD,
     LISTENING,
     PASSWORD,
@@ -31,7 +29,9 @@ from ourodb.sql.messages import (
     encode,
     framed,
 )
-from ourodb.sql.places import LONG_PLACES, SHORT_PLACES, Places
+from ourodb.sql.engine.engine import MEMORY, Engine, GivenUp, PutBack, Task
+from ourodb.sql.engine.memory import Memory
+from ourodb.sql.engine.places import LONG_PLACES, SHORT_PLACES, Places
 
 THREADS: Final = SHORT_PLACES + LONG_PLACES
 LOOK_S: Final = 0.05

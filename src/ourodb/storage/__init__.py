@@ -21,22 +21,23 @@ row sorts directly before its elements.
 
 DROP and TRUNCATE retire a table's *incarnation*, and with it all its keys. Column ids are never reused, except for a
 column that was dropped ``USING TIMESTAMP`` and is added again. Keys encode as many fields of a user type as it had when
-the table was created, so a type gains fields without a key changing (``key_types``).
+the table was created, so a type gains fields without a key changing (``records.key_types``).
 
 Writes and reads
 ----------------
-A *record* is a value in the form in which it is both stored and sent (``record``). A *mutation* is a list of (key
-suffix, record) of one partition (``mutation``). Applying it is ``merge(stored record, record)`` for each, which is
-commutative, associative and idempotent (``apply``, ``merge``). All writes of one loop pass go to RocksDB as one batch
-(``rocks``). A read gathers the records of a slice and resolves deletions and expiry at a given ``now`` (``scan``,
-``resolve``), or hands runs of plain rows to the reader's copier (``runs``); ``rows`` is the entry point for both.
-Replicas exchange unresolved records in chunks (``chunk``), and compare them by digest (``meaning``).
+A *record* is a value in the form in which it is both stored and sent (``records.record``). A *mutation* is a list of
+(key suffix, record) of one partition (``records.mutation``). Applying it is ``merge(stored record, record)`` for each,
+which is commutative, associative and idempotent (``write.apply``, ``records.merge``). All writes of one loop pass go to
+RocksDB as one batch (``engine.rocks``). A read gathers the records of a slice and resolves deletions and expiry at a
+given ``now`` (``read.scan``, ``read.resolve``), or hands runs of plain rows to the reader's copier (``read.runs``);
+``rows`` is the entry point for both. Replicas exchange unresolved records in chunks (``read.chunk``), and compare them
+by digest (``read.meaning``).
 
-Expired and deleted data is removed by ``purge``, which follows an index by hour (``expiry``). Keyspaces with leaders
-keep old values for reads as of a time (``past``). A table ``WITH cdc = true`` names its writes and expiries in an
-index of changes (``changes``, ``change_index``, ``change_indexes``).
+Expired and deleted data is removed by ``purge.purge``, which follows an index by hour (``purge.expiry``). Keyspaces
+with leaders keep old values for reads as of a time (``write.past``). A table ``WITH cdc = true`` names its writes and
+expiries in an index of changes (``changes.entries``, ``changes.table_index``, ``changes.node_indexes``).
 
 RocksDB caches blocks, and the filters and indexes of data files in pieces of that size, so a key costs a few blocks
-however large its file is. Its compactions run at a lower priority than requests (``opening``). Records that
-were read by key, and short slices, are cached in front of it (``row_cache``, ``slice_cache``).
+however large its file is. Its compactions run at a lower priority than requests (``engine.opening``). Records that
+were read by key, and short slices, are cached in front of it (``engine.row_cache``, ``engine.slice_cache``).
 """

@@ -20,42 +20,19 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import FrozenStore, Later, Pairs, ScanSlice, Space, Store, value_of
+from ourodb.base.time_slices import SlicedWork, finish
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.model import Schema, Table
+from ourodb.cql.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
 from ourodb.errors import OuroError, StoreError
-from ourodb.ports import FrozenStore, Later, Pairs, ScanSlice, Space, Store, value_of
-from ourodb.schema.difference import changed
-from ourodb.schema.model import Schema, Table
-from ourodb.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
-from ourodb.storage.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain
-from ourodb.storage.clearing import Clearing
-from ourodb.storage.compared import Compared
-from ourodb.storage.families import DATA, GIVEN, METADATA, PAXOS, TABLE_USE
-from ourodb.storage.frozen import FIRST_READING, Readings
-from ourodb.storage.gather import Gathering
+from ourodb.storage.engine.families import DATA, GIVEN, METADATA, PAXOS, TABLE_USE
 from ourodb.storage.indexes.entries import TableIndexes
 from ourodb.storage.indexes.vectors import VectorGraph
-from ourodb.storage.keys import (
-    ALL_ROWS,
-    ELEMENT_MARK_BYTE,
-    HEADER_BYTE,
-    LAST,
-    RANGE_TOMBSTONE_BYTE,
-    ROW_BYTE,
-    STATIC_ELEMENT_BYTE,
-    Slice,
-    TableKeys,
-)
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.past import Past, apart_where_ranges_meet
-from ourodb.storage.ranges import Fragment, RangeCursor, covering, overlapping
-from ourodb.storage.record import (
-    ANY_PARTS,
-    HEADER_STATIC,
-    NEVER,
-    decode_header,
-    decode_row,
-)
-from ourodb.storage.resolve import (
+from ourodb.storage.purge.compared import Compared
+from ourodb.storage.read.frozen import FIRST_READING, Readings
+from ourodb.storage.read.resolve import (
     RESOLVED_AT_ONCE,
     StoredElement,
     known_columns,
@@ -66,11 +43,34 @@ from ourodb.storage.resolve import (
     resolve_record,
     resolving_group,
 )
-from ourodb.storage.row import PAUSE, LivePartition, LiveRow, Pause, Wait
-from ourodb.storage.runs import Copying, copied_rows, scan_plain
-from ourodb.storage.scan import ScanView, scan_partitions
-from ourodb.storage.tombstones import NO_BOUNDS, UNWATCHED, TombstoneBounds, TombstoneWatch
-from ourodb.time_slices import SlicedWork, finish
+from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause, Wait
+from ourodb.storage.read.runs import Copying, copied_rows, scan_plain
+from ourodb.storage.read.scan import ScanView, scan_partitions
+from ourodb.storage.read.tombstones import NO_BOUNDS, UNWATCHED, TombstoneBounds, TombstoneWatch
+from ourodb.storage.records.keys import (
+    ALL_ROWS,
+    ELEMENT_MARK_BYTE,
+    HEADER_BYTE,
+    LAST,
+    RANGE_TOMBSTONE_BYTE,
+    ROW_BYTE,
+    STATIC_ELEMENT_BYTE,
+    Slice,
+    TableKeys,
+)
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.ranges import Fragment, RangeCursor, covering, overlapping
+from ourodb.storage.records.record import (
+    ANY_PARTS,
+    HEADER_STATIC,
+    NEVER,
+    decode_header,
+    decode_row,
+)
+from ourodb.storage.write.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain
+from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.gather import Gathering
+from ourodb.storage.write.past import Past, apart_where_ranges_meet
 
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")
@@ -85,8 +85,8 @@ class Rows:
     Attributes:
         refusal: given an incarnation and a position, returns the error if writes there are refused now.
         graphs: of indexes on vectors, by incarnation (``storage.indexes.vectors``).
-        readings: the snapshots for reads that take several requests (``storage.frozen``).
-        compared, given: repair's marks for all replicas, and for this one; see ``ring.repair``.
+        readings: the snapshots for reads that take several requests (``storage.read.frozen``).
+        compared, given: repair's marks for all replicas, and for this one; see ``replication.ring.repair``.
         reserved: the incarnations of tables that a restore is loading. They aren't registered yet, and aren't gone.
         tombstones: how many a read may meet.
         hint_window_s: how long hints are kept for replicas that are down.
@@ -664,13 +664,14 @@ class TableRows:
         """The live rows of one partition in clustering order, or in reverse.
 
         Args:
-            slices: in order and without overlaps (``keys.slice``, ``keys.tuple_slices``, ``union``), also when
+            slices: in order and without overlaps (``records.keys.slice``, ``keys.tuple_slices``, ``union``), also when
                 reversed; for a next page ``after_row(slices, last clustering key, reverse)``.
             static_alone: give the static row where it is live and no row is: a row whose ``clustering_key`` is None
                 and that has no cells, but ``row.partition.static``.
             pause_every: give PAUSE after so many stored keys, a slice counting as one; 0 never.
             watch: who counts tombstones; None: this stream by itself.
-            copying: lets the stream yield ``CopiedRows`` (``storage.runs``). The reader never sets ``partition.done``.
+            copying: lets the stream yield ``CopiedRows`` (``storage.read.runs``). The reader never sets
+                ``partition.done``.
         Raises:
             TooManyTombstones: while iterating.
         """

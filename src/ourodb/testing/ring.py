@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from ourodb.base.trust import Trust
 from ourodb.cli.admin import AdminError, call
 from ourodb.cli.credentials import CA, Credentials
 from ourodb.cli.local import layout
@@ -23,7 +24,6 @@ from ourodb.cli.local.layout import NodePlan
 from ourodb.cli.local.process import WAS_REMOVED, clean_environment, last_lines
 from ourodb.testing.nursery import NURSERY
 from ourodb.testing.places import free_network, new_folder
-from ourodb.trust import Trust
 
 if TYPE_CHECKING:
     from cassandra.cluster import Session

@@ -36,8 +36,8 @@ from cassandra.protocol import ErrorMessage, ProtocolHandler, ResultMessage
 from cassandra.query import BoundStatement, PreparedStatement, SimpleStatement, tuple_factory
 
 from ourodb import errors
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import EVENTUAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.history import History
 from ourodb.sim.workloads.stage import NoAnswer, NotSent, Reply, Script, Stage, Workload

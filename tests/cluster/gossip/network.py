@@ -6,8 +6,8 @@ import heapq
 import random
 from collections.abc import Callable, Iterable
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.gossip import Gossip, Output
-from ourodb.ports import NodeId
 
 ROUND_MS = 1_000
 LATENCY_MS_MAX = 20

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from tests.cluster.gossip.network import Draw
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.gossip import Gossip, Output
 from ourodb.cluster.gossip.messages import Ack, Ack2, Digest, MalformedGossip, Syn, decode, encode
 from ourodb.cluster.gossip.state import Delta
-from ourodb.ports import NodeId
 
 
 def show_delta(delta: Delta) -> str:

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.gossip.network import Draw
 
+from ourodb.base.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_STATE_BYTES_MAX
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.gossip import Gossip, Output
-from ourodb.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_STATE_BYTES_MAX
-from ourodb.ports import NodeId
 
 ROUND_MS = 1_000
 NODES = [NodeId(node) for node in (1, 2, 3, 4)]

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 from tests.cluster.gossip.network import Draw
 
-from ourodb.cluster.gossip.gossip import Gossip, Output
-from ourodb.cluster.gossip.messages import NOBODY, Ack, Ack2, Syn, decode, encode
-from ourodb.cluster.gossip.state import Delta
-from ourodb.limits import (
+from ourodb.base.limits import (
     GENERATION_AHEAD_SECONDS_MAX,
     GOSSIP_DIGEST_NODES_MAX,
     GOSSIP_PROBES_PER_ROUND,
     PHI_DOWN,
     PHI_MAX,
 )
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.gossip import Gossip, Output
+from ourodb.cluster.gossip.messages import NOBODY, Ack, Ack2, Syn, decode, encode
+from ourodb.cluster.gossip.state import Delta
 
 START_S = 1_700_000_000
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

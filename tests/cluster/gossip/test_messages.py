@@ -8,12 +8,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.gossip.network import Draw
 
+from ourodb.base.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_DIGEST_NODES_MAX, GOSSIP_NUMBER_MAX
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.columns import Column, pack, unpack
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.messages import Ack, Ack2, Digest, MalformedGossip, Syn, decode, encode
 from ourodb.cluster.gossip.state import Delta
-from ourodb.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_DIGEST_NODES_MAX, GOSSIP_NUMBER_MAX
-from ourodb.ports import NodeId
 
 NUMBERS = st.integers(0, GOSSIP_NUMBER_MAX) | st.integers(0, 300)
 OWN = Delta(1, 1_000, 5, 0, 2, {"stopping": (1, 0), "epoch": (2, 7)})

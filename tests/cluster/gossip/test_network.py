@@ -9,11 +9,11 @@ from __future__ import annotations
 import pytest
 from tests.cluster.gossip.network import Draw, Network
 
+from ourodb.base.limits import GOSSIP_PEERS_MAX
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.messages import Ack2, encode
 from ourodb.cluster.gossip.state import Delta
-from ourodb.limits import GOSSIP_PEERS_MAX
-from ourodb.ports import NodeId
 
 NEWS_ROUNDS_MAX = 20
 START_S = 1_700_000_000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from ourodb.base.limits import PHI_DOWN, PHI_MAX, PHI_SILENCES_MAX, PHI_SUSPECT
 from ourodb.cluster.gossip.phi import ArrivalWindow, expected_silence_ms
-from ourodb.limits import PHI_DOWN, PHI_MAX, PHI_SILENCES_MAX, PHI_SUSPECT
 
 ROUND_MS = 1_000
 

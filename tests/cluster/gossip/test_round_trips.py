@@ -1,8 +1,8 @@
 """If these fail, timeouts are too short for a distant node, or one pause makes them long for a near one."""
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.round_trips import RoundTrips
-from ourodb.ports import NodeId
 
 NEAR, FAR = NodeId(2), NodeId(3)
 

@@ -7,15 +7,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ourodb.cluster.gossip.skew import Skews
-from ourodb.limits import (
+from ourodb.base.limits import (
     CLOCK_PING_MS,
     CLOCK_PINGS_PER_ROUND,
     CLOCK_SAMPLE_MS_MAX,
     CLOCK_SAMPLES_MAX,
     CLOCK_SKEW_WARNING_MS,
 )
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.skew import Skews
 
 PEER, OTHER = NodeId(2), NodeId(3)
 START_US = 1_700_000_000_000_000

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ourodb.base.limits import GOSSIP_FIELDS_MAX, GOSSIP_STATE_BYTES_MAX, GOSSIP_TEXT_LENGTH_MAX
 from ourodb.cluster.gossip.state import HINTS, LOAD_BYTES, Delta, NodeState, OversizedState
-from ourodb.limits import GOSSIP_FIELDS_MAX, GOSSIP_STATE_BYTES_MAX, GOSSIP_TEXT_LENGTH_MAX
 
 NAMES = ("epoch", "load_bytes", "words", "of_a_later_version")
 CHANGES = st.lists(

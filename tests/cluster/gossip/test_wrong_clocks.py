@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 
 from ourodb.cluster.gossip.common_time import CommonTime
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.client import CqlClient
 from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import build_node

@@ -17,7 +17,7 @@ from ourodb.cluster.metadata.commands import (
 from ourodb.cluster.metadata.evolution import Outcome, apply
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.raft.messages import Entry, EntryKind
-from ourodb.schema.changes import (
+from ourodb.cql.schema.changes import (
     Change,
     ColumnSpec,
     CreateKeyspace,
@@ -25,9 +25,9 @@ from ourodb.schema.changes import (
     CreateTable,
     encode_change,
 )
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import HASH
-from ourodb.schema.system import system_table_id
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import HASH
+from ourodb.cql.schema.system import system_table_id
 
 CLUSTER = UUID(int=77)
 

@@ -13,13 +13,12 @@ from hypothesis import strategies as st
 from tests.cluster.metadata.changes import CLUSTER, keyspace, table
 from tests.cluster.metadata.world import ENTRY_PREFIX, Outcome, World, entry_key
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Ports, Write
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.errors import AlreadyExists, InvalidRequest, OuroError, Overloaded, StoreDamaged, StoreError
-from ourodb.ports import Ports, Write
-from ourodb.schema.changes import (
+from ourodb.cql.schema.changes import (
     AddColumns,
     AlterTableOptions,
     Change,
@@ -28,9 +27,10 @@ from ourodb.schema.changes import (
     SchemaChangeEvent,
     TruncateTable,
 )
-from ourodb.schema.model import Schema
-from ourodb.storage.families import LOG
-from ourodb.storage.memory import MemoryStore
+from ourodb.cql.schema.model import Schema
+from ourodb.errors import AlreadyExists, InvalidRequest, OuroError, Overloaded, StoreDamaged, StoreError
+from ourodb.storage.engine.families import LOG
+from ourodb.storage.engine.memory import MemoryStore
 
 
 class SlowStore(MemoryStore):

@@ -12,14 +12,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.metadata.world import APPLIED_KEY, SNAPSHOT_KEY, STATE_KEY, entry_key
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.entries import EntryLog, decode_snapshot, encode_entry, encode_snapshot
 from ourodb.cluster.raft.effects import Persist
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot
 from ourodb.errors import StoreDamaged
-from ourodb.ports import NodeId
-from ourodb.storage.families import LOG, METADATA
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.families import LOG, METADATA
+from ourodb.storage.engine.memory import MemoryStore
 
 ME = NodeId(1)
 

@@ -26,7 +26,8 @@ from tests.cluster.metadata.changes import (
     with_leaders,
 )
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import (
     AbortMove,
@@ -55,6 +56,16 @@ from ourodb.cluster.raft.messages import Entry, EntryKind, encode_voters
 from ourodb.cluster.topology.moves import ALTER, Stage, Wish
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cluster.topology.rebalancing import unevenness
+from ourodb.cql.schema.changes import (
+    AlterKeyspace,
+    CreateFunction,
+    DropColumns,
+    DropKeyspace,
+    SchemaChangeEvent,
+    TruncateTable,
+)
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import Replication, frozen_map
 from ourodb.errors import (
     AlreadyExists,
     ConfigurationException,
@@ -63,17 +74,6 @@ from ourodb.errors import (
     Overloaded,
     StoreDamaged,
 )
-from ourodb.ports import NodeId
-from ourodb.schema.changes import (
-    AlterKeyspace,
-    CreateFunction,
-    DropColumns,
-    DropKeyspace,
-    SchemaChangeEvent,
-    TruncateTable,
-)
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import Replication, frozen_map
 
 
 def grown(view: ClusterView, *commands: Command) -> ClusterView:

@@ -16,8 +16,8 @@ from tests.cluster.metadata.world import Outcome, World, WorldNode
 
 from ourodb.cluster.metadata.submissions import Applied, InDoubt
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.changes import SchemaChangeEvent, TruncateTable
 from ourodb.errors import Unavailable
-from ourodb.schema.changes import SchemaChangeEvent, TruncateTable
 
 
 @dataclass

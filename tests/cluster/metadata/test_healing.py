@@ -12,12 +12,12 @@ from tests.cluster.metadata.changes import applied, founded, keyspace, newcomer,
 from tests.cluster.metadata.test_evolution import grown
 from tests.cluster.metadata.world import World, WorldNode
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.commands import AddMember, Heal, Leave, NodeCopied, PauseHealing, RemoveMember
 from ourodb.cluster.metadata.healing import Plan, awaited, lost_with, plan, whole_domains
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.ports import NodeId
-from ourodb.schema.changes import CreateKeyspace
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY
+from ourodb.cql.schema.changes import CreateKeyspace
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY
 
 
 def ring(count: int, *, racks: int = 1, centers: int = 1, factor: int = 3) -> ClusterView:

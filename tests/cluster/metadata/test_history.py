@@ -8,14 +8,14 @@ from __future__ import annotations
 import pytest
 from tests.cluster.metadata.changes import applied, founded, keyspace, newcomer, table, with_leaders
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import AllKnow, BeginBackup, ChangeSchema, Command, ScheduleBackups
 from ourodb.cluster.metadata.history import kept_tables, keyspace_at, known_since_us, retention_s
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.ports import MICROS
-from ourodb.schema.changes import (
+from ourodb.cql.schema.changes import (
     AddColumns,
     AddField,
     Change,

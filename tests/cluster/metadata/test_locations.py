@@ -16,9 +16,8 @@ from tests.cluster.metadata.changes import founded, newcomer, schema_change, tab
 from tests.cluster.metadata.test_places import moved
 from tests.cluster.metadata.test_ranges import grown, refused
 
-from ourodb import limits
-from ourodb.admin.ranges import bounds_of
 from ourodb.backup.restore import data_centers, placed_here
+from ourodb.base import limits
 from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.commands import (
     AddMember,
@@ -33,14 +32,15 @@ from ourodb.cluster.metadata.commands import (
 from ourodb.cluster.metadata.ranges import missing_borders, move_of_copy
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cql.analysis.ddl_keyspaces import alter_keyspace, create_keyspace
+from ourodb.cql.schema import cql_text
+from ourodb.cql.schema.changes import Change, DropKeyspace
+from ourodb.cql.schema.restoration import definition_of, keyspace_of
 from ourodb.cql.syntax.parser import parse
 from ourodb.cql.types import native_type
 from ourodb.errors import InvalidRequest, RequestError
-from ourodb.schema import cql_text
-from ourodb.schema.changes import Change, DropKeyspace
-from ourodb.schema.restoration import definition_of, keyspace_of
-from ourodb.session.changes import level_of
+from ourodb.query.analysis.ddl_keyspaces import alter_keyspace, create_keyspace
+from ourodb.query.session.changes import level_of
+from ourodb.server.admin.ranges import bounds_of
 
 RING = "CREATE KEYSPACE app WITH replication = {'class': 'NetworkTopologyStrategy', 'eu': 2, 'us': 1}"
 HASHED = f"{RING} AND consistency = 'global'"

@@ -13,6 +13,7 @@ import pytest
 from tests.cluster.metadata.changes import applied, newcomer, ring_of, schema_change, table, with_leaders
 from tests.cluster.metadata.test_ranges import grown, refused
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import (
     AddMember,
@@ -34,10 +35,9 @@ from ourodb.cluster.metadata.placing import Placing
 from ourodb.cluster.metadata.ranges import undecided_ranges, wanted_places
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.changes import AlterKeyspace
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
 from ourodb.errors import InvalidRequest
-from ourodb.ports import NodeId
-from ourodb.schema.changes import AlterKeyspace
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
 
 
 def ring_that_knows(count: int, copies: int = 3) -> ClusterView:

@@ -21,6 +21,7 @@ from tests.cluster.metadata.changes import (
 )
 from tests.cluster.topology.rings import position
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.commands import (
     AddMember,
     BeginMove,
@@ -34,11 +35,10 @@ from ourodb.cluster.metadata.commands import (
 from ourodb.cluster.metadata.healing import plan
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.changes import AlterKeyspace, CreateKeyspaceWithLeaders, DropKeyspace
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.errors import InvalidRequest
-from ourodb.ports import NodeId
-from ourodb.schema.changes import AlterKeyspace, CreateKeyspaceWithLeaders, DropKeyspace
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
 
 
 def grown(view: ClusterView, *commands: Command) -> ClusterView:

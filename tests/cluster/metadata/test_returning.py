@@ -21,6 +21,7 @@ from tests.cluster.metadata.changes import (
     with_leaders,
 )
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import (
     AddMember,
@@ -35,11 +36,10 @@ from ourodb.cluster.metadata.commands import (
 from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.metadata.returning import Obstacle, loss, next_step
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.faults import Refused, WrongSecret
+from ourodb.cql.schema.changes import DropKeyspace
 from ourodb.errors import InvalidRequest
-from ourodb.net.refusing_seeds import PATIENCE_S, TurnedAway
-from ourodb.peer.faults import Refused, WrongSecret
-from ourodb.ports import NodeId
-from ourodb.schema.changes import DropKeyspace
+from ourodb.server.net.refusing_seeds import PATIENCE_S, TurnedAway
 
 SEEDS = (("10.0.0.1", 7000), ("10.0.0.2", 7000))
 

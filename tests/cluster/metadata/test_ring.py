@@ -13,10 +13,13 @@ import pytest
 from tests.cluster.metadata.changes import keyspace
 from tests.cluster.metadata.world import GOSSIP_MS, SILENCE_MS, Outcome, World, WorldNode
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Address
 from ourodb.cluster.metadata.commands import RemoveMember, UpdateMember
 from ourodb.cluster.metadata.messages import Pull, encode_body
 from ourodb.cluster.metadata.submissions import Applied, InDoubt
+from ourodb.cluster.peer.messages import FAILED, REPLY, Verb
+from ourodb.cql.schema.changes import DropKeyspace, SchemaChangeEvent
 from ourodb.errors import (
     AlreadyExists,
     ConfigurationProblem,
@@ -25,9 +28,6 @@ from ourodb.errors import (
     StoreError,
     Unavailable,
 )
-from ourodb.peer.messages import FAILED, REPLY, Verb
-from ourodb.ports import Address
-from ourodb.schema.changes import DropKeyspace, SchemaChangeEvent
 
 
 def agreed(nodes: Sequence[WorldNode]) -> bool:

@@ -7,7 +7,7 @@ from uuid import UUID
 import pytest
 from tests.cluster.metadata.world import World, WorldNode
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
 

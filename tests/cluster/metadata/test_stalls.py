@@ -15,13 +15,13 @@ from tests.cluster.metadata.test_alone import Alone, SlowStore
 from tests.cluster.metadata.test_ring import agreed, has_leader, leader_of
 from tests.cluster.metadata.world import World
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Write
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError, Overloaded
-from ourodb.ports import Write
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.memory import MemoryStore
 
 
 class Stalls:

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.voters import center_sizes, crowding, next_voters, voters_wanted
 from ourodb.cluster.topology.model import Member
-from ourodb.ports import NodeId
 
 
 def member(number: int, place: str = "dc1/r1") -> Member:

@@ -12,16 +12,16 @@ from collections.abc import Callable, Iterable
 from random import Random as Draws
 from uuid import UUID
 
+from ourodb.base.ports import URGENT, Address, Link, NodeId, Ports, Write
 from ourodb.cluster.metadata.commands import NewMember
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.changes import Change, SchemaChangeEvent
 from ourodb.errors import OuroError
-from ourodb.peer.messages import Verb
-from ourodb.ports import URGENT, Address, Link, NodeId, Ports, Write
-from ourodb.schema.changes import Change, SchemaChangeEvent
-from ourodb.storage.families import NAMES
-from ourodb.storage.memory import MemoryStore
+from ourodb.storage.engine.families import NAMES
+from ourodb.storage.engine.memory import MemoryStore
 
 Outcome = Applied | OuroError
 

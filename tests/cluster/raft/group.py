@@ -16,6 +16,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from ourodb.base.ports import NodeId, Random
 from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
 from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
@@ -37,7 +38,6 @@ from ourodb.cluster.raft.messages import (
     encode_voters,
 )
 from ourodb.cluster.raft.raft import Raft, Role
-from ourodb.ports import NodeId, Random
 
 TIMING = Timing(election_ms=1_000, heartbeat_ms=200)
 START = b"\0" * 8

@@ -38,7 +38,8 @@ from unittest.mock import patch
 from msgspec import UnsetType
 from tests.cluster.raft.group import Group, Letter, Machine, bootstrap
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft import messages
 from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
 from ourodb.cluster.raft.log import Stored, force_voters
@@ -61,7 +62,6 @@ from ourodb.cluster.raft.messages import (
     encode_message,
     is_ordered,
 )
-from ourodb.ports import NodeId
 
 
 class Fixed:

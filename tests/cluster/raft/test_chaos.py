@@ -17,11 +17,11 @@ from unittest.mock import patch
 import pytest
 from tests.cluster.raft.group import Disk, Draws, Group, Letter, Machine, bootstrap
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import EntryKind
 from ourodb.cluster.raft.raft import Role
-from ourodb.ports import NodeId
 
 SEEDS = 2_000 if os.environ.get("OURO_FULL") else 60
 STEPS = 8_000

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import pytest
 
+from ourodb.base.ports import Ports
 from ourodb.cluster.raft.driver import HANGS_MS, Driver
 from ourodb.cluster.raft.effects import Apply, Output, Persist, Send
 from ourodb.cluster.raft.messages import AppendReply, Entry, EntryKind
 from ourodb.errors import Overloaded, StoreError
-from ourodb.ports import Ports
 
 
 def entries(index):

@@ -12,10 +12,10 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 from tests.cluster.raft.group import bootstrap
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.log import Log, Stored, force_voters
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters, encode_voters
-from ourodb.ports import NodeId
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 GROUPS = [(A,), (A, B), (A, B, C), (B, C)]

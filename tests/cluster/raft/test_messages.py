@@ -12,7 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.messages import (
     Append,
     AppendReply,
@@ -33,7 +34,6 @@ from ourodb.cluster.raft.messages import (
     encode_voters,
 )
 from ourodb.errors import ProtocolError
-from ourodb.ports import NodeId
 
 numbers = st.integers(0, 1 << 62)
 rounds = st.just(msgspec.UNSET) | numbers

@@ -11,6 +11,7 @@ import random
 import pytest
 from tests.cluster.raft.group import TIMING, Draws, Group, bootstrap
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.quiescence_heartbeat import (
     AWAKE,
     Heard,
@@ -21,7 +22,6 @@ from ourodb.cluster.raft.quiescence_heartbeat import (
 )
 from ourodb.cluster.raft.raft import Role
 from ourodb.errors import ProtocolError
-from ourodb.ports import NodeId
 
 IDS = tuple(NodeId(number) for number in range(1, 6))
 B = IDS[1]

@@ -12,13 +12,13 @@ import pytest
 from tests.cluster.raft.group import TIMING, Draws, Group, bootstrap
 from tests.cluster.raft.script import Fixed
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.effects import Apply, Persist
 from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Append, Entry, EntryKind, Snapshot, encode_voters
 from ourodb.cluster.raft.raft import MOVES, Raft, Role
-from ourodb.ports import NodeId
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 

@@ -12,7 +12,7 @@ from collections import Counter
 import pytest
 from tests.cluster.raft.group import Draws, Group, Machine, bootstrap
 
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
 
 SEEDS = 60
 STEPS = 400

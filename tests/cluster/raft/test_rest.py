@@ -11,8 +11,8 @@ import random
 import pytest
 from tests.cluster.raft.group import TIMING, Draws, Group, bootstrap
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.raft import Role
-from ourodb.ports import NodeId
 
 IDS = tuple(NodeId(number) for number in range(1, 6))
 

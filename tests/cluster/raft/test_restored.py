@@ -8,12 +8,12 @@ from __future__ import annotations
 import random
 from collections import deque
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.effects import Output, Send
 from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, EntryKind, Message, Snapshot, TimeoutNow
 from ourodb.cluster.raft.raft import Raft, Role
-from ourodb.ports import NodeId
 
 A, B, C = VOTERS = (NodeId(1), NodeId(2), NodeId(3))
 

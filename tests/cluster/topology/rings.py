@@ -7,14 +7,14 @@ from uuid import UUID
 
 from hypothesis import strategies as st
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.allocation import choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
-from ourodb.cluster.topology.tokens import FIRST_BOUND, TOKENS, PositionRange, bound_of, tokens_between
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
+from ourodb.cql.schema.model import Replication
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.ports import NodeId
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
-from ourodb.schema.model import Replication
+from ourodb.storage.tokens import FIRST_BOUND, TOKENS, PositionRange, bound_of, tokens_between
 
 
 def member(

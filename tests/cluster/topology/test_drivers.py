@@ -17,9 +17,9 @@ from tests.cluster.topology.rings import member, network, replications, rings
 
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import Replication
-from ourodb.storage.keys import single_position
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import Replication
+from ourodb.storage.records.keys import single_position
 
 MURMUR3 = "org.apache.cassandra.dht.Murmur3Partitioner"
 

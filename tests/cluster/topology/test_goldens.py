@@ -28,10 +28,10 @@ from tests.cluster.topology.rings import member, positions_of, primary_ownership
 from ourodb.cluster.topology.allocation import choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, Ring
-from ourodb.cluster.topology.tokens import PositionRange
+from ourodb.cql.schema.model import Replication
 from ourodb.cql.types.murmur3 import token
-from ourodb.schema.model import Replication
-from ourodb.storage.keys import single_position
+from ourodb.storage.records.keys import single_position
+from ourodb.storage.tokens import PositionRange
 
 SCRIPTS = sorted((Path(__file__).parent / "goldens").glob("*.txt"))
 

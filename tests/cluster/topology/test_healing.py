@@ -18,7 +18,7 @@ from tests.harness.moving import members, number_of
 from tests.harness.nodes import NodeProcess
 from tests.harness.ring import Ring, connect, connect_to, eventually, new_keyspace
 
-from ourodb.limits import REBALANCE_RATIO_MAX
+from ourodb.base.limits import REBALANCE_RATIO_MAX
 
 HEAL_SECONDS = 5
 HEALED_SECONDS_MAX = 90

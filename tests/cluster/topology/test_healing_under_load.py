@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 from tests.harness.messages import encode_register
 
-from ourodb.admin.operations import operations_report, rebalance
+from ourodb.base.limits import REBALANCE_RATIO_MAX
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.commands import PauseHealing
 from ourodb.cluster.topology.rebalancing import unevenness
 from ourodb.cql.wire.client import ClientConnection
@@ -22,9 +23,8 @@ from ourodb.cql.wire.codes import REGISTER
 from ourodb.cql.wire.connection import ServerConnection
 from ourodb.cql.wire.envelopes import Envelope
 from ourodb.errors import OuroError
-from ourodb.limits import REBALANCE_RATIO_MAX
-from ourodb.node import Node
-from ourodb.ports import NodeId
+from ourodb.node.node import Node
+from ourodb.server.admin.operations import operations_report, rebalance
 from ourodb.sim.client import CqlClient
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.topology.rings import replications, rings
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.allocation import choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import (
@@ -27,9 +28,8 @@ from ourodb.cluster.topology.moves import (
     ring_after,
 )
 from ourodb.cluster.topology.placement import ReplicaSet, Ring
-from ourodb.ports import NodeId
-from ourodb.schema.keyspaces import SIMPLE
-from ourodb.schema.model import Replication
+from ourodb.cql.schema.keyspaces import SIMPLE
+from ourodb.cql.schema.model import Replication
 
 THREE = Replication(SIMPLE, {"replication_factor": "3"})
 COUNT = 6

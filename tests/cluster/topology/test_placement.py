@@ -23,12 +23,12 @@ from tests.cluster.topology.rings import (
     tokens,
 )
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, Ring
+from ourodb.cql.schema.keyspaces import LOCAL, SIMPLE
+from ourodb.cql.schema.model import Replication
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.schema.keyspaces import LOCAL, SIMPLE
-from ourodb.schema.model import Replication
 
 
 def zones(members: list[Member], replication: Replication) -> dict[str | None, tuple[int, list[Member]]]:

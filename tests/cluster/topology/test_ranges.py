@@ -8,11 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.topology.rings import joined, position, rings, simple
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.ranges import first_ranges, spread
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.ports import NodeId
 
 
 @given(rings(), st.integers(1, 4))

@@ -19,10 +19,10 @@ from tests.cluster.topology.test_allocation import (
     two_centers,
 )
 
+from ourodb.base.limits import REBALANCE_RATIO_MAX
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.rebalancing import evened, unevenness
-from ourodb.limits import REBALANCE_RATIO_MAX
 
 
 def moved(members: list[Member]) -> list[Member]:

@@ -12,12 +12,12 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cluster.topology.spreading import plan
-from ourodb.ports import NodeId
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
-from ourodb.schema.model import Replication
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
+from ourodb.cql.schema.model import Replication
 
 
 def member(number: int, rack: str = "rack1", dc: str = "dc1") -> Member:

@@ -19,7 +19,7 @@ from tests.harness.ring import eventually
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.restart import how_to_restart
-from ourodb.net.acceptance import ANSWER_S, PROVED
+from ourodb.server.net.acceptance import ANSWER_S, PROVED
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring, RingError
 

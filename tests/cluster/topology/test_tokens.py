@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cluster.topology.rings import position, positions_of, tokens
 
-from ourodb.cluster.topology.tokens import TOKENS, bound_of, token_of, tokens_between, wrapped
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.storage import keys
+from ourodb.storage.records import keys
+from ourodb.storage.tokens import TOKENS, bound_of, token_of, tokens_between, wrapped
 
 some_keys = st.binary(max_size=40)
 

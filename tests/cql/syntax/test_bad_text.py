@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ourodb.base.limits import EXPRESSION_NESTING_MAX, EXPRESSION_OPERATORS_MAX
 from ourodb.cql.syntax.lexer import locate, tokenize
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import CqlSyntaxError
-from ourodb.limits import EXPRESSION_NESTING_MAX, EXPRESSION_OPERATORS_MAX
 
 STATEMENTS = [
     block.split("\n----")[0]

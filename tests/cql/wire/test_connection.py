@@ -19,6 +19,7 @@ from cassandra.protocol import (
 )
 from tests.cql.wire.ends import WAYS, Driver, pair
 
+from ourodb.base.limits import FRAME_BYTES_MAX, STARTUP_KEYS_MAX, UNAUTHENTICATED_MESSAGE_BYTES_MAX
 from ourodb.cql.wire import codes, responses
 from ourodb.cql.wire.client import ClientConnection
 from ourodb.cql.wire.client_messages import decode_response, encode_startup
@@ -28,7 +29,6 @@ from ourodb.cql.wire.frames import compress_lz4, pack_header, unpack_header
 from ourodb.cql.wire.requests import decode_execute, decode_query
 from ourodb.cql.wire.segments import encode_segment
 from ourodb.errors import ErrorCode, InvalidRequest, ProtocolError, RequestError, Unprepared
-from ourodb.limits import FRAME_BYTES_MAX, STARTUP_KEYS_MAX, UNAUTHENTICATED_MESSAGE_BYTES_MAX
 
 EVERY_WAY = pytest.mark.parametrize(("version", "compression"), WAYS)
 VERSIONS = pytest.mark.parametrize("version", [3, 4, 5])

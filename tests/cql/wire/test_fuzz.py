@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from tests.cql.wire.ends import WAYS, in_chunks, pair
 from tests.harness.messages import decode_batch
 
+from ourodb.base.limits import FRAME_BYTES_MAX
 from ourodb.cql.wire import requests
 from ourodb.cql.wire.client_messages import encode_startup
 from ourodb.cql.wire.codes import BATCH, EXECUTE, OPCODE_NAMES, PREPARE, QUERY, REGISTER, STARTUP
@@ -17,7 +18,6 @@ from ourodb.cql.wire.connection import Request, ServerConnection
 from ourodb.cql.wire.frames import compress_lz4, compress_snappy, pack_header
 from ourodb.cql.wire.segments import encode_segment
 from ourodb.errors import ProtocolError
-from ourodb.limits import FRAME_BYTES_MAX
 
 DECODERS = {
     QUERY: requests.decode_query,

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.cql.wire.ends import Driver, in_chunks
 
+from ourodb.base.limits import SEGMENT_PAYLOAD_BYTES_MAX
 from ourodb.cql.wire.segments import (
     CRC32_INITIAL,
     SegmentDecoder,
@@ -18,7 +19,6 @@ from ourodb.cql.wire.segments import (
     encode_segment,
     encode_segments,
 )
-from ourodb.limits import SEGMENT_PAYLOAD_BYTES_MAX
 
 COMPRESSED = pytest.mark.parametrize("compressed", [False, True], ids=["plain", "lz4"])
 

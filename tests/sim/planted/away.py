@@ -9,16 +9,16 @@ from tests.harness.hours import WINDOW_S
 from tests.sim.planted.test_repair import where_nodes_are_away_for_long
 from tests.storage.chunks import read_range
 
-from ourodb import limits
-from ourodb.ring.repair import missed
+from ourodb.base import limits
+from ourodb.replication.ring.repair import missed
 from ourodb.sim import ouro, run
 from ourodb.sim.faults import machines
 from ourodb.sim.run import SimStage
 from ourodb.sim.tasks import Promise
 from ourodb.sim.workloads import stage
 from ourodb.sim.world import World
-from ourodb.storage import upkeep
-from ourodb.storage.record import HEADER_FORMAT, decode_header
+from ourodb.storage.purge import upkeep
+from ourodb.storage.records.record import HEADER_FORMAT, decode_header
 
 MARGIN_S: Final = 2
 

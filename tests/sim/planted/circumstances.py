@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from ourodb.base.ports import MICROS, Link, NodeId, Ports
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.submissions import Submissions
-from ourodb.node import Node
-from ourodb.peer.messages import Verb
-from ourodb.ports import MICROS, Link, NodeId, Ports
+from ourodb.cluster.peer.messages import Verb
+from ourodb.node.node import Node
 from ourodb.replication.replica.replica import Replica
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
@@ -21,7 +21,7 @@ from ourodb.sim.network import Impairment, Latency
 from ourodb.sim.ouro import build_node
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import S, sleep
-from ourodb.storage.mutation import Mutation
+from ourodb.storage.records.mutation import Mutation
 
 LATE_MS = 300
 LATE_NODE = NodeId(3)

@@ -9,11 +9,11 @@ from tests.backup.cut_workloads import Absences, Outages, Refetches, Transfers
 from tests.sim.planted.away import where_all_ends_by_itself
 from tests.sim.planted.hunt import hunt
 
-from ourodb import limits
 from ourodb.backup.taking import choosing, copies
 from ourodb.backup.taking.copies import Copies
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.transactions.recovery import Recovery
+from ourodb.base import limits
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.transactions.recovery import Recovery
 
 pytestmark = pytest.mark.thorough
 

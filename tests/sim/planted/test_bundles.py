@@ -10,16 +10,16 @@ from typing import Any
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb.coordinator.coordinator import Coordinator
+from ourodb.base.ports import NodeId
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.ports import NodeId
-from ourodb.ranges.replica.intents import Intents
-from ourodb.ranges.transactions import recovery
+from ourodb.query.coordinator.coordinator import Coordinator
+from ourodb.replication.ranges.replica.intents import Intents
+from ourodb.replication.ranges.transactions import recovery
 from ourodb.replication.replica.reads import KeysCommand, ReadCommand
+from ourodb.replication.ring.write import WriteOperation
 from ourodb.replication.routes import Route
-from ourodb.ring.write import WriteOperation
-from ourodb.schema.model import GLOBAL
-from ourodb.storage.mutation import Mutation
+from ourodb.storage.records.mutation import Mutation
 
 THREADS: dict[str, Any] = {"clients": 2, "threads": 5}
 

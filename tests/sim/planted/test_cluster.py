@@ -15,7 +15,8 @@ from tests.harness.virtual_ring import Ring
 from tests.sim.planted.circumstances import with_joins_that_one_misses, with_leaders_that_die
 from tests.sim.planted.hunt import hunt
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Ports
 from ourodb.cluster.gossip.state import Delta, NodeState
 from ourodb.cluster.metadata import consensus
 from ourodb.cluster.metadata.consensus import Consensus
@@ -30,17 +31,16 @@ from ourodb.cluster.raft.raft import Raft
 from ourodb.cluster.topology import placement
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.strategies import Zone
-from ourodb.ports import NodeId, Ports
+from ourodb.cql.schema.keyspaces import copies
+from ourodb.cql.schema.model import Replication
 from ourodb.replication.replica.fence import Fence
-from ourodb.ring.paxos.proposer import Proposer
-from ourodb.schema.keyspaces import copies
-from ourodb.schema.model import Replication
+from ourodb.replication.ring.paxos.proposer import Proposer
 from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import build_node
 from ourodb.sim.program import Program
 from ourodb.sim.workloads.set import SetWorkload
 from ourodb.sim.workloads.stage import KEYSPACE, Script, insist
-from ourodb.storage.row import Wait
+from ourodb.storage.read.row import Wait
 
 # --- The metadata log ------------------------------------------------------------------------------------------
 

@@ -10,9 +10,9 @@ import pytest
 from tests.sim.planted.circumstances import with_one_that_hears_late
 from tests.sim.planted.hunt import Mistake, hunt
 
-from ourodb.coordinator.spreading import Spreading
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
+from ourodb.query.coordinator.spreading import Spreading
 from ourodb.replication.replica.fence import Fence
-from ourodb.schema.model import EVENTUAL, GLOBAL
 
 
 def old_meanings_accepted(patch: pytest.MonkeyPatch) -> None:

@@ -9,22 +9,22 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from tests.ranges.transactions import test_parallel as schedules
-from tests.ranges.transactions.test_dead_coordinators import TRANSFER
+from tests.replication.ranges.transactions import test_parallel as schedules
+from tests.replication.ranges.transactions.test_dead_coordinators import TRANSFER
 from tests.sim.planted.hunt import Mistake, hunt
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.errors import RequestError
-from ourodb.ranges.replica.locks import Locks
-from ourodb.ranges.replica.queue import Changes
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.transactions import branch
-from ourodb.ranges.transactions.branch import Branch
-from ourodb.ranges.transactions.heartbeats import Heartbeats
-from ourodb.ranges.transactions.parallel import Attempt, Share
-from ourodb.ranges.transactions.participant import OnAnswer
-from ourodb.ranges.write_messages import Outcome, Prepare
-from ourodb.schema.model import GLOBAL
+from ourodb.replication.ranges.replica.locks import Locks
+from ourodb.replication.ranges.replica.queue import Changes
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.transactions import branch
+from ourodb.replication.ranges.transactions.branch import Branch
+from ourodb.replication.ranges.transactions.heartbeats import Heartbeats
+from ourodb.replication.ranges.transactions.parallel import Attempt, Share
+from ourodb.replication.ranges.transactions.participant import OnAnswer
+from ourodb.replication.ranges.write_messages import Outcome, Prepare
 
 pytestmark = pytest.mark.thorough
 

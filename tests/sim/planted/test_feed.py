@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb import limits
-from ourodb.feed.feed import Feed
-from ourodb.feed.marks import Barrier, Mark
-from ourodb.feed.polls import Polls
-from ourodb.feed.reads import ChunkRead
-from ourodb.ports import Ports
-from ourodb.ranges.transactions.recovery import Recovery
+from ourodb.base import limits
+from ourodb.base.ports import Ports
+from ourodb.query.feed.feed import Feed
+from ourodb.query.feed.marks import Barrier, Mark
+from ourodb.query.feed.polls import Polls
+from ourodb.query.feed.reads import ChunkRead
+from ourodb.replication.ranges.transactions.recovery import Recovery
 from ourodb.replication.replica.writes import Writes
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
@@ -27,9 +27,9 @@ from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import build_node
 from ourodb.sim.program import Program
 from ourodb.sim.workloads.feed import FeedWorkload
-from ourodb.storage import apply, gather
-from ourodb.storage.gather import Gathering
-from ourodb.storage.purge import _Visit
+from ourodb.storage.purge.purge import _Visit
+from ourodb.storage.write import apply, gather
+from ourodb.storage.write.gather import Gathering
 
 MISSED = ("a mark isn't true", "ends with")
 
@@ -53,7 +53,9 @@ def one_stamp_for_all_nodes(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(Polls, "cursor_of", greatest)
     # Else a node would tell that it has never given such a stamp.
-    patch.setattr("ourodb.storage.change_index.ChangeIndex._knows", lambda self, after: after.index_id != 0)
+    patch.setattr(
+        "ourodb.storage.changes.table_index.ChangeIndex._knows", lambda self, after: after.index_id != 0
+    )
 
 
 def test_a_position_with_one_stamp_for_all_nodes() -> None:
@@ -213,7 +215,7 @@ def test_a_scan_without_an_end() -> None:
 
 def every_position_is_supported(patch: pytest.MonkeyPatch) -> None:
     """A feed takes it that only writes change rows."""
-    patch.setattr("ourodb.feed.feed.is_supported", lambda position, view, table: True)
+    patch.setattr("ourodb.query.feed.feed.is_supported", lambda position, view, table: True)
 
 
 def test_a_position_that_outlasts_a_dropped_column() -> None:

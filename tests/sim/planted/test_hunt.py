@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb.coordinator.coordinator import Coordinator
+from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.replication.replica.writes import Writes
 
 

@@ -11,13 +11,13 @@ from collections.abc import Callable
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb.coordinator import found
-from ourodb.coordinator.fetches import AnyFetch, Fetches
-from ourodb.coordinator.found import Span
+from ourodb.base.ports import Write
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Table
 from ourodb.cql.wire.codes import Consistency
-from ourodb.ports import Write
+from ourodb.query.coordinator import found
+from ourodb.query.coordinator.fetches import AnyFetch, Fetches
+from ourodb.query.coordinator.found import Span
 from ourodb.replication.replica.reads import RangeCommand
-from ourodb.schema.model import EVENTUAL, GLOBAL, Table
 from ourodb.storage.indexes.building import IndexBuilds
 from ourodb.storage.indexes.entries import TableIndexes
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 import pytest
 from tests.sim.planted.hunt import Mistake, hunt_in_sweep
 
-from ourodb.coordinator.isolation import PresentRead
-from ourodb.coordinator.moments import ReadMoments
-from ourodb.coordinator.sources import RowSources
-from ourodb.ranges.client.staleness import Staleness
-from ourodb.schema.model import EVENTUAL, GLOBAL
+from ourodb.cql.schema.model import EVENTUAL, GLOBAL
+from ourodb.query.coordinator.isolation import PresentRead
+from ourodb.query.coordinator.moments import ReadMoments
+from ourodb.query.coordinator.sources import RowSources
+from ourodb.replication.ranges.client.staleness import Staleness
 
 
 def one_partition_without_a_moment(patch: pytest.MonkeyPatch) -> None:

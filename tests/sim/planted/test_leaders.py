@@ -9,20 +9,20 @@ from collections.abc import Callable
 
 import pytest
 from tests.harness.virtual_ring import as_int
-from tests.ranges.replica.test_lost_majority import Bank
+from tests.replication.ranges.replica.test_lost_majority import Bank
 from tests.sim.planted.hunt import hunt
 
+from ourodb.base.ports import DATA, Link, NodeId
+from ourodb.cluster.peer.messages import HEADER, REPLY, Verb
 from ourodb.cluster.raft.leadership import Leadership
 from ourodb.cluster.raft.messages import Append, Message
 from ourodb.cluster.topology.ranges import Range
-from ourodb.node import Node
-from ourodb.peer.messages import HEADER, REPLY, Verb
-from ourodb.ports import DATA, Link, NodeId
-from ourodb.ranges.client.staleness import Staleness
-from ourodb.ranges.client.writes import Message as WriteMessage
-from ourodb.ranges.replica.queue import Changes
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.schema.model import GLOBAL
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.node.node import Node
+from ourodb.replication.ranges.client.staleness import Staleness
+from ourodb.replication.ranges.client.writes import Message as WriteMessage
+from ourodb.replication.ranges.replica.queue import Changes
+from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim.faults.paths import between
 from ourodb.sim.workloads.stage import Reply
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 from tests.sim.planted.hunt import Mistake, hunt
 
-from ourodb.ring.former_member import FormerMember
+from ourodb.replication.ring.former_member import FormerMember
 
 
 def removed_nodes_that_hand_nothing_over(patch: pytest.MonkeyPatch) -> None:

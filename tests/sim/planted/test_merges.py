@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
-from tests.ranges.placement import test_merges as schedules
+from tests.replication.ranges.placement import test_merges as schedules
 from tests.sim.planted.hunt import hunt
 
-from ourodb.ranges.replica import absorption, opening, replica
-from ourodb.ranges.replica.intents import Intents
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.replica.seals import Seals
-from ourodb.schema.model import GLOBAL
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.replication.ranges.replica import absorption, opening, replica
+from ourodb.replication.ranges.replica.intents import Intents
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.seals import Seals
 
 without_scrubs = schedules.without_scrubs
 

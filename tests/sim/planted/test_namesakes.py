@@ -12,7 +12,7 @@ from tests.sim.planted.hunt import hunt
 
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.ranges import Range
-from ourodb.ranges.placement.leftovers import Leftovers
+from ourodb.replication.ranges.placement.leftovers import Leftovers
 
 
 def cleanups_that_go_by_the_name_alone(patch: pytest.MonkeyPatch) -> None:

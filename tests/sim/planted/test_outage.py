@@ -8,10 +8,10 @@ from __future__ import annotations
 import pytest
 from tests.sim.planted.hunt import hunt_in_sweep
 
-from ourodb.ring.repair import comparing
-from ourodb.ring.repair.comparing import Comparing, _Ours, _Theirs
-from ourodb.storage.differences import to_give
-from ourodb.time_slices import SlicedWork
+from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.ring.repair import comparing
+from ourodb.replication.ring.repair.comparing import Comparing, _Ours, _Theirs
+from ourodb.storage.read.differences import to_give
 
 
 def repair_that_stops_after_two_rounds(patch: pytest.MonkeyPatch) -> None:

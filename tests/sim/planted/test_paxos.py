@@ -14,13 +14,13 @@ from tests.sim.planted.hunt import hunt
 
 from ourodb.errors import RequestError
 from ourodb.replication import routes
-from ourodb.ring.paxos.acceptor import Acceptor, Answer
-from ourodb.ring.paxos.ballots import Prepare
-from ourodb.ring.paxos.proposer import Phase, Proposer
+from ourodb.replication.ring.paxos.acceptor import Acceptor, Answer
+from ourodb.replication.ring.paxos.ballots import Prepare
+from ourodb.replication.ring.paxos.proposer import Phase, Proposer
 from ourodb.sim.workloads.monotonic import READ, MonotonicWorkload
 from ourodb.sim.workloads.register import NO_VALUE
 from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, bigint, from_bigint
-from ourodb.storage.row import Wait
+from ourodb.storage.read.row import Wait
 
 WRITE: Final = f"UPDATE {KEYSPACE}.versions SET version = ? WHERE id = ? IF version != ?"
 

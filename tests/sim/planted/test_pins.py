@@ -7,7 +7,7 @@ import pytest
 from ourodb.cluster.metadata import placing
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.sites import Sites
-from ourodb.schema.model import GLOBAL, Rule
+from ourodb.cql.schema.model import GLOBAL, Rule
 from ourodb.sim import pins
 from ourodb.sim.ouro import build_node
 from ourodb.sim.run import Plan, run

@@ -16,21 +16,22 @@ from msgspec.structs import replace
 from tests.sim.planted.away import KEPT_S, MARGIN_S, settled, where_all_ends_by_itself
 from tests.sim.planted.hunt import Mistake, hunt
 
+from ourodb.base.ports import Link, NodeId
+from ourodb.base.time_slices import SlicedWork
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Overloaded
-from ourodb.node import Node
-from ourodb.peer.messages import Verb
-from ourodb.ports import Link, NodeId
+from ourodb.node.node import Node
 from ourodb.replication.replica.replica import Acknowledgement, Replica
-from ourodb.ring.hints import Hint, _Delivery
-from ourodb.ring.paxos import acceptor, proposer
-from ourodb.ring.paxos.acceptor import Acceptor
-from ourodb.ring.paxos.ballots import NO_BALLOT
-from ourodb.ring.repair import comparing
-from ourodb.ring.repair.answers import Answers
-from ourodb.ring.repair.comparing import Comparing
-from ourodb.ring.repair.messages import Finish, Part, Question
-from ourodb.ring.repair.repairs import Repairs
+from ourodb.replication.ring.hints import Hint, _Delivery
+from ourodb.replication.ring.paxos import acceptor, proposer
+from ourodb.replication.ring.paxos.acceptor import Acceptor
+from ourodb.replication.ring.paxos.ballots import NO_BALLOT
+from ourodb.replication.ring.repair import comparing
+from ourodb.replication.ring.repair.answers import Answers
+from ourodb.replication.ring.repair.comparing import Comparing
+from ourodb.replication.ring.repair.messages import Finish, Part, Question
+from ourodb.replication.ring.repair.repairs import Repairs
 from ourodb.sim import ouro
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
@@ -39,9 +40,8 @@ from ourodb.sim.workloads import deletion, stage
 from ourodb.sim.workloads.deletion import DeletionWorkload
 from ourodb.sim.workloads.stage import Reply, bigint, insist
 from ourodb.sim.world import World
-from ourodb.storage import apply
-from ourodb.storage.mutation import decode_mutation
-from ourodb.time_slices import SlicedWork
+from ourodb.storage.records.mutation import decode_mutation
+from ourodb.storage.write import apply
 
 SLOW_MS: Final = (MARGIN_S + 3) * 1_000
 AWAY_MS: Final = (KEPT_S + 4) * 1_000

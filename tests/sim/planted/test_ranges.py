@@ -10,15 +10,15 @@ from functools import partial
 
 import pytest
 from tests.backup.test_earlier_disk import begin_with_a_backup
-from tests.ranges.replica.test_lost_majority import KEYS, Bank
-from tests.ranges.replica.test_snapshot_fetch import Led
+from tests.replication.ranges.replica.test_lost_majority import KEYS, Bank
+from tests.replication.ranges.replica.test_snapshot_fetch import Led
 
-from ourodb import limits
-from ourodb.admin.ranges import move
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.commands import SplitRange
-from ourodb.ports import MICROS
-from ourodb.ranges.placement import leftovers
-from ourodb.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.placement import leftovers
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.server.admin.ranges import move
 
 
 def new_ranges_without_a_clock(patch: pytest.MonkeyPatch) -> None:

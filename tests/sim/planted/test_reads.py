@@ -12,19 +12,19 @@ import pytest
 from tests.sim.planted.circumstances import with_coordinators_that_die_in_a_part, with_stalling_stores
 from tests.sim.planted.hunt import hunt
 
-from ourodb import limits
-from ourodb.coordinator.paging import PagingSeal, PagingState
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
 from ourodb.errors import RequestError
+from ourodb.query.coordinator.paging import PagingSeal, PagingState
 from ourodb.replication.replica import reads
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.ring.batch_log import ID_BYTES, Batches, _Keeping
-from ourodb.ring.fetch import Fetch
+from ourodb.replication.ring.batch_log import ID_BYTES, Batches, _Keeping
+from ourodb.replication.ring.fetch import Fetch
 from ourodb.sim.workloads import batch
 from ourodb.sim.workloads.batch import BatchWorkload
 from ourodb.sim.workloads.stage import Stage
-from ourodb.storage import expiry, purge, upkeep
-from ourodb.storage.chunk import Chunk
-from ourodb.time_slices import SlicedWork
+from ourodb.storage.purge import expiry, purge, upkeep
+from ourodb.storage.read.chunk import Chunk
 
 # --- Scans -----------------------------------------------------------------------------------------------------
 

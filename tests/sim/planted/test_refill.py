@@ -12,11 +12,11 @@ from itertools import islice
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb.ranges.replica.snapshot_fetch import SnapshotFetch
-from ourodb.schema.model import GLOBAL
-from ourodb.storage import expiry, purge, upkeep
-from ourodb.storage.past import Past
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetch
+from ourodb.storage.purge import expiry, purge, upkeep
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.past import Past
 
 
 def what_is_deleted_is_soon_purged(patch: pytest.MonkeyPatch) -> None:

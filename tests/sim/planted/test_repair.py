@@ -11,19 +11,19 @@ import pytest
 from tests.harness.hours import WINDOW_S, shorten
 from tests.sim.planted.hunt import Mistake, hunt
 
+from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import SlicedWork
 from ourodb.config import Config
-from ourodb.ports import NodeId
-from ourodb.ring.repair import comparing
-from ourodb.ring.repair.comparing import Comparing, Unit
+from ourodb.replication.ring.repair import comparing
+from ourodb.replication.ring.repair.comparing import Comparing, Unit
 from ourodb.sim import ouro
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import S, sleep
 from ourodb.sim.workloads import deletion
-from ourodb.storage import purge
-from ourodb.storage.mutation import Mutation
-from ourodb.time_slices import SlicedWork
+from ourodb.storage.purge import purge
+from ourodb.storage.records.mutation import Mutation
 
 
 def hastily(config_of: Callable[[Machine], Config]) -> Callable[[Machine], Config]:

@@ -16,23 +16,23 @@ from tests.sim.planted.circumstances import on_slow_disks, with_late_repairs, wi
 from tests.sim.planted.convergence import UnreadSetWorkload, look_before_reading
 from tests.sim.planted.hunt import hunt
 
-from ourodb.coordinator.coordinator import Coordinator
+from ourodb.base.ports import Link, NodeId
+from ourodb.base.time_slices import SlicedWork
+from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import InvalidRequest, OuroError, RequestError
-from ourodb.peer.messages import Verb
-from ourodb.ports import Link, NodeId
+from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.replication import routes
 from ourodb.replication.replica import reads
 from ourodb.replication.replica.replica import Acknowledgement, Replica, encode_mutations
 from ourodb.replication.replica.writes import OnWritten, Pieces, Writes, as_request_error
+from ourodb.replication.ring import fetch
+from ourodb.replication.ring.counters import _Led
+from ourodb.replication.ring.hints import _Delivery
 from ourodb.replication.routes import Route
-from ourodb.ring import fetch
-from ourodb.ring.counters import _Led
-from ourodb.ring.hints import _Delivery
-from ourodb.storage import chunk
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, decode_mutations
-from ourodb.storage.record import LIVE, Row, decode_row, encode_row, greatest_timestamp
-from ourodb.time_slices import SlicedWork
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.read import chunk
+from ourodb.storage.records.mutation import Mutation, decode_mutations
+from ourodb.storage.records.record import LIVE, Row, decode_row, encode_row, greatest_timestamp
 
 OF_COUNTERS = ("ended at", "a counter wasn't read between")
 

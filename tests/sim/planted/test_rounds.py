@@ -6,10 +6,10 @@ If this fails, the checker is blind to a copy that lacks a row though its range 
 from __future__ import annotations
 
 import pytest
-from tests.ring.repair.test_crossings import TABLE, live, write
-from tests.ring.repair.test_repair import Ring
+from tests.replication.ring.repair.test_crossings import TABLE, live, write
+from tests.replication.ring.repair.test_repair import Ring
 
-from ourodb.ring.repair import comparing
+from ourodb.replication.ring.repair import comparing
 
 
 def compare_what_one_node_has() -> None:

@@ -10,16 +10,16 @@ from functools import partial
 from typing import Any
 
 import pytest
-from tests.ranges.transactions import test_commands as commands
-from tests.ranges.transactions import test_schedules as schedules
-from tests.ranges.transactions.test_dead_coordinators import make_bank
+from tests.replication.ranges.transactions import test_commands as commands
+from tests.replication.ranges.transactions import test_schedules as schedules
+from tests.replication.ranges.transactions.test_dead_coordinators import make_bank
 
-from ourodb.ranges import read_server
-from ourodb.ranges.replica.intents import Intents
-from ourodb.ranges.replica.locks import Locks
-from ourodb.ranges.transactions import gateway, participant, recovery
-from ourodb.ranges.transactions.participant import Participant
-from ourodb.ranges.write_messages import Command
+from ourodb.replication.ranges import read_server
+from ourodb.replication.ranges.replica.intents import Intents
+from ourodb.replication.ranges.replica.locks import Locks
+from ourodb.replication.ranges.transactions import gateway, participant, recovery
+from ourodb.replication.ranges.transactions.participant import Participant
+from ourodb.replication.ranges.write_messages import Command
 
 pytestmark = pytest.mark.thorough
 

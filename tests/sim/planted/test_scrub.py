@@ -12,10 +12,10 @@ import pytest
 from tests.sim.planted.hunt import hunt
 
 from ourodb.cluster.raft.messages import Entry
-from ourodb.ranges import store
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.replica.scrub_slices import AtIndex
-from ourodb.schema.model import GLOBAL
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.replication.ranges import store
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.scrub_slices import AtIndex
 from ourodb.sim import ouro
 
 

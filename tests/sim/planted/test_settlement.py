@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb.ring.paxos.proposer import Phase, Proposer
+from ourodb.replication.ring.paxos.proposer import Phase, Proposer
 
 
 def failed_condition_not_proposed(patch: pytest.MonkeyPatch) -> None:

@@ -8,15 +8,15 @@ from __future__ import annotations
 from functools import partial
 
 import pytest
-from tests.ranges.placement.test_splits import ranges_of, split_all
-from tests.ranges.replica.test_lost_majority import KEYS, Bank
-from tests.ranges.replica.test_snapshot_fetch import Led
+from tests.replication.ranges.placement.test_splits import ranges_of, split_all
+from tests.replication.ranges.replica.test_lost_majority import KEYS, Bank
+from tests.replication.ranges.replica.test_snapshot_fetch import Led
 from tests.sim.planted.test_refill import what_is_deleted_is_soon_purged
 
 from ourodb.cluster.metadata.commands import SplitRange
-from ourodb.ranges.replica.log_retention import ENTRIES_KEPT
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.replica.split_replicas import SplitReplicas
+from ourodb.replication.ranges.replica.log_retention import ENTRIES_KEPT
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.split_replicas import SplitReplicas
 
 
 def halves_that_begin_with_what_happens_to_be_there(patch: pytest.MonkeyPatch) -> None:

@@ -10,13 +10,13 @@ from collections.abc import Callable
 import pytest
 from tests.sim.planted.hunt import hunt
 
-from ourodb.ranges.replica.intents import Intents
-from ourodb.ranges.replica.locks import Locks
-from ourodb.ranges.replica.read_gate import ReadGate
-from ourodb.ranges.replica.replica import RangeReplica
-from ourodb.ranges.transactions import recovery
-from ourodb.ranges.transactions.participant import Participant
-from ourodb.schema.model import GLOBAL
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.replication.ranges.replica.intents import Intents
+from ourodb.replication.ranges.replica.locks import Locks
+from ourodb.replication.ranges.replica.read_gate import ReadGate
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.transactions import recovery
+from ourodb.replication.ranges.transactions.participant import Participant
 
 
 def locks_that_hold_nobody(patch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,8 @@ import pytest
 from tests.sim.planted.circumstances import with_late_repairs, with_writes_that_come_again
 from tests.sim.planted.hunt import hunt
 
-from ourodb.limits import RECENT_SLOTS
-from ourodb.storage.apply import TableUse
+from ourodb.base.limits import RECENT_SLOTS
+from ourodb.storage.write.apply import TableUse
 
 
 def recent_writes_forgotten(patch: pytest.MonkeyPatch) -> None:

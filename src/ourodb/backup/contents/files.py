@@ -1,8 +1,9 @@
 """Says which files of a store hold the rows of some spans.
 
 A span of a table is one run of keys in DATA. With leaders its old values are one run in each period of PAST
-(``storage.past``). A data file is needed if its bounds overlap such a run. The bounds include the ranges that the file
-deletes, so the files that are left out change no key of the run. The small files that open the store are always needed.
+(``storage.write.past``). A data file is needed if its bounds overlap such a run. The bounds include the ranges that the
+file deletes, so the files that are left out change no key of the run. The small files that open the store are always
+needed.
 
 No other family is: a restore builds indexes and the purge's index anew, and takes the table's mark from its rows.
 """
@@ -18,12 +19,12 @@ from ourodb.backup.manifest import File, Span
 from ourodb.backup.stores import DATA_FILES, ReadOnlyStore, files_in
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cluster.topology.tokens import FIRST_BOUND
 from ourodb.errors import StoreError
-from ourodb.ranges.replica.intents import LEDGERS
-from ourodb.storage.families import DATA, NAMES, PAST
-from ourodb.storage.keys import Slice, overlaps, union
-from ourodb.storage.past import changes_between
+from ourodb.replication.ranges.replica.intents import LEDGERS
+from ourodb.storage.engine.families import DATA, NAMES, PAST
+from ourodb.storage.records.keys import Slice, overlaps, union
+from ourodb.storage.tokens import FIRST_BOUND
+from ourodb.storage.write.past import changes_between
 
 _OPENS_STORE: Final = re.compile(r"CURRENT|MANIFEST-\d+|\d+\.log")
 

@@ -2,7 +2,7 @@
 
 Records travel in *chunks*, short lists in order of key, so that most steps cost no call for each record. Replicas
 mostly agree, and equal chunks need no merge. What comes out is what one store could hold: each key once, and range
-tombstones as fragments that don't overlap (``storage.ranges``).
+tombstones as fragments that don't overlap (``storage.records.ranges``).
 
 Nothing here touches a file: it works on any store.
 """
@@ -15,16 +15,16 @@ from itertools import chain
 from operator import itemgetter
 from typing import Final, Protocol, cast
 
-from ourodb import limits
-from ourodb.ports import Pairs, Store
-from ourodb.storage.families import DATA, PAST
-from ourodb.storage.keys import Slice, TableKeys
-from ourodb.storage.merge import merge
-from ourodb.storage.mutation import KeyedRecord
-from ourodb.storage.pairs import take
-from ourodb.storage.past import Past, PastStore
-from ourodb.storage.ranges import Fragment, add
-from ourodb.storage.record import RANGE_FORMAT, decode_range, encode_range
+from ourodb.base import limits
+from ourodb.base.ports import Pairs, Store
+from ourodb.storage.engine.families import DATA, PAST
+from ourodb.storage.engine.pairs import take
+from ourodb.storage.records.keys import Slice, TableKeys
+from ourodb.storage.records.merge import merge
+from ourodb.storage.records.mutation import KeyedRecord
+from ourodb.storage.records.ranges import Fragment, add
+from ourodb.storage.records.record import RANGE_FORMAT, decode_range, encode_range
+from ourodb.storage.write.past import Past, PastStore
 
 Chunk = list[KeyedRecord]
 """(key without the incarnation, record), ascending; never empty."""

@@ -19,9 +19,9 @@ from ourodb.backup.manifest import Backup
 from ourodb.cluster.metadata.history import kept_tables, keyspace_at, known_since_us
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.model import Keyspace, Table
+from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import InvalidRequest
-from ourodb.schema.model import Keyspace, Table
-from ourodb.schema.names import is_system_keyspace
 
 
 @dataclass(frozen=True, slots=True)

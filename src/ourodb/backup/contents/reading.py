@@ -26,18 +26,18 @@ from typing import Final, Self
 
 from xxhash import xxh3_128
 
-from ourodb import limits
 from ourodb.backup.contents.files import holding, keys_in, past_of, run_of
 from ourodb.backup.contents.merging import Chunk, chunks_of, merged
 from ourodb.backup.manifest import Backup, Copy, File
 from ourodb.backup.stores import ReadOnlyStore
 from ourodb.backup.targets.target import Target
+from ourodb.base import limits
+from ourodb.base.ports import Pairs
 from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.snapshot import decode_view
+from ourodb.cql.schema.model import Table
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
-from ourodb.ports import Pairs
-from ourodb.schema.model import Table
-from ourodb.storage.keys import Slice, TableKeys, intersect, union
+from ourodb.storage.records.keys import Slice, TableKeys, intersect, union
 
 SCRATCH: Final = "ouro-reading-"
 """What the name of a reader's folder begins with."""

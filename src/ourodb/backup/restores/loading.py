@@ -3,7 +3,7 @@
 The restored table has the keys and the column ids that it had, so nearly all records stay as they are, with their
 timestamps, their TTLs and the age of their tombstones. All replicas get the same records, so no tombstone has to stay
 longer for one that missed it. Two things change. Cells of columns that the table lacks are left out, or a column that
-is added later could get their id. Counter shards get new owners, as in ``storage.unload``.
+is added later could get their id. Counter shards get new owners, as in ``storage.read.unload``.
 
 This runs beside the node, and does all that has to look into a record: it finds what the table's mark must say, and
 which partitions have something to purge.
@@ -20,14 +20,15 @@ from typing import Final, Protocol
 
 import msgspec
 
-from ourodb import limits
 from ourodb.backup.contents.merging import Chunk
 from ourodb.backup.restores.pieces import Batch, Piece, Span, encode_batch
-from ourodb.schema.model import Table
-from ourodb.schema.tombstone_gc import comparable_s
-from ourodb.storage.expiry import FAR, first_due
-from ourodb.storage.keys import ROW, STATIC_ELEMENT, TableKeys, next_position
-from ourodb.storage.record import (
+from ourodb.base import limits
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.tombstone_gc import comparable_s
+from ourodb.storage.purge.expiry import FAR, first_due
+from ourodb.storage.read.unload import parts, renamed_shards
+from ourodb.storage.records.keys import ROW, STATIC_ELEMENT, TableKeys, next_position
+from ourodb.storage.records.record import (
     ANY_PARTS,
     ELEMENT_FORMAT,
     HEADER_FORMAT,
@@ -42,10 +43,9 @@ from ourodb.storage.record import (
     is_plain,
     parts_of,
 )
-from ourodb.storage.unload import parts, renamed_shards
 
 _IDS_AT: Final = 20
-"""Where a plain row has the ids of its columns, after their number (``storage.record``)."""
+"""Where a plain row has the ids of its columns, after their number (``storage.records.record``)."""
 
 
 class PieceFile(Protocol):

@@ -16,15 +16,15 @@ from __future__ import annotations
 
 import msgspec
 
-from ourodb.auth.model import Role
 from ourodb.cluster.metadata.restores import Ended, Source
+from ourodb.cql.auth.model import Role
 
 
 class Wanted(msgspec.Struct, frozen=True):
     """A keyspace to restore, or some of its tables; the other attributes are those of ``Source``.
 
     Attributes:
-        definition: as it was, with the names that it gets here (``schema.restoration.definition_of``).
+        definition: as it was, with the names that it gets here (``cql.schema.restoration.definition_of``).
         replication: replaces the definition's if the keyspace is new; includes ``class``.
         tables: the names in the backup of the tables that have others here.
     """

@@ -3,7 +3,7 @@
 A piece has a few MiB of one table's records, ready for the store, in short *batches*. The node writes one batch in a
 pass of its loop, and reads no record: the table is only reserved, so its keys hold nothing else, and a piece that comes
 twice writes the same again. Each batch goes to the store with its entries of the purge's index and with the table's
-mark, which covers this piece and all before it (``storage.apply``).
+mark, which covers this piece and all before it (``storage.write.apply``).
 
 The records of a large piece are in a data *file* instead (``backup.restores.piece_files``), and its batches have only
 the entries of the purge's index. The node writes these and the mark, and syncs, since an ingest is on disk at once.
@@ -23,14 +23,14 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Ports, Store, Write, value_of
+from ourodb.base.time_slices import SlicedWork
 from ourodb.errors import InvalidRequest, Overloaded
-from ourodb.ports import MICROS, Ports, Store, Write, value_of
-from ourodb.storage.apply import TableUse
-from ourodb.storage.expiry import entry
-from ourodb.storage.families import DATA, EXPIRY
-from ourodb.storage.merge import merge
-from ourodb.time_slices import SlicedWork
+from ourodb.storage.engine.families import DATA, EXPIRY
+from ourodb.storage.purge.expiry import entry
+from ourodb.storage.records.merge import merge
+from ourodb.storage.write.apply import TableUse
 
 Span = tuple[bytes, bytes | None]
 """Positions [start, end); an end of None is the end of the table."""

@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
-from ourodb import limits
-from ourodb.auth.changes import RestoreRoles
 from ourodb.backup.restore import data_centers, placed_here
 from ourodb.backup.restores.messages import Begin, Begun, Roles, Wanted
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import (
     PROPOSAL_ID_BYTES,
@@ -22,16 +22,16 @@ from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.restores import Restore, Source
 from ourodb.cluster.metadata.restoring import CANCEL
 from ourodb.cluster.metadata.submissions import Applied
-from ourodb.cql.analysis.ddl import analyse_ddl
+from ourodb.cql.auth.changes import RestoreRoles
+from ourodb.cql.schema import cql_text
+from ourodb.cql.schema.changes import encode_change
+from ourodb.cql.schema.model import Keyspace
+from ourodb.cql.schema.restoration import keyspace_of
 from ourodb.cql.syntax.ast import DdlStatement
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node import Node
-from ourodb.ports import MICROS
-from ourodb.schema import cql_text
-from ourodb.schema.changes import encode_change
-from ourodb.schema.model import Keyspace
-from ourodb.schema.restoration import keyspace_of
+from ourodb.node.node import Node
+from ourodb.query.analysis.ddl import analyse_ddl
 
 
 def begin(node: Node, asked: Begin, done: Callable[[Begun | OuroError], None]) -> None:

@@ -17,9 +17,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from ourodb import limits
 from ourodb.backup.restores.messages import Missing, NodeState, Running, State, Work
 from ourodb.backup.restores.pieces import Piece, writing
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Timer
+from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.state import LOADING
 from ourodb.cluster.metadata.commands import CancelRestore, Command, FinishRestore, NodeLoaded
 from ourodb.cluster.metadata.restores import Restore
@@ -33,12 +35,10 @@ from ourodb.cluster.metadata.restoring import (
     needed,
 )
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cluster.topology.spans import width
+from ourodb.cql.schema.model import recast
 from ourodb.errors import InvalidRequest, OuroError, Overloaded
-from ourodb.node import Node
-from ourodb.ports import NodeId, Timer
-from ourodb.schema.model import recast
-from ourodb.time_slices import SlicedWork
+from ourodb.node.node import Node
+from ourodb.storage.spans import width
 
 LOOKS_PER_COUNT: Final = 10
 """A node counts what it misses at every so many looks, and at the next one after its loader has asked for work."""

@@ -19,7 +19,6 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 import structlog
 
-from ourodb import limits
 from ourodb.backup.contents.reading import SCRATCH
 from ourodb.backup.jobs import Job
 from ourodb.backup.restores.messages import Begin, Roles
@@ -28,12 +27,13 @@ from ourodb.backup.restores.pieces import decode_piece
 from ourodb.backup.restores.requests import begin, bring_roles
 from ourodb.backup.restores.restoring import Restorer
 from ourodb.backup.targets.target import Target
+from ourodb.base import limits
 from ourodb.cluster.metadata.commands import RestoreSeen
 from ourodb.cluster.metadata.restores import Restore
 from ourodb.errors import InvalidRequest, Overloaded, StoreReadOnly
-from ourodb.net.admin import AdminServer, Reply, answered
-from ourodb.node import Node
-from ourodb.storage.rocks import RocksStore
+from ourodb.node.node import Node
+from ourodb.server.net.admin import AdminServer, Reply, answered
+from ourodb.storage.engine.rocks import RocksStore
 
 log = structlog.get_logger()
 

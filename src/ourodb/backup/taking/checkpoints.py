@@ -22,12 +22,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ourodb import limits
 from ourodb.backup.stores import DATA_FILES
+from ourodb.base import limits
 from ourodb.errors import StoreError
-from ourodb.storage.reserve import reserve_bytes
-from ourodb.storage.rocks import RocksStore
-from ourodb.storage.wal import BLOCK_BYTES, FIRST, HEADER, MIDDLE
+from ourodb.storage.engine.reserve import reserve_bytes
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.engine.wal import BLOCK_BYTES, FIRST, HEADER, MIDDLE
 
 COPIES: Final = "backup"
 """Folder in the data folder."""
@@ -120,7 +120,7 @@ def _copied(store: Path, folder: Path) -> bool:
 
 
 def _ends_with_record(manifest: bytes) -> bool:
-    """Whether the engine has finished appending. No fragment of a record crosses a block (``storage.wal``)."""
+    """Whether the engine has finished appending. No fragment of a record crosses a block (``storage.engine.wal``)."""
     at, kind = (len(manifest) - 1) // BLOCK_BYTES * BLOCK_BYTES, FIRST
     while at + HEADER.size <= len(manifest):
         _, length, kind = HEADER.unpack_from(manifest, at)

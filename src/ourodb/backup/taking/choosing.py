@@ -22,13 +22,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ourodb.backup.manifest import Span
+from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.metadata.history import known_since_us, retention_s
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import Stage
 from ourodb.cluster.topology.placement import Placement, ReplicaSet
+from ourodb.cql.schema.model import Keyspace
 from ourodb.errors import OuroError
-from ourodb.ports import MICROS, NodeId
-from ourodb.schema.model import Keyspace
 
 Offers = Mapping[NodeId, Sequence[Span]]
 """The nodes that can be copied, each with the spans of keyspaces with leaders for which it counts."""

@@ -32,14 +32,14 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from ourodb import limits
 from ourodb.backup.calls import Calls
 from ourodb.backup.manifest import Span
 from ourodb.backup.taking.choosing import joined
+from ourodb.base import limits
+from ourodb.base.ports import Timer
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node import Node
-from ourodb.ports import Timer
-from ourodb.ranges.replica.replica import RangeReplica
+from ourodb.node.node import Node
+from ourodb.replication.ranges.replica.replica import RangeReplica
 
 log = structlog.get_logger()
 

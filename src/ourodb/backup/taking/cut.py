@@ -27,24 +27,24 @@ from types import MappingProxyType
 import msgspec
 import structlog
 
-from ourodb import limits
 from ourodb.backup.calls import Calls
 from ourodb.backup.manifest import Copy, Cut
 from ourodb.backup.taking.choosing import Uncovered, choose, is_switched, read_placement
 from ourodb.backup.taking.copies import COPY, PREPARE, RELEASE, Answer, Attempt, Copied, Offer, Order
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.history import known_since_us
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.placement import Placement
+from ourodb.cql.schema.model import Keyspace
+from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError, RequestError
-from ourodb.node import Node
-from ourodb.ports import NodeId
-from ourodb.ranges.client.read_requests import ask_last_change
-from ourodb.ranges.routes import RangeRoute
+from ourodb.node.node import Node
 from ourodb.replication.peers import RequestClass
-from ourodb.schema.model import Keyspace
-from ourodb.schema.names import is_system_keyspace
+from ourodb.replication.ranges.client.read_requests import ask_last_change
+from ourodb.replication.ranges.routes import RangeRoute
 
 log = structlog.get_logger()
 

@@ -11,7 +11,8 @@ POST /backup/lineage  answers ``ownership.Lineage``, likewise
 POST /backup/end      ``{run, name, moment_us, bytes}``, or ``{run, error}``
 ====================  ==================================================================================================
 
-Bytes travel as base64. A backup is the right to read everything, so all routes are for superusers (``net.gate``).
+Bytes travel as base64. A backup is the right to read everything, so all routes are for superusers
+(``server.net.gate``).
 """
 
 from __future__ import annotations
@@ -23,7 +24,6 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from ourodb import limits
 from ourodb.backup.calls import Calls
 from ourodb.backup.jobs import Job
 from ourodb.backup.taking.checkpoints import CheckpointFolders
@@ -31,14 +31,15 @@ from ourodb.backup.taking.copies import Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import Target
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
-from ourodb.net.admin import AdminServer, answered
-from ourodb.node import Node
-from ourodb.ports import MICROS, NodeId
-from ourodb.storage.rocks import RocksStore
+from ourodb.node.node import Node
+from ourodb.server.net.admin import AdminServer, answered
+from ourodb.storage.engine.rocks import RocksStore
 
 T = TypeVar("T")
 

@@ -20,14 +20,14 @@ from typing import Annotated, Any, Protocol
 import msgspec
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, NodeId, Timer
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.backups import Backups, Run, Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node import Node
-from ourodb.ports import MICROS, NodeId, Timer
+from ourodb.node.node import Node
 
 log = structlog.get_logger()
 

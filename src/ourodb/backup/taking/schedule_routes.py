@@ -20,11 +20,11 @@ from ourodb.backup.jobs import Job
 from ourodb.backup.taking.routes import Body, read
 from ourodb.backup.taking.schedule import BackupSchedule, Wanted
 from ourodb.backup.targets.target import Target
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.errors import InvalidRequest
-from ourodb.net.admin import AdminServer, answered
-from ourodb.node import Node
-from ourodb.ports import NodeId
+from ourodb.node.node import Node
+from ourodb.server.net.admin import AdminServer, answered
 
 PROBE: Final = "probe"
 """The call that relays /backup/probe."""

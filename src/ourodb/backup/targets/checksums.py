@@ -20,8 +20,8 @@ from xxhash import xxh3_128
 
 from ourodb.backup.manifest import File
 from ourodb.backup.targets.transfers import Meter, in_parallel
-from ourodb.limits.backup import CHECKSUMS_NOTED_BYTES, TARGET_CHUNK_BYTES
-from ourodb.secret import replace_file
+from ourodb.base.limits.backup import CHECKSUMS_NOTED_BYTES, TARGET_CHUNK_BYTES
+from ourodb.base.secret import replace_file
 
 HASHING: Final = "hashing"
 DATA_FILES: Final = ".sst"

@@ -39,9 +39,9 @@ from ourodb.backup.targets.target import (
     run_path,
     schema_path,
 )
+from ourodb.base.limits.backup import BACKUPS_KEPT_MIN, RETIRED_SECONDS
+from ourodb.cql.schema.names import qualified
 from ourodb.errors import StoreDamaged
-from ourodb.limits.backup import BACKUPS_KEPT_MIN, RETIRED_SECONDS
-from ourodb.schema.names import qualified
 
 
 @dataclass(slots=True)

@@ -25,9 +25,9 @@ from typing import IO, Any, Final, Self
 
 from ourodb.backup.manifest import Backup, decode_backup
 from ourodb.backup.write_behind import WriteBehind
+from ourodb.base.limits.backup import TARGET_CHUNK_BYTES, TARGET_PART_BYTES
 from ourodb.config import expanded
 from ourodb.errors import StoreDamaged, StoreError
-from ourodb.limits.backup import TARGET_CHUNK_BYTES, TARGET_PART_BYTES
 
 BACKUPS: Final = "backups"
 OBJECTS: Final = "objects"

@@ -22,8 +22,8 @@ from xxhash import xxh3_128
 from ourodb.backup.manifest import File
 from ourodb.backup.targets.target import DAMAGED, NAME, OBJECTS, Target, mark_of, number_of
 from ourodb.backup.targets.transfers import Meter, in_parallel
+from ourodb.base.limits.backup import TARGET_FILES_AT_A_TIME
 from ourodb.errors import OuroError
-from ourodb.limits.backup import TARGET_FILES_AT_A_TIME
 
 UPLOADING: Final = "uploading"
 

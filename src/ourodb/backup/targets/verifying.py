@@ -30,8 +30,8 @@ from ourodb.backup.targets.target import (
     schema_path,
 )
 from ourodb.backup.targets.transfers import Meter, in_parallel
+from ourodb.base.limits.backup import TARGET_FILES_AT_A_TIME
 from ourodb.errors import StoreDamaged, StoreError
-from ourodb.limits.backup import TARGET_FILES_AT_A_TIME
 
 VERIFYING: Final = "verifying"
 MISSING: Final = "is missing"

@@ -6,9 +6,9 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from ourodb.base.limits.backup import BACKUP_HEARTBEAT_SECONDS
 from ourodb.cli.admin import AdminError
 from ourodb.cli.backup.cluster import Cluster
-from ourodb.limits.backup import BACKUP_HEARTBEAT_SECONDS
 
 
 @contextmanager

@@ -17,6 +17,7 @@ import msgspec
 from ourodb.backup.manifest import Copy
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.upload import SourceError
+from ourodb.base.limits.backup import TARGET_CHUNK_BYTES
 from ourodb.cli.admin import (
     CHANGE_SECONDS_MAX,
     UNAUTHORIZED,
@@ -28,7 +29,6 @@ from ourodb.cli.admin import (
     split,
 )
 from ourodb.cli.credentials import current
-from ourodb.limits.backup import TARGET_CHUNK_BYTES
 
 NO_SUCH_ROUTE: Final = ": 404 Not Found"
 

@@ -26,17 +26,17 @@ from ourodb.backup.targets import ownership, publishing
 from ourodb.backup.targets.pruning import Pruned, prune
 from ourodb.backup.targets.publishing import Displaced, Incomplete
 from ourodb.backup.targets.target import Target
+from ourodb.base.limits.backup import BACKUP_CUTS_MAX
 from ourodb.cli.admin import AdminError, NoAnswerError
 from ourodb.cli.backup.alive import kept_alive
 from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.copies import Copies, CopyLost
 from ourodb.cli.backup.job import Progress
 from ourodb.cluster.metadata.snapshot import decode_view
+from ourodb.cql.schema.describe import schema_text
+from ourodb.cql.schema.model import Schema
+from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import InvalidRequest, OuroError, StoreError
-from ourodb.limits.backup import BACKUP_CUTS_MAX
-from ourodb.schema.describe import schema_text
-from ourodb.schema.model import Schema
-from ourodb.schema.names import is_system_keyspace
 
 CUTTING: Final = "cutting"
 FINISHING: Final = "finishing"

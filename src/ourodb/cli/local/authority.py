@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from ourodb.base.secret import replace_file
 from ourodb.cli.credentials import CA
-from ourodb.secret import replace_file
 
 NODE: Final = "node.pem"
 """Certificate and key."""

@@ -31,7 +31,7 @@ from typing import Final
 
 import msgspec
 
-from ourodb import secret
+from ourodb.base import secret
 from ourodb.cli.local.process import PYTHON
 
 PLAN: Final = "ring.json"

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
+from ourodb.base.contact import is_running
 from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.credentials import current
 from ourodb.cli.local.layout import LayoutError, NodePlan
 from ourodb.cli.local.residents import residents
 from ourodb.cli.local.ring import LocalRing, shown
-from ourodb.net.contact import is_running
 
 
 def numbers_of(ring: LocalRing) -> dict[str, int]:

@@ -1,7 +1,7 @@
 """Finds the nodes whose data a folder holds, and where they listen.
 
 The folder is a ring's (``ouro up``, ``ouro serve --cores``) or one node's. A running node publishes its addresses
-(``net.contact``); those of stopped nodes come from the ring's layout.
+(``base.contact``); those of stopped nodes come from the ring's layout.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ourodb.base.contact import is_running, read_contact
 from ourodb.cli.local import layout
 from ourodb.config import Config
-from ourodb.net.contact import is_running, read_contact
 
 USUAL: Final = Config()
 FOLDERS: Final = (layout.DEFAULT_FOLDER, USUAL.data)

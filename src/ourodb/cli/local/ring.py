@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from ourodb.base.contact import read_contact
 from ourodb.cli.local import layout
 from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.cli.local.process import (
@@ -28,7 +29,6 @@ from ourodb.cli.local.process import (
     who_listens,
 )
 from ourodb.config import expanded
-from ourodb.net.contact import read_contact
 
 LOCK: Final = ".lock"
 POLL_S: Final = 0.01

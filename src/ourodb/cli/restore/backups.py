@@ -16,11 +16,11 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import Any
 
-from ourodb.auth.resources import of_keyspace, of_table, of_tables
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.contents.reading import BackupReader
 from ourodb.backup.restores.messages import Begin, Begun, Roles, Running, Wanted
 from ourodb.backup.targets.target import Target, in_order
+from ourodb.base.ports import MICROS, Pairs
 from ourodb.cli.admin import AdminError
 from ourodb.cli.folding import say, say_result
 from ourodb.cli.restore.asked import Asked, RestoreError
@@ -31,11 +31,11 @@ from ourodb.cli.restore.finding import Found, find
 from ourodb.cli.restore.sending import Sender, TableWork, sent_text
 from ourodb.cli.restore.watching import GO_ON, watch
 from ourodb.cluster.metadata.restores import Ended, Source
+from ourodb.cql.auth.resources import of_keyspace, of_table, of_tables
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.restoration import definition_of
 from ourodb.errors import RequestError
-from ourodb.ports import MICROS, Pairs
-from ourodb.schema.model import Table
-from ourodb.schema.names import qualified
-from ourodb.schema.restoration import definition_of
 
 UNSEEN_SECONDS_MAX = 12 * 3_600
 """Later, the same command is a new restore: one that runs every night must restore every night."""

@@ -13,12 +13,12 @@ from dataclasses import dataclass, replace
 from uuid import uuid5
 
 from ourodb.cli.restore.asked import Asked, RestoreError
+from ourodb.cql.schema.model import Keyspace, Table, frozen_map
+from ourodb.cql.schema.names import check_keyspace_name, check_table_name, is_system_keyspace, qualified
+from ourodb.cql.schema.restoration import only_tables
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, RequestError
-from ourodb.schema.model import Keyspace, Table, frozen_map
-from ourodb.schema.names import check_keyspace_name, check_table_name, is_system_keyspace, qualified
-from ourodb.schema.restoration import only_tables
 
 NAMES_SHOWN_MAX = 30
 

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from ourodb.base.machine import raise_file_limit
 from ourodb.cli.admin import AdminError
 from ourodb.cli.arguments import AsJson, admin_addresses
 from ourodb.cli.folding import refuse
@@ -11,7 +12,6 @@ from ourodb.cli.local.layout import LayoutError
 from ourodb.cli.restore.asked import PATIENCE_S, Asked, RestoreError
 from ourodb.config import expanded
 from ourodb.errors import OuroError
-from ourodb.machine import raise_file_limit
 
 BACKUPS = "From backups"
 WRITES = "From snapshots, or with --merge or --as"

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cli.admin import UNAUTHORIZED, AdminError, connection_to, exchange, not_admitted, split
 from ourodb.cli.credentials import Credentials, current
 

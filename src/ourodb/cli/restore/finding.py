@@ -21,10 +21,10 @@ from ourodb.cli.restore.choosing import Choice, NotThereError, choose
 from ourodb.cli.restore.omissions import omissions
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.snapshot import decode_view
+from ourodb.cql.schema.model import Keyspace
+from ourodb.cql.schema.names import qualified
 from ourodb.cql.types.civil import parse_timestamp
 from ourodb.errors import InvalidRequest
-from ourodb.schema.model import Keyspace
-from ourodb.schema.names import qualified
 
 MOMENT_US_MAX = 253_402_300_799_999_999
 """The end of the year 9999."""

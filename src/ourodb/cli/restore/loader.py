@@ -32,7 +32,6 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ourodb import limits
 from ourodb.backup.contents.reading import SCRATCH, BackupReader
 from ourodb.backup.jobs import child_command
 from ourodb.backup.restores.loading import NewFile, pieces
@@ -40,12 +39,13 @@ from ourodb.backup.restores.messages import Work
 from ourodb.backup.restores.piece_files import FOLDER, FileWriter, parts_of, warm
 from ourodb.backup.restores.pieces import Piece, Span, encode_piece
 from ourodb.backup.targets.target import Missing, Target, TargetError
+from ourodb.base import limits
+from ourodb.base.machine import usable_cores
 from ourodb.cli.admin import AdminError, beside
 from ourodb.cli.credentials import current as credentials
 from ourodb.cli.restore.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, Courier, RetryError
-from ourodb.cluster.topology.spans import without
 from ourodb.errors import OuroError, StoreDamaged
-from ourodb.machine import usable_cores
+from ourodb.storage.spans import without
 
 PATIENCE_SECONDS: Final = 60.0
 """A loader gives up if its node takes nothing for so long."""

@@ -8,7 +8,7 @@ from ourodb.backup.contents import moments
 from ourodb.backup.manifest import Backup
 from ourodb.backup.targets.target import Target, number_of
 from ourodb.cli.restore.asked import Asked
-from ourodb.schema.names import qualified
+from ourodb.cql.schema.names import qualified
 
 Saved = Mapping[str, moments.Choice]
 """The keyspaces that are restored whole, by their saved names."""

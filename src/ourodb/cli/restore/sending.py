@@ -26,24 +26,24 @@ from rich.progress import (
     TaskID,
 )
 
-from ourodb import limits
 from ourodb.backup.adapting import Adapter
 from ourodb.backup.restore import BringKeyspace, encode_keyspace, encode_rows, level_of
+from ourodb.base import limits
 from ourodb.cli.admin import AdminError
 from ourodb.cli.console import size
 from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.choosing import listed, parse_replication
 from ourodb.cli.restore.cluster import addresses_of, answering
 from ourodb.cli.restore.delivery import Batch, Courier, Delivery, RetryError
-from ourodb.cluster.topology.tokens import token_of
-from ourodb.compat.release_3.local_shards import SAME_TABLE
+from ourodb.cql.schema.model import Keyspace, Table
+from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.restoration import definition_of, keyspace_of
 from ourodb.errors import OuroError
-from ourodb.schema.model import Keyspace, Table
-from ourodb.schema.names import qualified
-from ourodb.schema.restoration import definition_of, keyspace_of
-from ourodb.storage.keys import TableKeys, token_start
-from ourodb.storage.resolve import EVER
-from ourodb.storage.unload import Piece, merged, pieces, unshadowed
+from ourodb.node.compat.release_3.local_shards import SAME_TABLE
+from ourodb.storage.read.resolve import EVER
+from ourodb.storage.read.unload import Piece, merged, pieces, unshadowed
+from ourodb.storage.records.keys import TableKeys, token_start
+from ourodb.storage.tokens import token_of
 
 RECORDS_PER_STEP = 10_000
 """Records that are read between two steps of the bar."""
@@ -64,7 +64,7 @@ class TableWork:
         saved_us: when they were saved.
         incarnation: the table's incarnation in the cluster.
         adapter: converts the rows for a table that was created separately.
-        rename_shards: see ``storage.unload``.
+        rename_shards: see ``storage.read.unload``.
         counted_in: as for ``encode_rows``, if the nodes name the shards.
         start: the position to start from.
         records, record_bytes: the number of its records, and their size.

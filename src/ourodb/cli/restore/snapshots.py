@@ -20,9 +20,10 @@ from rich.progress import (
     Progress,
 )
 
-from ourodb import limits
 from ourodb.backup import snapshot
 from ourodb.backup.snapshot import Manifest, SnapshotStore
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cli.folding import say_result
 from ourodb.cli.restart import how_to_restart
 from ourodb.cli.restore import best_copies
@@ -33,9 +34,8 @@ from ourodb.cli.restore.sending import Sender, TableWork, sent_text
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
 from ourodb.config import expanded
-from ourodb.ports import NodeId
-from ourodb.schema.model import Keyspace, Schema
-from ourodb.schema.names import qualified
+from ourodb.cql.schema.model import Keyspace, Schema
+from ourodb.cql.schema.names import qualified
 
 
 def into_folder(path: str, data: str, *, as_json: bool = False) -> None:

@@ -15,12 +15,12 @@ from typing import IO, Final
 
 from rich.cells import cell_len, chop_cells
 
+from ourodb.connectors.exporting import csv_fields
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.json_text import to_json
 from ourodb.cql.wire.column_types import type_of
 from ourodb.cql.wire.columns import ColumnSpec
-from ourodb.exporting import csv_fields
 
 Row = Sequence[bytes | None]
 

@@ -14,7 +14,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ourodb.limits import GOSSIP_NUMBER_MAX
+from ourodb.base.limits import GOSSIP_NUMBER_MAX
 
 Number = Annotated[int, msgspec.Meta(ge=0, le=GOSSIP_NUMBER_MAX)]
 FORMATS: Final = {1: "B", 2: "H", 4: "I", 8: "Q"}

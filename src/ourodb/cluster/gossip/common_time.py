@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ourodb.limits import CLOCK_SKEW_WARNING_MS
-from ourodb.ports import Clock, NodeId
+from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
+from ourodb.base.ports import Clock, NodeId
 
 NEAR_US = CLOCK_SKEW_WARNING_MS * 1_000
 

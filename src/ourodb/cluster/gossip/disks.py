@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from ourodb.base.ports import NodeId, Space
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import DISK_SHORTAGE
-from ourodb.ports import NodeId, Space
 
 
 def exchange_space(gossip: Gossip, me: NodeId, own: Space) -> dict[NodeId, Space]:

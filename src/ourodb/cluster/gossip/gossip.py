@@ -29,6 +29,21 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final, cast
 
+from ourodb.base.limits import (
+    GENERATION_AHEAD_SECONDS_MAX,
+    GOSSIP_BEAT_MS,
+    GOSSIP_BURST_MAX,
+    GOSSIP_DELTA_BYTES_MAX,
+    GOSSIP_DIGEST_NODES_MAX,
+    GOSSIP_DOUBTED_PER_ROUND,
+    GOSSIP_ENTRIES_PER_ROUND,
+    GOSSIP_LEAP_MAX,
+    GOSSIP_PEERS_MAX,
+    GOSSIP_PROBES_PER_ROUND,
+    GOSSIP_ROUND_MS,
+    PHI_MAX,
+)
+from ourodb.base.ports import NodeId, Random
 from ourodb.cluster.gossip.liveness import Liveness, Peer
 from ourodb.cluster.gossip.messages import (
     Ack,
@@ -43,21 +58,6 @@ from ourodb.cluster.gossip.messages import (
 )
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.gossip.state import STOPPING, Delta, NodeState, Value
-from ourodb.limits import (
-    GENERATION_AHEAD_SECONDS_MAX,
-    GOSSIP_BEAT_MS,
-    GOSSIP_BURST_MAX,
-    GOSSIP_DELTA_BYTES_MAX,
-    GOSSIP_DIGEST_NODES_MAX,
-    GOSSIP_DOUBTED_PER_ROUND,
-    GOSSIP_ENTRIES_PER_ROUND,
-    GOSSIP_LEAP_MAX,
-    GOSSIP_PEERS_MAX,
-    GOSSIP_PROBES_PER_ROUND,
-    GOSSIP_ROUND_MS,
-    PHI_MAX,
-)
-from ourodb.ports import NodeId, Random
 
 REFUSALS: Final = (
     "malformed",

@@ -31,11 +31,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from ourodb.base.limits import GOSSIP_BEAT_MS, LOCAL_GRACE_ROUNDS, LOCAL_PAUSE_ROUNDS, PHI_DOWN, PHI_MAX
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.phi import ArrivalWindow, expected_silence_ms
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.gossip.state import NodeState
-from ourodb.limits import GOSSIP_BEAT_MS, LOCAL_GRACE_ROUNDS, LOCAL_PAUSE_ROUNDS, PHI_DOWN, PHI_MAX
-from ourodb.ports import NodeId
 
 NEVER_MS: Final = -(1 << 62)
 Changes = list[tuple[NodeId, bool]]

@@ -17,10 +17,10 @@ from typing import Annotated, Final
 
 import msgspec
 
+from ourodb.base.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_DIGEST_NODES_MAX
 from ourodb.cluster.gossip.columns import Column, Number, pack, unpack
 from ourodb.cluster.gossip.state import Delta
 from ourodb.errors import OuroError
-from ourodb.limits import GOSSIP_BODY_BYTES_MAX, GOSSIP_DIGEST_NODES_MAX
 
 Entry = tuple[int, int, int, int]
 """(node, generation, beat, version); a generation of 0: nothing is known of the node."""

@@ -33,7 +33,7 @@ from __future__ import annotations
 import math
 from array import array
 
-from ourodb.limits import PHI_DEVIATION_MS_MIN, PHI_MAX, PHI_SILENCES_MAX, PHI_SUSPECT
+from ourodb.base.limits import PHI_DEVIATION_MS_MIN, PHI_MAX, PHI_SILENCES_MAX, PHI_SUSPECT
 
 DEVIATION_ROUNDS_MIN = 0.4
 SILENCE_ROUNDS_MAX = 4

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ourodb import limits
-from ourodb.ports import NodeId
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 
 
 class RoundTrips:

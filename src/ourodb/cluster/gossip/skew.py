@@ -17,14 +17,14 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from ourodb.limits import (
+from ourodb.base.limits import (
     CLOCK_PING_MS,
     CLOCK_PINGS_PER_ROUND,
     CLOCK_SAMPLE_MS_MAX,
     CLOCK_SAMPLES_MAX,
     CLOCK_SKEW_WARNING_MS,
 )
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
 
 NEVER_MS = -(1 << 62)
 

@@ -21,14 +21,14 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ourodb.cluster.gossip.columns import Number
-from ourodb.errors import OuroError
-from ourodb.limits import (
+from ourodb.base.limits import (
     GOSSIP_FIELDS_MAX,
     GOSSIP_NAME_LENGTH_MAX,
     GOSSIP_STATE_BYTES_MAX,
     GOSSIP_TEXT_LENGTH_MAX,
 )
+from ourodb.cluster.gossip.columns import Number
+from ourodb.errors import OuroError
 
 EPOCH: Final = "epoch"
 LOAD_BYTES: Final = "load_bytes"
@@ -37,11 +37,11 @@ HINTS: Final = "hints"
 STOPPING: Final = "stopping"
 REQUESTS: Final = "requests_per_s"
 ANSWER: Final = "answer_us"
-"""Its clients' request rate and latency: for display (``session.rate``)."""
+"""Its clients' request rate and latency: for display (``query.session.rate``)."""
 VERSION: Final = "version"
 DISK_FREE_BYTES: Final = "disk_free_bytes"
 MEMORY_BYTES: Final = "memory_bytes"
-"""Its release, free disk space, and resident memory: for display (``admin.vitals``)."""
+"""Its release, free disk space, and resident memory: for display (``server.admin.vitals``)."""
 DISK_SHORTAGE: Final = "disk_shortage"
 """By how many stages its ``ports.Space`` is below AMPLE; not sent until its disk is full."""
 LEADS: Final = "leads"
@@ -49,9 +49,10 @@ LEADS: Final = "leads"
 COPYING: Final = "copying"
 """Its streaming progress in a move, as text for display."""
 HANDS_OVER: Final = "hands_over"
-"""Not empty: the node has lost ranges in a move, and has yet to hand over their rows (``ring.streaming.cleaning``)."""
+"""Not empty: the node has lost ranges in a move, and has yet to hand over their rows
+(``replication.ring.streaming.cleaning``)."""
 REPAIR: Final = "repair"
-"""The repair that an operator asked for, and this node's progress in it (``ring.repair``)."""
+"""The repair that an operator asked for, and this node's progress in it (``replication.ring.repair``)."""
 MISSED: Final = "missed"
 """The nodes that missed writes whose hints this node has lost, and since when."""
 COMPARED: Final = "compared_s"
@@ -61,7 +62,7 @@ FEATURE_LEVEL: Final = "knows"
 HELD_LEVEL: Final = "holds"
 """Its release's level, if it holds the upgrade and announces a lower one."""
 ASKS: Final = "asks"
-"""The security that it requires of its clients (``auth.demands``); sent from RELEASE_3 on."""
+"""The security that it requires of its clients (``cql.auth.demands``); sent from RELEASE_3 on."""
 RESTORED: Final = "restored"
 """Not empty: the node started from a snapshot, and no other node had a newer metadata log."""
 FROM_SNAPSHOT: Final = "from_snapshot"
@@ -69,11 +70,11 @@ FROM_SNAPSHOT: Final = "from_snapshot"
 LOADING: Final = "loading"
 """Its progress in a restore from a backup (``backup.restores.restoring``)."""
 UNEQUAL: Final = "unequal"
-"""In how many ranges it lately found a replica that differs from most (``ranges.replica.scrub``)."""
+"""In how many ranges it lately found a replica that differs from most (``replication.ranges.replica.scrub``)."""
 DETOURS: Final = "detours"
 """The peers that it reaches only through a third node, each as "peer:relay" (``replication.detours``)."""
 SLOW: Final = "slow"
-"""Not empty: what is slow about the node, which wants to lead nothing (``ranges.placement.slow_nodes``)."""
+"""Not empty: what is slow about the node, which wants to lead nothing (``replication.ranges.placement.slow_nodes``)."""
 VIEWS_BUILT: Final = "views_built"
 """It has built all materialized views up to this incarnation; not sent if there are no views."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)

@@ -24,13 +24,13 @@ from collections.abc import Callable
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Clock, NodeId
 from ourodb.cluster.metadata.catch_up import CatchUp
 from ourodb.cluster.metadata.commands import Suspect
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.errors import OuroError
-from ourodb.ports import MICROS, Clock, NodeId
 
 log = structlog.get_logger()
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup, ScheduleBackups
 from ourodb.errors import InvalidRequest
 

@@ -12,15 +12,15 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.entries import decode_snapshot, encode_snapshot
 from ourodb.cluster.metadata.messages import AwaitEpoch, Pull, Pulled, decode_body, encode_body
 from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.messages import Entry
-from ourodb.peer.messages import Verb
-from ourodb.ports import Link, NodeId
 
 
 class CatchUp:

@@ -4,7 +4,7 @@ The payload of a COMMAND entry is a proposal: a random id of 16 bytes, the submi
 proposal stays the same when it is sent again to another leader, so it is applied once.
 
 Encoding: msgpack maps, keys by name, defaults left out, so that fields can be added. Tags and field names never change.
-A schema change is nested in its own encoding (``schema.changes``).
+A schema change is nested in its own encoding (``cql.schema.changes``).
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from uuid import UUID
 
 import msgspec
 
-from ourodb.auth.changes import AccessChange, CreateRole
+from ourodb.base.ports import Address
 from ourodb.cluster.metadata.restores import Source
+from ourodb.cql.auth.changes import AccessChange, CreateRole
+from ourodb.cql.schema.changes import decode_change
 from ourodb.errors import StoreDamaged
-from ourodb.ports import Address
-from ourodb.schema.changes import decode_change
 
 PROPOSAL_ID_BYTES: Final = 16
 
@@ -348,7 +348,7 @@ class ChangeSchema(_Command, frozen=True, tag="change_schema"):
     """Changes the schema.
 
     Attributes:
-        change: encoded (``schema.changes.encode_change``).
+        change: encoded (``cql.schema.changes.encode_change``).
         creator: the role that gets all rights to the new object; empty: none.
         at_us: the submitter's time, for the schema's history; 0: it is of an older release.
     """

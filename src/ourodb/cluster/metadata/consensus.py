@@ -30,12 +30,14 @@ from functools import partial
 from typing import Final, Protocol
 from uuid import UUID
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Ports
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.metadata.evolution import Outcome, apply, schema_events
 from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView, blank_view
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Output, Persist, Restore, Send
 from ourodb.cluster.raft.log import Stored
@@ -51,10 +53,8 @@ from ourodb.cluster.raft.messages import (
 )
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.timing import Timing
+from ourodb.cql.schema.changes import SchemaChangeEvent
 from ourodb.errors import OuroError, Overloaded, ProtocolError, StoreDamaged, StoreError
-from ourodb.peer.messages import Verb
-from ourodb.ports import NodeId, Ports
-from ourodb.schema.changes import SchemaChangeEvent
 
 Listener = Callable[[ClusterView, tuple[SchemaChangeEvent, ...]], None]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import Leave, RemoveMember
 from ourodb.cluster.metadata.evolution import carry_out
@@ -14,7 +15,6 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import REMOVE, gone_for_good
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.ports import NodeId
 
 
 def departures(

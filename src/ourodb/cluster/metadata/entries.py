@@ -26,13 +26,13 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from ourodb.base.ports import NodeId, Store, Write, value_of
 from ourodb.cluster.raft.effects import Persist
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot
 from ourodb.errors import OuroError, StoreDamaged
-from ourodb.ports import NodeId, Store, Write, value_of
-from ourodb.storage.families import LOG, METADATA
-from ourodb.storage.reserve import apply_with_reserve
+from ourodb.storage.engine.families import LOG, METADATA
+from ourodb.storage.engine.reserve import apply_with_reserve
 
 _GROUP: Final = struct.Struct(">I")
 ENTRY_FORMAT: Final = 2

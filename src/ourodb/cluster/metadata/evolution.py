@@ -25,9 +25,8 @@ from types import MappingProxyType
 from typing import Any
 from uuid import UUID
 
-from ourodb import limits
-from ourodb.auth.changes import RestoreRoles, follow_schema
-from ourodb.auth.changes import apply as apply_access
+from ourodb.base import limits
+from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import FIRST_ROLE, RELEASE_1, RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata import backups, merges, restoring
 from ourodb.cluster.metadata.commands import (
@@ -106,15 +105,16 @@ from ourodb.cluster.topology.moves import (
 )
 from ourodb.cluster.topology.placement import NOBODY, Ring
 from ourodb.cluster.topology.rebalancing import evened
+from ourodb.cql.auth.changes import RestoreRoles, follow_schema
+from ourodb.cql.auth.changes import apply as apply_access
+from ourodb.cql.schema.changes import AlterKeyspace, Change, SchemaChangeEvent, decode_change
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.evolution import apply as apply_change
+from ourodb.cql.schema.evolution import with_redefinitions
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE, copies
+from ourodb.cql.schema.model import Keyspace, Replication, Schema
+from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import InvalidRequest, Overloaded, ProtocolError, RequestError, StoreDamaged
-from ourodb.ports import Address, NodeId
-from ourodb.schema.changes import AlterKeyspace, Change, SchemaChangeEvent, decode_change
-from ourodb.schema.difference import changed
-from ourodb.schema.evolution import apply as apply_change
-from ourodb.schema.evolution import with_redefinitions
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE, copies
-from ourodb.schema.model import Keyspace, Replication, Schema
-from ourodb.schema.names import is_system_keyspace
 
 _Events = tuple[SchemaChangeEvent, ...]
 _Step = tuple[ClusterView, _Events]

@@ -30,7 +30,8 @@ from types import MappingProxyType
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import Command, Heal, Suspect
 from ourodb.cluster.metadata.consensus import Consensus
@@ -39,9 +40,8 @@ from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, undecided_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import HEAL, Move, MovedRange, Stage, ring_after
+from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import OuroError, RequestError
-from ourodb.ports import NodeId
-from ourodb.schema.names import is_system_keyspace
 
 log = structlog.get_logger()
 

@@ -1,7 +1,8 @@
 """The history of the schema: what the keyspaces with leaders were at each moment of their retention.
 
 A restore as of a moment takes the tables that a keyspace had then, and reads their rows as of then. Nodes keep the rows
-of the incarnations that the history names (``ranges.replica.truncated``). All of it exists only from RELEASE_3 on.
+of the incarnations that the history names (``replication.ranges.replica.truncated``). All of it exists only from
+RELEASE_3 on.
 
 A change has its submitter's time, or a later one: the times of a keyspace ascend in the order of the log. A range's
 leader stamps all writes later than the last change that it knows of, and it knows of the change that made a table
@@ -20,13 +21,13 @@ from dataclasses import replace
 from operator import attrgetter
 from types import MappingProxyType
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.ports import MICROS
-from ourodb.schema.difference import changed
-from ourodb.schema.model import GLOBAL, Keyspace, Schema, Table, copy_of
-from ourodb.schema.versions import History, former_part, undone, version_of
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.model import GLOBAL, Keyspace, Schema, Table, copy_of
+from ourodb.cql.schema.versions import History, former_part, undone, version_of
 
 
 def retention_s(view: ClusterView, keyspace: Keyspace) -> int:

@@ -14,13 +14,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Scheduler
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.messages import AwaitEpoch, encode_body
 from ourodb.cluster.metadata.peers import Peers
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.leadership import majority
-from ourodb.peer.messages import Verb
-from ourodb.ports import NodeId, Scheduler
 
 Answered = Callable[[], None]
 

@@ -20,7 +20,8 @@ from uuid import UUID
 
 import msgspec
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Address, Link, NodeId, Transport
 from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.catch_up import CatchUp
 from ourodb.cluster.metadata.commands import AddMember, Command, NewMember
@@ -32,6 +33,7 @@ from ourodb.cluster.metadata.returning import Obstacle, address_text, former_sel
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cluster.metadata.submissions import Applied, InDoubt, Submissions
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.seeds import Seeds
 from ourodb.config import Config
@@ -44,8 +46,6 @@ from ourodb.errors import (
     StoreError,
     Unavailable,
 )
-from ourodb.peer.messages import Verb
-from ourodb.ports import Address, Link, NodeId, Transport
 
 OnJoined = Callable[[ClusterView | OuroError], None]
 Progress = Callable[[str], None]

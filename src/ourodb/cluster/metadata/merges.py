@@ -1,7 +1,8 @@
 """The part of the metadata state machine that merges a range into its left neighbour.
 
 ``BeginMerge`` seals the right range. ``FinishMerge`` gives its positions to the left one, and ``CancelMerge`` unseals
-it. Both name the seal's epoch, so the first of them in the log decides. ``ranges.placement.range_merge`` submits them.
+it. Both name the seal's epoch, so the first of them in the log decides. ``replication.ranges.placement.range_merge``
+submits them.
 """
 
 from __future__ import annotations

@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from uuid import UUID
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Address, Link, NodeId, Ports, Resolve, Timer, without_names
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.gossip.state import LEADS
@@ -44,14 +45,13 @@ from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.metadata.voters import VoterUpkeep
+from ourodb.cluster.peer.messages import FAILED, REPLY, Verb
 from ourodb.cluster.raft.log import Stored, force_voters
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters
 from ourodb.cluster.seeds import Seeds
+from ourodb.cql.schema.changes import Change
+from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, OuroError, ProtocolError, StoreDamaged
-from ourodb.peer.messages import FAILED, REPLY, Verb
-from ourodb.ports import Address, Link, NodeId, Ports, Resolve, Timer, without_names
-from ourodb.schema.changes import Change
-from ourodb.schema.snapshot import encode_schema
 
 VERBS = frozenset({Verb.RAFT, Verb.PROPOSE, Verb.PULL, Verb.AWAIT_EPOCH, Verb.JOIN})
 """The verbs that ``Metadata.receive`` handles."""

@@ -19,7 +19,8 @@ from collections.abc import Callable, Collection, Sequence
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import AbortMove, AdvanceMove, BeginMove, Command
 from ourodb.cluster.metadata.consensus import Consensus
@@ -40,9 +41,8 @@ from ourodb.cluster.topology.moves import (
     sources_in,
 )
 from ourodb.cluster.topology.placement import NOBODY, ReplicaSet
+from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import OuroError
-from ourodb.ports import NodeId
-from ourodb.schema.names import is_system_keyspace
 
 log = structlog.get_logger()
 

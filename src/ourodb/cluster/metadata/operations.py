@@ -9,10 +9,10 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.commands import AbortMove, Command, NodeCopied
 from ourodb.cluster.topology.moves import HEAL, REMOVE, REPLACE, Move, Stage
-from ourodb.ports import NodeId
 
 Operations = tuple["Operation", ...]
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.gossip.round_trips import RoundTrips
-from ourodb.peer.messages import FAILED, REPLY, Verb
-from ourodb.ports import Link, NodeId
+from ourodb.cluster.peer.messages import FAILED, REPLY, Verb
 
 SendMessage = Callable[[Link, Verb, int, int, bytes], bool]
 """(link, verb, flags, request, body): adds the header and sends the message; False if it was dropped."""

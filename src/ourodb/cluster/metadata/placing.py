@@ -12,7 +12,8 @@ from collections.abc import Callable
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import NEWEST, RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import AllKnow, Command, PlaceRanges, SplitRange
 from ourodb.cluster.metadata.consensus import Consensus
@@ -21,7 +22,6 @@ from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
-from ourodb.ports import NodeId
 
 log = structlog.get_logger()
 

@@ -21,7 +21,8 @@ from typing import Final
 
 from msgspec import structs
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.metadata.commands import ForceRanges, LeadRange, PlaceRanges, RangePlaced, SplitRange
 from ourodb.cluster.metadata.view import ClusterView
@@ -32,11 +33,10 @@ from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.ranges import Range, first_ranges, led_by, spread
 from ourodb.cluster.topology.spreading import plan
 from ourodb.cluster.topology.strategies import parts_of
+from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspaceWithLeaders
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.model import KEY, Keyspace, Schema, with_entries
 from ourodb.errors import InvalidRequest
-from ourodb.ports import NodeId
-from ourodb.schema.changes import AlterKeyspace, Change, CreateKeyspaceWithLeaders
-from ourodb.schema.difference import changed
-from ourodb.schema.model import KEY, Keyspace, Schema, with_entries
 
 TOO_FEW_DECIDE: Final = (
     "too few copies of its rows of keyspace {} are up: it has leaders, and a range needs a majority to change"

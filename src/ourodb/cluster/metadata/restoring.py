@@ -24,23 +24,23 @@ from typing import Final
 
 import msgspec
 
-from ourodb import limits
-from ourodb.auth.changes import follow_schema, without_stray_grants
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import BeginRestore, CancelRestore, FinishRestore, NodeLoaded
 from ourodb.cluster.metadata.restores import Ended, Restore, Restores, Source
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.leadership import majority
-from ourodb.cluster.topology.spans import joined
-from ourodb.cluster.topology.tokens import PositionRange
+from ourodb.cql.auth.changes import follow_schema, without_stray_grants
+from ourodb.cql.schema.changes import SchemaChangeEvent
+from ourodb.cql.schema.evolution import with_redefinitions
+from ourodb.cql.schema.model import Keyspace, Schema, frozen_map
+from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.replacement import OTHER_NAME, combined, displaced, events_between, installed
+from ourodb.cql.schema.restoration import keyspace_of
 from ourodb.errors import InvalidRequest
-from ourodb.ports import NodeId
-from ourodb.schema.changes import SchemaChangeEvent
-from ourodb.schema.evolution import with_redefinitions
-from ourodb.schema.model import Keyspace, Schema, frozen_map
-from ourodb.schema.names import is_system_keyspace
-from ourodb.schema.replacement import OTHER_NAME, combined, displaced, events_between, installed
-from ourodb.schema.restoration import keyspace_of
+from ourodb.storage.spans import joined
+from ourodb.storage.tokens import PositionRange
 
 Holdings = dict[str, list[PositionRange]]
 """The positions that one node holds, by keyspace."""

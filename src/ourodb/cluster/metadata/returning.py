@@ -21,6 +21,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import (
     AbortMove,
@@ -37,7 +38,6 @@ from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Stage
-from ourodb.ports import Address, NodeId
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """Encodes a whole view: the snapshot that a node starts from, and that a node far behind is sent.
 
-Format: one byte of version, then msgpack, deflated; the schema is nested as ``schema.snapshot`` writes it. Fields may
-be added with defaults; anything else is a new version. A field that has the name of one in the view is copied from it,
-and back (``recast``).
+Format: one byte of version, then msgpack, deflated; the schema is nested as ``cql.schema.snapshot`` writes it. Fields
+may be added with defaults; anything else is a new version. A field that has the name of one in the view is copied from
+it, and back (``recast``).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from uuid import UUID
 
 import msgspec
 
-from ourodb import limits
-from ourodb.auth.model import Access, Role
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restores import Restores
@@ -24,11 +24,11 @@ from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, Stage, Wish, ring_after
 from ourodb.cluster.topology.placement import Ring
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.auth.model import Access, Role
+from ourodb.cql.schema.model import Replication, recast
+from ourodb.cql.schema.snapshot import decode_schema, encode_schema
+from ourodb.cql.schema.versions import History
 from ourodb.errors import StoreDamaged
-from ourodb.ports import NodeId
-from ourodb.schema.model import Replication, recast
-from ourodb.schema.snapshot import decode_schema, encode_schema
-from ourodb.schema.versions import History
 
 VERSION: Final = 1
 

@@ -18,7 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Link, NodeId, Random
 from ourodb.cluster.metadata.catch_up import CatchUp
 from ourodb.cluster.metadata.commands import (
     PROPOSAL_ID_BYTES,
@@ -37,8 +38,10 @@ from ourodb.cluster.metadata.messages import AwaitEpoch, Propose, Settled, decod
 from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.refusals import decode_refusal, encode_refusal
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.raft.messages import Entry
+from ourodb.cql.schema.changes import Change, SchemaChangeEvent, encode_change
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     InvalidRequest,
@@ -49,9 +52,6 @@ from ourodb.errors import (
     Unavailable,
     WriteTimeout,
 )
-from ourodb.peer.messages import Verb
-from ourodb.ports import Link, NodeId, Random
-from ourodb.schema.changes import Change, SchemaChangeEvent, encode_change
 
 _QUORUM: Final = int(Consistency.QUORUM)
 _NOBODY: Final = NodeId(0)

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from ourodb.base.ports import NodeId, Store
 from ourodb.cluster.gossip.features import NEWEST, PREVIOUS
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FEATURE_LEVEL, HELD_LEVEL
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
-from ourodb.ports import NodeId, Store
-from ourodb.storage.families import FORMAT, FORMAT_KEY, METADATA
+from ourodb.storage.engine.families import FORMAT, FORMAT_KEY, METADATA
 
 
 class Upgrade:

@@ -16,7 +16,7 @@ from types import MappingProxyType
 from typing import Final
 from uuid import UUID
 
-from ourodb.auth.model import Access
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_4
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
@@ -26,13 +26,13 @@ from ourodb.cluster.topology.moves import Move, MovedRange, Wish, moved_ranges
 from ourodb.cluster.topology.placement import Placement, Ring
 from ourodb.cluster.topology.ranges import Range, placement_of
 from ourodb.cluster.topology.sites import ALIKE, Sites
-from ourodb.ports import NodeId
-from ourodb.schema.keyspaces import LOCAL
-from ourodb.schema.model import HASH, Keyspace, Rule, Schema
-from ourodb.schema.names import is_system_keyspace
-from ourodb.schema.node_info import NodeInfo
-from ourodb.schema.system import initial_schema
-from ourodb.schema.versions import History
+from ourodb.cql.auth.model import Access
+from ourodb.cql.schema.keyspaces import LOCAL
+from ourodb.cql.schema.model import HASH, Keyspace, Rule, Schema
+from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.node_info import NodeInfo
+from ourodb.cql.schema.system import initial_schema
+from ourodb.cql.schema.versions import History
 
 NO_CLUSTER: Final = UUID(int=0)
 

@@ -27,14 +27,14 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.messages import AwaitEpoch, encode_body
 from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.ranges import going_nodes
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.model import Member
-from ourodb.peer.messages import Verb
-from ourodb.ports import NodeId
 
 VOTERS_OF_MEMBERS: Final = ((7, 5), (3, 3), (1, 1))
 """(from so many members on, so many voters)."""

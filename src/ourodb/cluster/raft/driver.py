@@ -17,11 +17,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Ports, Timer
 from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
 from ourodb.cluster.raft.raft import Raft
 from ourodb.errors import OuroError, StoreDamaged
-from ourodb.ports import Ports, Timer
 
 HANGS_MS: Final = 2 * limits.RAFT_ELECTION_MS
 """A disk that hasn't finished an fsync for so long counts as hanging."""

@@ -20,8 +20,8 @@ from typing import TypeAlias
 
 import msgspec
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.messages import Entry, Message, Snapshot
-from ourodb.ports import NodeId
 
 
 class Persist(msgspec.Struct):

@@ -18,14 +18,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.log import ENTRY_BYTES, Log
 from ourodb.cluster.raft.messages import Append, AppendReply, InstallSnapshot, Message, TimeoutNow
 from ourodb.cluster.raft.progress import SNAPSHOT, Progress
 from ourodb.cluster.raft.rounds import Rounds
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.raft.window import Window
-from ourodb.ports import NodeId
 
 
 def majority(voters: tuple[NodeId, ...]) -> int:

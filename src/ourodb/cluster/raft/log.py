@@ -16,9 +16,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters, encode_voters
-from ourodb.ports import NodeId
 
 ENTRY_BYTES: Final = 64
 """What an entry costs beside its payload, in memory and in a message."""

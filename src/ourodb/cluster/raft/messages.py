@@ -34,9 +34,9 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.errors import ProtocolError
-from ourodb.ports import NodeId
 
 Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=1 << 62)]
 """Terms and indexes. The bound is out of reach and leaves room to count on."""

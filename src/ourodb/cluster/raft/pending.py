@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, Message, Snapshot
-from ourodb.ports import NodeId
 
 
 class Pending:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cluster.raft.window import Window
 
 PROBE: Final = 0

@@ -19,10 +19,10 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.messages import Number
 from ourodb.cluster.raft.timing import Timing
 from ourodb.errors import ProtocolError
-from ourodb.ports import NodeId
 
 Position: TypeAlias = tuple[Number, Number]
 """``Raft.rests_at``: term and last index."""

@@ -23,7 +23,8 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from typing import Any, Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Random
 from ourodb.cluster.raft.effects import Output, Persist
 from ourodb.cluster.raft.leadership import Leadership, majority
 from ourodb.cluster.raft.log import Log, Stored
@@ -48,7 +49,6 @@ from ourodb.cluster.raft.pending import Pending
 from ourodb.cluster.raft.rounds import Rounds
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.raft.window import Window
-from ourodb.ports import NodeId, Random
 
 
 class Role(Enum):

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from msgspec import UNSET, UnsetType
 
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
 
 
 class Rounds:

@@ -37,11 +37,11 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.strategies import Zone, place
-from ourodb.cluster.topology.tokens import TOKENS, tokens_between, wrapped
 from ourodb.cql.types import murmur3
+from ourodb.storage.tokens import TOKENS, tokens_between, wrapped
 
 COPIES: Final = 3
 """The replication factor for which the replicated share is evened."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from uuid import UUID
 
-from ourodb.ports import Address, NodeId
+from ourodb.base.ports import Address, NodeId
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,11 +33,11 @@ from enum import IntEnum
 from functools import cached_property, lru_cache
 from typing import Final
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import NOBODY, Placement, ReplicaSet, Ring
-from ourodb.cluster.topology.tokens import FIRST_BOUND
-from ourodb.ports import NodeId
-from ourodb.schema.model import Keyspace, Replication
+from ourodb.cql.schema.model import Keyspace, Replication
+from ourodb.storage.tokens import FIRST_BOUND
 
 JOIN: Final = "join"
 LEAVE: Final = "leave"

@@ -17,17 +17,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.strategies import place, zones_of
-from ourodb.cluster.topology.tokens import (
+from ourodb.cql.schema.model import Replication
+from ourodb.storage.tokens import (
     FIRST_BOUND,
     TOKENS,
     bound_of,
     tokens_between,
 )
-from ourodb.ports import NodeId
-from ourodb.schema.model import Replication
 
 NOBODY = NodeId(0)
 

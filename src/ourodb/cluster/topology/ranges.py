@@ -17,13 +17,13 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, ReplicaSet, Ring
 from ourodb.cluster.topology.sites import ALIKE, Sites
-from ourodb.cluster.topology.tokens import FIRST_BOUND, TOKENS, token_of
+from ourodb.cql.schema.model import Replication, Rule
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.ports import NodeId
-from ourodb.schema.model import Replication, Rule
+from ourodb.storage.tokens import FIRST_BOUND, TOKENS, token_of
 
 _BOUND = struct.Struct(">Q")
 

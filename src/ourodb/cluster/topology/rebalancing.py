@@ -17,13 +17,13 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.allocation import choose_tokens, fair_shares, grouping
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cluster.topology.strategies import Zone, place
-from ourodb.cluster.topology.tokens import TOKENS, tokens_between
-from ourodb.ports import NodeId
+from ourodb.storage.tokens import TOKENS, tokens_between
 
 CANDIDATES: Final = 2
 """How many of the members furthest off are tried in each step."""

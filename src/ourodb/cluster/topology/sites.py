@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from ourodb.ports import NodeId
+from ourodb.base.ports import NodeId
 
 
 class Sites(NamedTuple):

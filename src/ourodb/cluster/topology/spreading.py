@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cluster.topology.sites import ALIKE, Sites
 from ourodb.cluster.topology.strategies import parts_of
-from ourodb.ports import NodeId
-from ourodb.schema.model import Replication, Rule
+from ourodb.cql.schema.model import Replication, Rule
 
 
 def plan(

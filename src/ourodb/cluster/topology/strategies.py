@@ -33,10 +33,10 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.model import Member
-from ourodb.ports import NodeId
-from ourodb.schema.keyspaces import LOCAL, NETWORK_TOPOLOGY, SIMPLE, copies
-from ourodb.schema.model import Replication
+from ourodb.cql.schema.keyspaces import LOCAL, NETWORK_TOPOLOGY, SIMPLE, copies
+from ourodb.cql.schema.model import Replication
 
 
 class Zone:

@@ -21,11 +21,11 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from ourodb.base.limits import LARGE_REQUEST_BYTES as LONG
+from ourodb.base.limits import STATEMENT_TOKENS_MAX
 from ourodb.cql.types.identifiers import RESERVED_KEYWORDS
 from ourodb.cql.types.native import NATIVE_TYPES
 from ourodb.errors import CqlSyntaxError
-from ourodb.limits import LARGE_REQUEST_BYTES as LONG
-from ourodb.limits import STATEMENT_TOKENS_MAX
 
 IDENT: Final = "IDENT"
 QUOTED_NAME: Final = "QUOTED_NAME"

@@ -18,6 +18,7 @@ from itertools import cycle, islice
 from operator import lt
 from typing import Any, Final
 
+from ourodb.base.limits import SLICE_UNITS_MAX
 from ourodb.cql.types.base import MARSHAL, CqlType, not_a_value, short
 from ourodb.cql.types.ordered import (
     EMPTY_BYTES,
@@ -28,7 +29,6 @@ from ourodb.cql.types.ordered import (
     decode_empty,
 )
 from ourodb.errors import InvalidRequest
-from ourodb.limits import SLICE_UNITS_MAX
 
 _INT: Final = struct.Struct(">i")
 _pack_int: Final = _INT.pack

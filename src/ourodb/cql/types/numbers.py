@@ -21,7 +21,7 @@ from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from functools import cache
 from typing import Any, Final
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cql.types.base import MARSHAL, SimpleType, not_a_value
 from ourodb.cql.types.ordered import (
     COMPLEMENT,

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from ourodb.base.limits import COMPRESS_BYTES_MIN, RESPONSE_BYTES_MAX
 from ourodb.cql.wire.client_messages import encode_startup
 from ourodb.cql.wire.codes import (
     AUTH_CHALLENGE,
@@ -39,7 +40,6 @@ from ourodb.cql.wire.envelopes import Envelope, EnvelopeDecoder
 from ourodb.cql.wire.frames import COMPRESSIONS, Compress, Decompress, pack_header
 from ourodb.cql.wire.segments import encode_segments
 from ourodb.errors import ProtocolError, RequestError
-from ourodb.limits import COMPRESS_BYTES_MIN, RESPONSE_BYTES_MAX
 
 _RESPONSES: Final = frozenset((ERROR, SUPPORTED, RESULT, EVENT, AUTH_CHALLENGE))
 """Responses that change nothing about the connection."""

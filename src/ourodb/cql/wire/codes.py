@@ -18,7 +18,8 @@ DIRECTION_RESPONSE: Final = 0x80
 CQL_VERSION: Final = "3.4.7"
 
 TABLETS: Final = "TABLETS_ROUTING_V1"
-"""What a client names in STARTUP that wants to be told who leads what it asks for; see ``coordinator.signposts``."""
+"""What a client names in STARTUP that wants to be told who leads what it asks for; see
+``query.coordinator.signposts``."""
 
 TABLETS_PAYLOAD: Final = "tablets-routing-v1"
 """The key of that information in a response's custom payload."""

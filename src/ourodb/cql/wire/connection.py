@@ -30,6 +30,13 @@ import struct
 from enum import IntEnum
 from typing import Final, TypeAlias
 
+from ourodb.base.limits import (
+    COMPRESS_BYTES_MIN,
+    CUSTOM_PAYLOAD_KEYS_MAX,
+    FRAME_BYTES_MAX,
+    STARTUP_KEYS_MAX,
+    UNAUTHENTICATED_MESSAGE_BYTES_MAX,
+)
 from ourodb.cql.wire.codes import (
     AUTH_RESPONSE,
     AUTHENTICATE,
@@ -66,13 +73,6 @@ from ourodb.cql.wire.responses import (
 )
 from ourodb.cql.wire.segments import encode_segments
 from ourodb.errors import InvalidRequest, ProtocolError, RequestError
-from ourodb.limits import (
-    COMPRESS_BYTES_MIN,
-    CUSTOM_PAYLOAD_KEYS_MAX,
-    FRAME_BYTES_MAX,
-    STARTUP_KEYS_MAX,
-    UNAUTHENTICATED_MESSAGE_BYTES_MAX,
-)
 
 Request: TypeAlias = Envelope
 """(stream, opcode, header flags, body, custom payload or None). Opcode is never STARTUP or OPTIONS; the body is not yet

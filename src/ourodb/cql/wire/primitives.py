@@ -15,9 +15,9 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, final
 
+from ourodb.base.limits import LARGE_REQUEST_BYTES
 from ourodb.cql.wire.codes import CONSISTENCY_MAX
 from ourodb.errors import ProtocolError
-from ourodb.limits import LARGE_REQUEST_BYTES
 
 
 @final

@@ -16,6 +16,8 @@ from __future__ import annotations
 import struct
 from typing import Final
 
+from ourodb.base.limits import REGISTER_EVENTS_MAX, STEP_UNITS
+from ourodb.base.time_slices import SlicedWork
 from ourodb.cql.wire.codes import (
     BATCH_COUNTER,
     CONSISTENCY_MAX,
@@ -32,8 +34,6 @@ from ourodb.cql.wire.codes import (
 )
 from ourodb.cql.wire.primitives import Reader, Value, no_value, unknown_consistency
 from ourodb.errors import ProtocolError
-from ourodb.limits import REGISTER_EVENTS_MAX, STEP_UNITS
-from ourodb.time_slices import SlicedWork
 
 EVENT_TYPES: Final = ("TOPOLOGY_CHANGE", "STATUS_CHANGE", "SCHEMA_CHANGE")
 TIMESTAMP_NONE: Final = -(1 << 63)

@@ -26,9 +26,9 @@ from typing import Final
 
 import lz4.block
 
-from ourodb.checksum import crc32
+from ourodb.base.checksum import crc32
+from ourodb.base.limits import SEGMENT_PAYLOAD_BYTES_MAX
 from ourodb.errors import ProtocolError
-from ourodb.limits import SEGMENT_PAYLOAD_BYTES_MAX
 
 CRC24_INITIAL: Final = 0x875060
 CRC24_POLYNOMIAL: Final = 0x1974F0B

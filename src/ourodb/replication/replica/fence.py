@@ -18,12 +18,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping, Sequence
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import MovedRange
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.model import Schema
 from ourodb.replication.messages import CoordinatorBehind
-from ourodb.schema.difference import changed
-from ourodb.schema.model import Schema
 
 Ranges = Mapping[str, Sequence[MovedRange]]
 """The moved ranges by keyspace."""

@@ -25,18 +25,18 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Scheduler, Store, value_of
 from ourodb.cluster.metadata.restoring import holders
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cluster.topology.spans import EVERYTHING, joined, without
-from ourodb.cluster.topology.tokens import PositionRange
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.model import Keyspace, Schema, Table
 from ourodb.errors import OuroError
-from ourodb.ports import NodeId, Scheduler, Store, value_of
-from ourodb.schema.difference import changed
-from ourodb.schema.model import Keyspace, Schema, Table
-from ourodb.storage.clearing import Clearing
-from ourodb.storage.families import DATA, METADATA
+from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.rows import Rows
+from ourodb.storage.spans import EVERYTHING, joined, without
+from ourodb.storage.tokens import PositionRange
+from ourodb.storage.write.clearing import Clearing
 
 log = structlog.get_logger()
 

@@ -12,9 +12,11 @@ import struct
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from ourodb import limits
-from ourodb.peer.messages import Verb
-from ourodb.ports import Store
+from ourodb.base import limits
+from ourodb.base.ports import Store
+from ourodb.base.time_slices import SlicedWork, Slicer, finish
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.tombstone_gc import comparable_s
 from ourodb.replication.messages import (
     DIGEST,
     LAST_NAMES,
@@ -31,10 +33,10 @@ from ourodb.replication.messages import (
 )
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.replica.totals import reduced
-from ourodb.schema.tombstone_gc import comparable_s
-from ourodb.storage.apply import UnknownIncarnation
-from ourodb.storage.bare import read_keys
-from ourodb.storage.chunk import (
+from ourodb.storage.indexes.finding import Probe, Runs, finding, following
+from ourodb.storage.indexes.nearest import Nearest, nearing
+from ourodb.storage.read.bare import read_keys
+from ourodb.storage.read.chunk import (
     Chunk,
     Named,
     Room,
@@ -44,17 +46,15 @@ from ourodb.storage.chunk import (
     reading_row,
     reading_slices,
 )
-from ourodb.storage.frozen import CONTINUED, Readings
-from ourodb.storage.indexes.finding import Probe, Runs, finding, following
-from ourodb.storage.indexes.nearest import Nearest, nearing
-from ourodb.storage.keys import ALL_ROWS, Slice, next_position
-from ourodb.storage.last import last_positions
-from ourodb.storage.meaning import digesting, dropped_from
-from ourodb.storage.mutation import Mutation
-from ourodb.storage.record import CorruptRecord
-from ourodb.storage.row import Wait
+from ourodb.storage.read.frozen import CONTINUED, Readings
+from ourodb.storage.read.last import last_positions
+from ourodb.storage.read.meaning import digesting, dropped_from
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.keys import ALL_ROWS, Slice, next_position
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.time_slices import SlicedWork, Slicer, finish
+from ourodb.storage.write.apply import UnknownIncarnation
 
 DIGEST_WORTH_BYTES: Final = 512
 """A chunk up to this size is sent instead of its digest: it compares as fast, and may save a round trip."""

@@ -16,11 +16,12 @@ from typing import Protocol
 import msgspec
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import DATA as DATA_LANE
+from ourodb.base.ports import MICROS, Clock, Link, NodeId, Store
+from ourodb.base.time_slices import SlicedWork, finish
+from ourodb.cluster.peer.messages import HEADER_BYTES, Verb
 from ourodb.errors import OuroError, Overloaded
-from ourodb.peer.messages import HEADER_BYTES, Verb
-from ourodb.ports import DATA as DATA_LANE
-from ourodb.ports import MICROS, Clock, Link, NodeId, Store
 from ourodb.replication.messages import CoordinatorBehind, OversizedRow, encode_failure
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.fence import Fence
@@ -33,15 +34,14 @@ from ourodb.replication.replica.reads import (
     is_put_off,
 )
 from ourodb.replication.replica.writes import Pieces, Writes
-from ourodb.storage.apply import UnknownIncarnation
-from ourodb.storage.chunk import Chunk
-from ourodb.storage.clearing import Cleared
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, decode_mutation, decoding_mutation, decoding_mutations
-from ourodb.storage.record import CorruptRecord
-from ourodb.storage.row import Wait
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.read.chunk import Chunk
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.mutation import Mutation, decode_mutation, decoding_mutation, decoding_mutations
+from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import SlicedWork, finish
+from ourodb.storage.write.apply import UnknownIncarnation
+from ourodb.storage.write.clearing import Cleared
 
 log = structlog.get_logger()
 

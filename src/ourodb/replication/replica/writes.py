@@ -19,15 +19,15 @@ from functools import partial
 
 import structlog
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Space, Store
+from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.errors import OuroError, Overloaded, RequestError, ServerError, internal_error
-from ourodb.ports import Space, Store
-from ourodb.storage.changes import ALL_COPIED
-from ourodb.storage.families import DATA
-from ourodb.storage.mutation import Mutation, in_pieces
-from ourodb.storage.row import Wait
+from ourodb.storage.changes.entries import ALL_COPIED
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.mutation import Mutation, in_pieces
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import SlicedWork, Slicer
 
 log = structlog.get_logger()
 
@@ -161,7 +161,7 @@ class Writes:
         """Apply another replica's records, piece by piece. Their tombstones keep their age.
 
         Args:
-            is_copy: they come because their range moves, so they are no changes (``storage.changes``).
+            is_copy: they come because their range moves, so they are no changes (``storage.changes.entries``).
         """
         for mutation in mutations:
             mutation.stamped_at = now_s

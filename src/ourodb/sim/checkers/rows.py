@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from ourodb.cql.types.murmur3 import token
 from ourodb.cql.types.names import parse_type
-from ourodb.storage.keys import composite
+from ourodb.storage.records.keys import composite
 
 Value = Any
 """A column's value: int, str, a sorted tuple of elements or of (key, value), or None for null."""

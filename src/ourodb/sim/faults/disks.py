@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ourodb.ports import Space
+from ourodb.base.ports import Space
 from ourodb.sim.chance import Chance
 from ourodb.sim.disk import Conditions
 from ourodb.sim.faults.hand import Hand, Script

@@ -16,8 +16,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb.node import Node
-from ourodb.ports import Space
+from ourodb.base.ports import Space
+from ourodb.node.node import Node
 from ourodb.sim.disk import Conditions
 from ourodb.sim.invariants.raft import Books, RaftWatch
 from ourodb.sim.invariants.ring import RingWatch

@@ -29,6 +29,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field, fields
 from typing import Final
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.evolution import apply
 from ourodb.cluster.metadata.metadata import Metadata
@@ -36,8 +37,7 @@ from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.messages import Entry, Snapshot
 from ourodb.cluster.raft.raft import Raft, Role
-from ourodb.ports import NodeId
-from ourodb.schema.model import Schema
+from ourodb.cql.schema.model import Schema
 from ourodb.sim.machine import InvariantBroken
 
 VIEWS_MAX: Final = 256

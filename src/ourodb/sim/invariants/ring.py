@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, Ring
-from ourodb.ports import NodeId
-from ourodb.schema.keyspaces import LOCAL, SIMPLE
-from ourodb.schema.model import Replication
+from ourodb.cql.schema.keyspaces import LOCAL, SIMPLE
+from ourodb.cql.schema.model import Replication
 from ourodb.sim.machine import InvariantBroken
 
 

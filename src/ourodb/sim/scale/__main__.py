@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ourodb.net.loop import SystemClock
+from ourodb.server.net.loop import SystemClock
 from ourodb.sim.scale import plots, report
 from ourodb.sim.scale.figures import GossipFigures, NoFigures, PlacementFigures, load, load_or_none, save
 from ourodb.sim.scale.gossip import measure_gossip

@@ -14,9 +14,9 @@ from collections.abc import Callable
 from statistics import median
 from typing import Final
 
+from ourodb.base.limits import GOSSIP_ROUND_MS
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.state import EPOCH as EPOCH_FIELD
-from ourodb.limits import GOSSIP_ROUND_MS
-from ourodb.ports import NodeId
 from ourodb.sim.chance import Chance
 from ourodb.sim.scale.figures import GossipFigures, Spread
 from ourodb.sim.scale.ring import EPOCH, ROUND_NS, GossipRing, Seat

@@ -13,15 +13,15 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 from uuid import UUID
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Clock, NodeId
 from ourodb.cluster.topology.allocation import Allocation, choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Placement, Ring
-from ourodb.cluster.topology.tokens import TOKENS, tokens_between
-from ourodb.ports import Clock, NodeId
-from ourodb.schema.keyspaces import NETWORK_TOPOLOGY
-from ourodb.schema.model import Replication
+from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY
+from ourodb.cql.schema.model import Replication
 from ourodb.sim.scale.figures import PlacementFigures
+from ourodb.storage.tokens import TOKENS, tokens_between
 
 RACKS: Final = 3
 COPIES: Final = 3

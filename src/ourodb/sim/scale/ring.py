@@ -19,12 +19,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from ourodb.base.limits import GOSSIP_ROUND_MS
+from ourodb.base.ports import URGENT, NodeId
 from ourodb.cluster.gossip.gossip import Gossip, Output
 from ourodb.cluster.gossip.state import APPROXIMATE_PARTS
-from ourodb.limits import GOSSIP_ROUND_MS
-from ourodb.peer.frames import FrameEncoder
-from ourodb.peer.messages import HEADER, Verb
-from ourodb.ports import URGENT, NodeId
+from ourodb.cluster.peer.frames import FrameEncoder
+from ourodb.cluster.peer.messages import HEADER, Verb
 from ourodb.sim.chance import Chance
 from ourodb.sim.clock import MILLION, SimClock
 from ourodb.sim.loop import Loop

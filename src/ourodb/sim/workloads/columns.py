@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.types.names import parse_type
 from ourodb.errors import InvalidRequest
-from ourodb.schema.model import GLOBAL
 from ourodb.sim.checkers.columns import DROP, SWAP, Found, check_columns
 from ourodb.sim.history import NEVER, Operation, Outcome
 from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, insist, set_up_tables

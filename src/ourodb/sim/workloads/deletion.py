@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ourodb.schema.model import GLOBAL
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.sim.checkers.deletions import check_deletions
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.set import is_found

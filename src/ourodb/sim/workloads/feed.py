@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from ourodb.base.ports import MICROS
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.types.names import parse_type
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError
-from ourodb.ports import MICROS
-from ourodb.schema.model import GLOBAL
 from ourodb.sim.checkers.feed import Columns, Effect, Key, check_counted_marks, check_end, check_marks
 from ourodb.sim.follower import Follower
 from ourodb.sim.history import History, Operation
@@ -38,8 +38,8 @@ from ourodb.sim.workloads.stage import (
     set_up_tables,
 )
 from ourodb.sim.world import World
-from ourodb.storage.expiry import HOUR_S
-from ourodb.storage.purge import purge
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.purge.purge import purge
 
 ROWS: Final = f"{KEYSPACE}.followed"
 COUNTS: Final = f"{KEYSPACE}.counted"

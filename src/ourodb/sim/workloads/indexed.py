@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import GLOBAL
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.stage import (
     KEYSPACE,

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import EVENTUAL
 from ourodb.sim.checkers.monotonic import check_monotonic, check_nearest
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.sides import final_value, judged

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ourodb import limits
+from ourodb.base import limits
 from ourodb.errors import AlreadyExists, InvalidRequest
 from ourodb.sim.checkers.namesakes import check_namesakes
 from ourodb.sim.history import Operation, Outcome

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import EVENTUAL
 from ourodb.sim.checkers.linearizability import check_registers
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, perform, set_up_tables

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.wire.codes import Consistency
-from ourodb.schema.model import GLOBAL
 from ourodb.sim.checkers.snapshots import PAGED, check_snapshots
 from ourodb.sim.workloads.stage import (
     KEYSPACE,

@@ -10,6 +10,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, TypeVar
 
+from ourodb.cql.schema.model import EVENTUAL
 from ourodb.cql.types.names import parse_type
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
@@ -26,7 +27,6 @@ from ourodb.errors import (
     WriteTimeout,
 )
 from ourodb.errors import InvalidRequest as _Invalid
-from ourodb.schema.model import EVENTUAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.history import History, Operation, Outcome
 

@@ -16,21 +16,21 @@ from typing import Any, Final
 
 import structlog
 
-from ourodb import limits
-from ourodb.cluster.topology.tokens import PositionRange
+from ourodb.base import limits
+from ourodb.base.ports import Aside, Clock, Store, Write, value_of
+from ourodb.base.time_slices import SlicedWork, Slicer
+from ourodb.cql.schema.difference import changed
+from ourodb.cql.schema.model import Schema, Table
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import OuroError, Overloaded
-from ourodb.ports import Aside, Clock, Store, Write, value_of
-from ourodb.schema.difference import changed
-from ourodb.schema.model import Schema, Table
-from ourodb.storage.apply import UnknownIncarnation
-from ourodb.storage.families import DATA, METADATA
+from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.indexes.entries import NOTHING, is_of_vectors
 from ourodb.storage.indexes.texts import words_of
 from ourodb.storage.indexes.vectors import VectorGraph, is_installed, similarity_of
 from ourodb.storage.indexes.verifying import Drift, completing, sweeping
 from ourodb.storage.rows import Rows
-from ourodb.time_slices import SlicedWork, Slicer
+from ourodb.storage.tokens import PositionRange
+from ourodb.storage.write.apply import UnknownIncarnation
 
 log = structlog.get_logger()
 

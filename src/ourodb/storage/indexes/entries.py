@@ -6,18 +6,26 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeAlias
 
+from ourodb.base.ports import Write
+from ourodb.cql.schema.index_classes import IndexKind, indexed_type, kind_of
+from ourodb.cql.schema.model import Column, ColumnKind, Index, Table
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import ListType, SetType
 from ourodb.cql.types.vector import VectorType
-from ourodb.ports import Write
-from ourodb.schema.index_classes import IndexKind, indexed_type, kind_of
-from ourodb.schema.model import Column, ColumnKind, Index, Table
-from ourodb.storage.families import DATA
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.texts import words_of
 from ourodb.storage.indexes.vectors import VectorGraph
-from ourodb.storage.keys import ELEMENT_MARK, HEADER, ROW, STATIC_ELEMENT, TableKeys
-from ourodb.storage.record import EXPIRING, ROW_FORMAT, Cell, Row, decode_element, decode_header, decode_row
+from ourodb.storage.records.keys import ELEMENT_MARK, HEADER, ROW, STATIC_ELEMENT, TableKeys
+from ourodb.storage.records.record import (
+    EXPIRING,
+    ROW_FORMAT,
+    Cell,
+    Row,
+    decode_element,
+    decode_header,
+    decode_row,
+)
 
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")

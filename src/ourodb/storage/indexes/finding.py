@@ -16,17 +16,17 @@ from typing import Final
 
 import msgspec
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.ports import Store
+from ourodb.base.time_slices import SlicedWork
 from ourodb.cql.types.ordered import COMPLEMENT
-from ourodb.ports import Store
-from ourodb.storage.chunk import Chunk, End
-from ourodb.storage.families import DATA
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.building import is_built
-from ourodb.storage.keys import ELEMENT_MARK, HEADER_BYTE, LAST, ROW, ROW_BYTE, TableKeys
-from ourodb.storage.mutation import KeyedRecord, Mutation
-from ourodb.storage.row import LiveRow
+from ourodb.storage.read.chunk import Chunk, End
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.keys import ELEMENT_MARK, HEADER_BYTE, LAST, ROW, ROW_BYTE, TableKeys
+from ourodb.storage.records.mutation import KeyedRecord, Mutation
 from ourodb.storage.rows import TableRows
-from ourodb.time_slices import SlicedWork
 
 SORTED_MAX: Final = 16_384
 """The most entries of a range of values that are collected and sorted."""

@@ -13,17 +13,17 @@ from typing import Final
 
 import msgspec
 
-from ourodb import limits
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
+from ourodb.cql.schema.model import Index
 from ourodb.cql.types.vector import VectorType
-from ourodb.schema.model import Index
-from ourodb.storage.chunk import Chunk
-from ourodb.storage.frozen import FIRST_READING
 from ourodb.storage.indexes.finding import Names, Probe, finding, named_by, names_of
 from ourodb.storage.indexes.vectors import comparer, similarity_of
-from ourodb.storage.keys import LAST, ROW_BYTE, Slice, is_in, next_position
-from ourodb.storage.row import LiveRow
+from ourodb.storage.read.chunk import Chunk
+from ourodb.storage.read.frozen import FIRST_READING
+from ourodb.storage.read.row import LiveRow
+from ourodb.storage.records.keys import LAST, ROW_BYTE, Slice, is_in, next_position
 from ourodb.storage.rows import TableRows
-from ourodb.time_slices import SlicedWork
 
 MORE: Final = 2
 """The first search asks for this multiple of the wanted rows, since the graph may miss some."""

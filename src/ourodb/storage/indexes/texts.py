@@ -12,8 +12,8 @@ from functools import cache
 from pathlib import Path
 from typing import TypeAlias
 
-from ourodb.schema.index_classes import DELIMITER, STANDARD, IndexKind, analyzer_of, kind_of
-from ourodb.schema.model import Index
+from ourodb.cql.schema.index_classes import DELIMITER, STANDARD, IndexKind, analyzer_of, kind_of
+from ourodb.cql.schema.model import Index
 from ourodb.storage.indexes.words import stemmer, stop_words, words_in
 
 Words: TypeAlias = Callable[[str], list[str]]

@@ -17,9 +17,9 @@ from functools import cache
 from operator import mul
 from typing import Any, Final
 
-from ourodb.ports import Aside
-from ourodb.schema.model import Index
-from ourodb.time_slices import SlicedWork, computing
+from ourodb.base.ports import Aside
+from ourodb.base.time_slices import SlicedWork, computing
+from ourodb.cql.schema.model import Index
 
 PACKAGE: Final = "usearch"
 LOOKED_AT: Final = 256

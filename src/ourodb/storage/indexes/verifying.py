@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from ourodb import limits
-from ourodb.cluster.topology.tokens import PositionRange
-from ourodb.ports import Store, Write, value_of
-from ourodb.storage.families import DATA
+from ourodb.base import limits
+from ourodb.base.ports import Store, Write, value_of
+from ourodb.base.time_slices import SlicedWork
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.entries import NOTHING
 from ourodb.storage.rows import TableRows
-from ourodb.time_slices import SlicedWork
+from ourodb.storage.tokens import PositionRange
 
 _INCARNATION_BYTES = 4
 

@@ -15,6 +15,7 @@ LIKE as in Cassandra 6; a last comment needs no end of line.
 
 from __future__ import annotations
 
+from ourodb.base.time_slices import let_go
 from ourodb.cql.syntax.ast import (
     Batch,
     Delete,
@@ -28,7 +29,6 @@ from ourodb.cql.syntax.ast import (
 from ourodb.cql.syntax.lexer import EOF, tokenize
 from ourodb.cql.syntax.parser import access, definitions, describe, rows, transactions
 from ourodb.cql.syntax.parser.cursor import Cursor
-from ourodb.time_slices import let_go
 
 _WITH_MARKERS = (Insert, Select, Update, Delete, Batch, InsertJson, Transaction)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
+from ourodb.base.limits import EXPRESSION_NESTING_MAX, EXPRESSION_OPERATORS_MAX
 from ourodb.cql.syntax.ast import Constant, ConstantKind, Marker, QualifiedName
 from ourodb.cql.syntax.lexer import (
     BOOLEAN,
@@ -29,7 +30,6 @@ from ourodb.cql.syntax.lexer import (
 )
 from ourodb.cql.syntax.parser import complaints
 from ourodb.errors import CqlSyntaxError
-from ourodb.limits import EXPRESSION_NESTING_MAX, EXPRESSION_OPERATORS_MAX
 
 # What may end a table's name, a type or a term. Cassandra's parser looks two tokens past those; but not past the
 # names in an INSERT's list and the like, which these follow.

@@ -1,0 +1,127 @@
+"""``ouro bench``: options, live progress, and the report.
+
+Exit codes: 0, also when requests failed (they are counted); 1 when the run ended early or verification found something
+wrong; 2 when it couldn't begin; 130 after Ctrl-C, once what there is has been reported.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+
+from ourodb.base.contact import is_running
+from ourodb.cli.admin import beside, meant
+from ourodb.cli.bench.histogram import Histogram
+from ourodb.cli.bench.options import BenchError, Options
+from ourodb.cli.bench.report import milliseconds, render, report
+from ourodb.cli.bench.run import PhaseResult, Second, run
+from ourodb.cli.bench.worker import MEASURE, PRELOAD
+from ourodb.cli.console import console
+from ourodb.cli.folding import refuse
+from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
+from ourodb.config import host_and_port
+
+
+def bench(options: Options, json_file: str, quiet: bool) -> int:
+    """Run, show, report; returns the exit code."""
+    out = console(sys.stderr if json_file == "-" else sys.stdout)
+    try:
+        if json_file and json_file != "-":
+            # Found out before the run rather than after it.
+            Path(json_file).open("a").close()
+        live = _Live(options, out, quiet)
+        with live.progress:
+            outcome = run(options, live.watch)
+    except (BenchError, OSError) as error:
+        return refuse(f"ouro bench: {with_way_in(str(error), 'ouro bench --hosts HOST:PORT')}")
+    if not quiet or json_file != "-":
+        out.print(render(outcome))
+    if json_file:
+        text = json.dumps(report(outcome), indent=1) + "\n"
+        if json_file == "-":
+            sys.stdout.write(text)
+        else:
+            Path(json_file).write_text(text)
+    for failure in outcome.failures:
+        print(f"ouro bench: the run ended early: {failure}", file=sys.stderr)
+    if outcome.interrupted:
+        return 130
+    errors = [name for phase in outcome.phases.values() for name in phase.errors]
+    return 1 if outcome.failures or {"MissingRow", "WrongRow"} & set(errors) else 0
+
+
+def servers(hosts: str | None, data: str | None) -> tuple[tuple[str, int], ...]:
+    """Return the named hosts; otherwise the folder's first running node, or the default address.
+
+    Raises:
+        BenchError, AdminError: as ``parse_hosts`` and ``meant``.
+    """
+    if hosts is not None:
+        beside(data)
+        return parse_hosts(hosts)
+    running = [(node.host, node.cql_port) for node in meant(data) if is_running(node.data)]
+    return tuple(running[:1]) or parse_hosts("127.0.0.1")
+
+
+def parse_hosts(text: str) -> tuple[tuple[str, int], ...]:
+    """``host[:port],...``; IPv6 addresses with a port in brackets. Raises BenchError."""
+    hosts = []
+    for part in text.split(","):
+        try:
+            hosts.append(host_and_port(part.strip(), DEFAULT_PORT))
+        except ValueError:
+            raise BenchError(f"{part!r} isn't host or host:port") from None
+    return tuple(hosts)
+
+
+def parse_replication(text: str) -> str:
+    """The replication map; a plain number is SimpleStrategy's factor."""
+    if text.isdigit():
+        return f"{{'class': 'SimpleStrategy', 'replication_factor': {text}}}"
+    return text
+
+
+class _Live:
+    """Progress while the run goes on; on a terminal only."""
+
+    def __init__(self, options: Options, out: Console, quiet: bool) -> None:
+        self._options = options
+        self.progress = Progress(
+            TextColumn("{task.description:>8}"),
+            BarColumn(12),
+            TextColumn("{task.fields[figures]}"),
+            TimeElapsedColumn(),
+            console=out,
+            disable=quiet or not out.is_terminal,
+            refresh_per_second=2,
+        )
+        self._tasks: dict[str, int] = {}
+
+    def watch(self, phase: PhaseResult, second: Second) -> None:
+        """See ``run.Watch``."""
+        progress = self.progress
+        if phase.name not in self._tasks:
+            self._tasks[phase.name] = progress.add_task(phase.name, total=self._total(phase.name), figures="")
+        task = progress.tasks[self._tasks[phase.name]]
+        merged = Histogram()
+        for histogram in second.latencies.values():
+            merged.add(histogram)
+        figures = f"{second.operations:>9,} op/s   p99 {milliseconds(merged.percentile(99) / 1000):>9}"
+        if phase.errors:
+            figures += f"   [red]{sum(phase.errors.values()):,} errors[/]"
+        done = phase.operations if self._by_operations(phase.name) else len(phase.seconds)
+        progress.update(task.id, completed=done, figures=figures)
+
+    def _by_operations(self, phase: str) -> bool:
+        return phase == PRELOAD or (phase == MEASURE and not self._options.duration_s)
+
+    def _total(self, phase: str) -> float:
+        if phase == PRELOAD:
+            return self._options.keys // self._options.preload_rows
+        if phase == MEASURE:
+            return self._options.duration_s or self._options.operations
+        return self._options.warm_up_s

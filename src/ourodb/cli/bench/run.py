@@ -1,0 +1,283 @@
+"""The parent's side of a run: creates the schema, starts the processes, runs the phases and merges their results.
+
+The processes are spawned, not forked, and not pinned to cores. They share the machine's monotonic clock, so the parent
+starts a phase in all of them at one time slightly in the future, and second n is the same in all.
+"""
+
+from __future__ import annotations
+
+import math
+import multiprocessing
+import os
+import platform
+import sys
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass, field, replace
+from multiprocessing.connection import Connection, wait
+from multiprocessing.process import BaseProcess
+from pathlib import Path
+from typing import Final
+
+from ourodb.base.machine import memory_bytes
+from ourodb.cli.bench.client import connect
+from ourodb.cli.bench.following import hosts_of
+from ourodb.cli.bench.generator import SECOND_NS, Counts, Interval, Phase
+from ourodb.cli.bench.options import BenchError, Options
+from ourodb.cli.bench.worker import MEASURE, PRELOAD, WARM_UP, Ready, work
+from ourodb.cli.bench.workloads import statements_of
+from ourodb.errors import RequestError
+
+_HEAD_START_NS: Final = 50_000_000
+_CONNECT_SECONDS_MAX: Final = 60.0
+
+
+@dataclass
+class Second(Counts):
+    """The merged counts for one second, of the ``told`` processes that have reported it so far."""
+
+    told: int = 0
+
+
+@dataclass
+class PhaseResult(Counts):
+    """The merged results of one phase.
+
+    Attributes:
+        seconds: by number. Responses after the end count in the last one.
+        started_ns, ended_ns: the phase's start, and the time of its last response.
+        cpu_s: processor time of all processes.
+        failures: the distinct reasons why processes ended early.
+    """
+
+    name: str
+    started_ns: int
+    ended_ns: int = 0
+    cpu_s: float = 0.0
+    seconds: dict[int, Second] = field(default_factory=dict)
+    failures: dict[str, None] = field(default_factory=dict)
+
+    @property
+    def elapsed_s(self) -> float:
+        return (self.ended_ns - self.started_ns) / SECOND_NS
+
+    @property
+    def throughput(self) -> float:
+        return self.operations / self.elapsed_s if self.elapsed_s else 0.0
+
+    def add(self, interval: Interval) -> Second:
+        """Merge one process's report, and return the second that it covers."""
+        second = self.seconds.setdefault(interval.second, Second())
+        second.told += 1
+        second.merge(interval)
+        self.merge(interval)
+        return second
+
+
+@dataclass
+class Outcome:
+    """A run's results.
+
+    Attributes:
+        phases: the phases that started, by name.
+        interrupted: Ctrl-C ended the run early.
+    """
+
+    options: Options
+    server: dict[str, str]
+    phases: dict[str, PhaseResult] = field(default_factory=dict)
+    interrupted: bool = False
+
+    @property
+    def measured(self) -> PhaseResult | None:
+        return self.phases.get(MEASURE)
+
+    @property
+    def failures(self) -> list[str]:
+        return list(dict.fromkeys(reason for phase in self.phases.values() for reason in phase.failures))
+
+
+Watch = Callable[[PhaseResult, Second], None]
+"""Called for each second of each phase, once all processes have reported it."""
+
+
+def run(options: Options, watch: Watch) -> Outcome:
+    """Run all phases and return their results.
+
+    Raises:
+        BenchError: the run can't start, or a process exited.
+    """
+    options.check()
+    if options.follow_tokens:
+        options = _with_all_nodes(options)
+    outcome = Outcome(options, prepare_schema(options))
+    crew = Crew(options)
+    try:
+        crew.start()
+        if options.preload:
+            crew.phase(outcome, Phase(PRELOAD, 0), watch)
+        if options.warm_up_s and not outcome.interrupted and not outcome.failures:
+            crew.phase(outcome, Phase(WARM_UP, 0, int(options.warm_up_s * SECOND_NS), 0, options.rate), watch)
+        if not outcome.interrupted and not outcome.failures:
+            duration_ns = int(options.duration_s * SECOND_NS)
+            crew.phase(outcome, Phase(MEASURE, 0, duration_ns, options.operations, options.rate), watch)
+    except KeyboardInterrupt:
+        outcome.interrupted = True
+    finally:
+        crew.leave()
+    return outcome
+
+
+def _with_all_nodes(options: Options) -> Options:
+    """Return the options for all nodes of the first host's cluster, with as many connections to each."""
+    with closing(connect(options, options.hosts[0])) as client:
+        try:
+            hosts = hosts_of(client)
+        except RequestError as error:
+            raise BenchError(f"the server doesn't name the other nodes: {error.message}") from error
+    return replace(options, hosts=hosts, connections=math.ceil(options.connections / len(hosts)) * len(hosts))
+
+
+def prepare_schema(options: Options) -> dict[str, str]:
+    """Create the keyspace and table, and return the server's description of itself and of the keyspace's replication.
+
+    Raises:
+        BenchError: the server is unreachable, or refuses the schema.
+    """
+    client = connect(options, options.hosts[0])
+    try:
+        if options.drop:
+            client.query(f"DROP KEYSPACE IF EXISTS {options.keyspace}")
+        client.query(options.create_keyspace)
+        client.query(statements_of(options).table)
+        rows = client.query("SELECT release_version, cluster_name, partitioner FROM system.local")
+        replication = ""
+        # The keyspace may be older than this run. A server that won't tell can be measured all the same.
+        with suppress(RequestError):
+            where = f"keyspace_name = '{options.keyspace.lower()}'"
+            for (cell,) in client.query(
+                f"SELECT toJson(replication) FROM system_schema.keyspaces WHERE {where}"
+            ):
+                replication = (cell or b"").decode()
+    except RequestError as error:
+        raise BenchError(f"the server refused the schema: {error.message}") from error
+    finally:
+        client.close()
+    names = ("release_version", "cluster_name", "partitioner")
+    server = {name: (cell or b"").decode() for row in rows for name, cell in zip(names, row, strict=True)}
+    return {**server, "replication": replication}
+
+
+class Crew:
+    """The load-generating processes."""
+
+    def __init__(self, options: Options) -> None:
+        self._options = options
+        self._pipes: list[Connection] = []
+        self._processes: list[BaseProcess] = []
+
+    def start(self) -> None:
+        """Start all processes and wait until they are connected. Raises ``BenchError`` if one fails."""
+        context = multiprocessing.get_context("spawn")
+        for number in range(self._options.processes):
+            ours, theirs = context.Pipe()
+            process = context.Process(target=work, args=(self._options, number, theirs), daemon=True)
+            process.start()
+            theirs.close()
+            self._pipes.append(ours)
+            self._processes.append(process)
+        _gather(self._pipes, lambda message: isinstance(message, Ready), _CONNECT_SECONDS_MAX)
+
+    def phase(self, outcome: Outcome, phase: Phase, watch: Watch) -> None:
+        """Run a phase in all processes. Ctrl-C ends it early and sets ``outcome.interrupted``."""
+        count = len(self._pipes)
+        start_ns = time.monotonic_ns() + _HEAD_START_NS
+        result = outcome.phases[phase.name] = PhaseResult(phase.name, start_ns, ended_ns=start_ns)
+        for number, pipe in enumerate(self._pipes):
+            rate = phase.rate / count
+            operations = (phase.operations + count - 1 - number) // count
+            if phase.operations and not operations:
+                continue
+            shift_ns = int(number * SECOND_NS / phase.rate) if rate else 0
+            pipe.send(phase._replace(start_ns=start_ns + shift_ns, rate=rate, operations=operations))
+        busy = min(count, phase.operations) if phase.operations else count
+
+        def take(message: object) -> bool:
+            if isinstance(message, Interval):
+                second = result.add(message)
+                if second.told == busy:
+                    watch(result, second)
+                return False
+            assert isinstance(message, Ready)
+            result.ended_ns = max(result.ended_ns, message.ended_ns)
+            result.cpu_s += message.cpu_s
+            if message.failure:
+                result.failures[message.failure] = None
+            return True
+
+        try:
+            _gather(self._pipes[:busy], take, None)
+        except KeyboardInterrupt:
+            outcome.interrupted = True
+            for pipe in self._pipes:
+                with suppress(OSError):
+                    pipe.send(None)
+            with suppress(KeyboardInterrupt, BenchError):
+                _gather(self._pipes[:busy], take, self._options.timeout_s + 1)
+            result.ended_ns = max(result.ended_ns, start_ns + 1)
+
+    def leave(self) -> None:
+        """Tell all processes to exit, and kill those that don't."""
+        for pipe in self._pipes:
+            with suppress(OSError):
+                pipe.send(None)
+        for process in self._processes:
+            process.join(2)
+            if process.is_alive():
+                process.kill()
+                process.join()
+        for pipe in self._pipes:
+            pipe.close()
+
+
+def _gather(pipes: list[Connection], take: Callable[[object], bool], seconds_max: float | None) -> None:
+    """Pass messages to ``take`` until it has returned True once for each process."""
+    waiting = list(pipes)
+    deadline = None if seconds_max is None else time.monotonic() + seconds_max
+    while waiting:
+        left = None if deadline is None else deadline - time.monotonic()
+        if left is not None and left <= 0:
+            raise BenchError("a client process doesn't answer")
+        for pipe in wait(waiting, left):
+            assert isinstance(pipe, Connection)
+            try:
+                message = pipe.recv()
+            except (EOFError, OSError):
+                raise BenchError("a client process died") from None
+            if isinstance(message, BenchError):
+                raise message
+            if take(message):
+                waiting.remove(pipe)
+
+
+def environment() -> dict[str, object]:
+    """Describe the machine that the generator runs on."""
+    return {
+        "python": platform.python_version(),
+        "implementation": platform.python_implementation(),
+        "system": platform.platform(),
+        "cores": os.cpu_count(),
+        "cores_usable": len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count(),
+        "cpu": cpu_model(),
+        "memory_mib": memory_bytes() >> 20,
+    }
+
+
+def cpu_model() -> str:
+    """Return the processor's model name; "" if the system doesn't report it."""
+    try:
+        lines = Path("/proc/cpuinfo").read_text().splitlines()
+    except OSError:
+        return ""
+    return next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), "")

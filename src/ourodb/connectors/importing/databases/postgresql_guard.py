@@ -1,0 +1,135 @@
+"""Makes and removes the import's publication, and keeps it from blocking the source's writes.
+
+PostgreSQL refuses the updates and deletions of a published table that has no replica identity, or, since version 18,
+one with a generated column that isn't published. A migration can bring that about at any time. The publication is then
+suspended: it publishes nothing, so the writes go on, and the log counts as lost.
+
+An event trigger does that in the migration's own transaction, also while no import runs. Only a superuser can create
+one. For other users a thread of the import does it.
+
+Source: CheckCmdReplicaIdentity in PostgreSQL's src/backend/executor/execReplication.c.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+from contextlib import closing, suppress
+from threading import Event
+
+from ourodb.base import limits
+from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.importing.databases.postgresql_catalog import NAME, with_partitions
+from ourodb.connectors.importing.databases.postgresql_publication import GENERATED_SINCE
+from ourodb.connectors.importing.databases.postgresql_session import Locked, Session, literal
+from ourodb.connectors.importing.problems import ImportProblem
+
+
+class Publication:
+    def __init__(self, session: Session, name: str) -> None:
+        self._session = session
+        self._name = name
+        self._row = f"pg_publication WHERE pubname = '{name}'"
+        self._suspension = f"ALTER PUBLICATION {name} SET (publish = '')"
+        self._trigger_removal = (
+            f"DROP EVENT TRIGGER IF EXISTS {name}; DROP FUNCTION IF EXISTS {name}.guard(); DROP SCHEMA {name}"
+        )
+
+    def create(self, tables: Collection[str], wait_s: float) -> None:
+        """The last check runs under the tables' locks, before other sessions see the publication."""
+        session = self._session
+        statement = f"CREATE PUBLICATION {self._name}" + (f" FOR TABLE {', '.join(tables)}" if tables else "")
+        if session.connection.server_version >= GENERATED_SINCE:
+            statement += " WITH (publish_generated_columns = stored)"
+        end_s = time.monotonic() + wait_s
+        while True:
+            # While this waits for one table it holds others, and writers would queue behind a migration of those.
+            try:
+                session.wait_for(
+                    f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statement}"
+                )
+                break
+            except Locked:
+                if time.monotonic() > end_s:
+                    raise
+            time.sleep(limits.IMPORT_GUARD_S)
+        if table := self.unfit_table():
+            session.rows("ROLLBACK")
+            raise ImportProblem(
+                f"the source would refuse updates of {table} if the import published it; give it a primary key and"
+                " REPLICA IDENTITY DEFAULT, or leave it out of the plan"
+            )
+        if session.value(
+            "SELECT rolsuper FROM pg_roles, pg_language WHERE rolname = current_user AND lanname = 'plpgsql'"
+        ):
+            self._create_trigger()
+        session.rows("COMMIT")
+
+    def _create_trigger(self) -> None:
+        """The trigger goes with the publication, and its errors don't fail the statement that fired it."""
+        name = self._name
+        body = f"""BEGIN
+            IF tg_tag = 'DROP PUBLICATION' THEN
+                IF NOT EXISTS (SELECT FROM {self._row}) THEN {self._trigger_removal}; END IF;
+            ELSIF tg_tag ~ '^(ALTER T|DROP )' AND EXISTS (SELECT FROM {self._row} AND pubupdate) THEN
+                IF EXISTS ({self._unfit_query()}) THEN {self._suspension}; END IF;
+            END IF;
+        EXCEPTION WHEN OTHERS THEN
+            RAISE WARNING 'ouro import could not check its publication {name}: %', SQLERRM;
+        END"""
+        self._session.rows(
+            f"""CREATE SCHEMA {name};
+            CREATE FUNCTION {name}.guard() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
+                SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}
+                AS {literal(body)};
+            CREATE EVENT TRIGGER {name} ON ddl_command_end EXECUTE FUNCTION {name}.guard();
+            ALTER EVENT TRIGGER {name} ENABLE ALWAYS"""
+        )
+
+    def has_trigger(self) -> bool:
+        query = f"SELECT evtenabled = 'A' FROM pg_event_trigger WHERE evtname = '{self._name}'"
+        return bool(self._session.value(query))
+
+    def is_active(self) -> bool:
+        """False if it is suspended or gone."""
+        return bool(self._session.value(f"SELECT pubupdate FROM {self._row}"))
+
+    def unfit_table(self) -> str:
+        """A table whose updates the source refuses while the publication is active; empty if there is none."""
+        return self._session.value(self._unfit_query()) or ""
+
+    def _unfit_query(self) -> str:
+        index = """SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
+            AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END"""
+        test = f"relreplident <> 'f' AND NOT EXISTS ({index})"
+        if self._session.connection.server_version >= GENERATED_SINCE:
+            test += f""" OR EXISTS (
+                SELECT FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped
+                    AND attgenerated <> '' AND attgenerated <> (SELECT pubgencols FROM {self._row})
+                    AND (relreplident = 'f' OR EXISTS ({index} AND attnum = ANY (indkey))))"""
+        published = f"SELECT prrelid FROM pg_publication_rel WHERE prpubid = (SELECT oid FROM {self._row})"
+        return f"""{with_partitions(published)}
+            SELECT {NAME} FROM members JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE relkind = 'r' AND relpersistence = 'p' AND ({test})"""
+
+    def suspend_if_unfit(self) -> None:
+        if self.is_active() and self.unfit_table():
+            self._session.rows(self._suspension)
+
+    def drop(self) -> None:
+        if self._session.value(f"SELECT true FROM {self._row}"):
+            self._session.wait_for(f"DROP PUBLICATION IF EXISTS {self._name}")
+        if self._session.value(f"SELECT true FROM pg_namespace WHERE nspname = '{self._name}'"):
+            self._session.rows(self._trigger_removal)
+
+
+def watch(address: Address, name: str, ended: Event) -> None:
+    """Guard a publication that has no trigger. A thread runs this, since no stream is open during a copy."""
+    with closing(Session(address)) as session:
+        publication = Publication(session, name)
+        while not ended.wait(limits.IMPORT_GUARD_S):
+            # The import's own connections report what is wrong with the source.
+            with suppress(ImportProblem):
+                if publication.has_trigger() or not publication.is_active():
+                    return
+                publication.suspend_if_unfit()

@@ -1,0 +1,210 @@
+"""A connection to PostgreSQL that gives values as the server's own bytes, and its errors as an import's problems.
+
+The server converts no text for this connection, so one bad byte fails one row and not the query. The settings fix how
+values are printed, whatever the role or the database has set: queries and the replication stream print them alike.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any, Final
+
+import psycopg2
+import psycopg2.extensions
+
+from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.importing.databases.postgresql_charset import Charset
+from ourodb.connectors.importing.problems import ImportProblem, SourceAway
+
+VERSION_MIN: Final = 12
+
+_PARAMETERS: Final = {
+    "application_name": "ouro import",
+    "connect_timeout": "10",
+    # The kernel notices within a minute that a server's machine is gone.
+    "keepalives_idle": "20",
+    "keepalives_interval": "10",
+    "keepalives_count": "3",
+    "tcp_user_timeout": "60000",
+}
+_SETTINGS: Final = """
+    SET DateStyle = 'ISO, YMD'; SET IntervalStyle = postgres; SET TimeZone = UTC; SET extra_float_digits = 3;
+    SET bytea_output = hex; SET standard_conforming_strings = on; SET array_nulls = on; SET search_path = public;
+    SET statement_timeout = 0; SET lock_timeout = 0; SET idle_in_transaction_session_timeout = 0;
+    SET default_transaction_isolation = 'read committed'; SET synchronous_commit = local;
+    SET row_security = off; SET jit = off; SET default_transaction_read_only = off;
+    SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('transaction_timeout', 'idle_session_timeout')
+"""
+"""With ``row_security`` off, a query fails if a policy could hide rows from it."""
+
+_TEXT_TYPES: Final = (18, 19, 25, 1043)
+"""Of the catalogs: "char", name, text, varchar."""
+_PASSING: Final = ("08", "40", "53", "57", "55006")
+"""SQLSTATEs: a lost connection, a conflict with recovery, a lack of resources, a shutdown, a slot still in use."""
+_REFUSALS: Final = (
+    (
+        "password",
+        "check the user and its password, which OURO_SOURCE_PASSWORD, --source-password @FILE or .pgpass can give",
+    ),
+    ("pg_hba.conf", "let the server's pg_hba.conf admit this user from this machine"),
+    ("walsender|WAL sender process", "following needs ALTER ROLE ... REPLICATION for this user"),
+    ("does not exist|invalid|authentication|permission denied|not permitted", "check the address"),
+    ("certificate|SSL was required", "check sslmode and sslrootcert in the address"),
+)
+"""libpq gives no SQLSTATE for a connection that fails; these words tell a refusal from an absence."""
+
+
+class Locked(ImportProblem):
+    """A statement has waited for a lock as long as it was allowed to."""
+
+
+def identifier(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
+def literal(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"
+
+
+def selected(names: Iterable[str]) -> str:
+    """Columns for a SELECT. They lose their names, which psycopg2 would read as ASCII."""
+    return ", ".join(f'{identifier(name)} AS "?"' for name in names)
+
+
+class Session:
+    """It connects when it is first used, and again after an error."""
+
+    def __init__(self, address: Address, factory: Any = None) -> None:
+        self.address = address
+        self._factory = factory
+        self._connection: Any = None
+        self._charset: Charset | None = None
+
+    def connect(self, encoding: str) -> Any:
+        """Open a further connection, which commits each statement."""
+        address = self.address
+        given = {"host": address.host, "port": address.port, "user": address.user, "dbname": address.database}
+        given = {name: value for name, value in {**given, "password": address.password}.items() if value}
+        try:
+            connection = psycopg2.connect(
+                **{**_PARAMETERS, **address.parameters, **given, "client_encoding": encoding},
+                connection_factory=self._factory,
+            )
+        except psycopg2.Error as error:
+            reason = _reason(error)
+            for words, advice in _REFUSALS:
+                if re.search(words, reason):
+                    raise ImportProblem(
+                        f"{address.text} refuses the connection: {reason}; {advice}"
+                    ) from None
+            raise SourceAway(f"can't reach {address.text}: {reason}") from None
+        if connection.server_version < VERSION_MIN * 10_000:
+            connection.close()
+            raise ImportProblem(
+                f"an import needs PostgreSQL {VERSION_MIN} or newer; export the tables to CSV"
+            )
+        with self.guarded():
+            if self._factory is None:
+                connection.autocommit = True
+            connection.cursor().execute(_SETTINGS)
+        return connection
+
+    @property
+    def connection(self) -> Any:
+        if self._connection is None:
+            self._connection = self.connect("SQL_ASCII")
+        return self._connection
+
+    @property
+    def encoding(self) -> str:
+        """The database's, as PostgreSQL calls it."""
+        return str(self.connection.get_parameter_status("server_encoding"))
+
+    @property
+    def charset(self) -> Charset:
+        if self._charset is None:
+            if self.encoding == "MULE_INTERNAL":
+                raise ImportProblem("the encoding MULE_INTERNAL can't be read; convert the database to UTF8")
+            self._charset = Charset(self.encoding, self._convert)
+        return self._charset
+
+    def _convert(self, character: bytes, source: str, target: str) -> bytes | None:
+        """A savepoint keeps a failure from ending the transaction of an open cursor."""
+        with self.guarded(), self.connection.cursor() as cursor:
+            is_inside = (
+                self.connection.get_transaction_status() != psycopg2.extensions.TRANSACTION_STATUS_IDLE
+            )
+            query = f"SELECT convert(decode('{character.hex()}', 'hex'), '{source}', '{target}')"
+            try:
+                cursor.execute(f"SAVEPOINT conversion; {query}" if is_inside else query)
+                converted = bytes(cursor.fetchone()[0])
+            except psycopg2.DataError:
+                converted = None
+            if is_inside:
+                cursor.execute("ROLLBACK TO conversion; RELEASE conversion")
+            return converted
+
+    def raw(self, statement: str, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
+        """Run a statement. Its texts, and its values of these types, come as the bytes that the server prints."""
+        with self.guarded(), self.connection.cursor() as cursor:
+            cursor.string_types = dict.fromkeys((*_TEXT_TYPES, *types), psycopg2.extensions.BYTES)
+            cursor.execute(self.charset.encode(statement))
+            return list(cursor.fetchall()) if cursor.description is not None else []
+
+    def rows(self, statement: str, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
+        """As ``raw``, with strings that give the same bytes again in a statement."""
+        return [
+            tuple(self.charset.decode(one) if isinstance(one, bytes) else one for one in row)
+            for row in self.raw(statement, types)
+        ]
+
+    def value(self, statement: str) -> Any:
+        """The first value of a query; None if it has no row."""
+        rows = self.rows(statement)
+        return rows[0][0] if rows else None
+
+    def wait_for(self, statement: str) -> Any:
+        """As ``value``, for a statement that may wait long: libpq itself doesn't let Ctrl-C through."""
+        connection = self.connection
+        with ThreadPoolExecutor(1) as pool:
+            try:
+                return pool.submit(self.value, statement).result()
+            except KeyboardInterrupt:
+                connection.cancel()
+                raise
+
+    @contextmanager
+    def guarded(self) -> Iterator[None]:
+        """Raise the driver's errors as problems."""
+        try:
+            yield
+        except UnicodeEncodeError as error:
+            name = error.object[error.start : error.end]
+            raise ImportProblem(f"the plan names {name!r}, which the source's encoding lacks") from None
+        except psycopg2.Error as error:
+            self.close()
+            reason = _reason(error)
+            if error.pgcode is None or error.pgcode.startswith(_PASSING):
+                raise SourceAway(f"{self.address.text}: {reason}") from None
+            kind = Locked if error.pgcode == "55P03" else ImportProblem
+            raise kind(f"{self.address.text}: {reason}{_advice(error)}") from None
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+
+def _reason(error: Any) -> str:
+    return " ".join((error.diag.message_primary or str(error)).split()).rstrip(".")
+
+
+def _advice(error: Any) -> str:
+    if error.diag.source_function == "check_enable_rls":
+        return "; a policy may hide rows from this user: import as a superuser, or as a role with BYPASSRLS"
+    if error.pgcode == "42501":
+        return "; GRANT this user that right, or leave the table out of the plan"
+    return ""

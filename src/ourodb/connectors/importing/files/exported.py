@@ -1,0 +1,158 @@
+"""Reads the files of ``ouro export`` by their manifests, without a survey. The option ``exported`` marks them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Protocol
+
+import msgspec
+
+from ourodb.connectors.importing import names
+from ourodb.connectors.importing.accounts import Account
+from ourodb.connectors.importing.files import keys
+from ourodb.connectors.importing.files.cells import batches
+from ourodb.connectors.importing.files.contents import Contents
+from ourodb.connectors.importing.files.exported_lines import ExportedLines, manifest_beside
+from ourodb.connectors.importing.files.options import Options, shown
+from ourodb.connectors.importing.files.readings import exact_reading, type_in_plan
+from ourodb.connectors.importing.files.tables import Span
+from ourodb.connectors.importing.manifest import Manifest
+from ourodb.connectors.importing.plan import Column
+from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
+from ourodb.connectors.importing.spelled import Read, full_type, text_writer
+from ourodb.connectors.importing.values import FAILURES, Cell
+from ourodb.cql.types import CqlType
+from ourodb.errors import RequestError
+
+
+class _Records(Protocol):
+    def spans(self, rows_each: int) -> list[Span]: ...
+
+    def records(self, span: Span) -> Iterator[Row]: ...
+
+    def reader(self, position: int, type_: CqlType) -> Read: ...
+
+
+def open_exported(contents: Contents, options: Options) -> ExportedTable | None:
+    """Return None for other files. A plan that lacks the option has surveyed the file."""
+    is_planned = options.get("checksum") is not None
+    if (options.get("exported") or ("false" if is_planned else "")) == "false":
+        return None
+    records: _Records
+    try:
+        if contents.binary_format() == "parquet":
+            from ourodb.connectors.importing.files.exported_parquet import (
+                ExportedParquet,
+            )  # DuckDB takes a while to load.
+
+            records = parquet = ExportedParquet(contents, options)
+            manifest = parquet.manifest()
+        elif manifest := manifest_beside(contents, options):
+            records = ExportedLines(contents, manifest)
+        if manifest:
+            options.found("exported", "true")
+            return ExportedTable(records, manifest, options)
+        cause = "is missing, or describes other bytes"
+    except (msgspec.DecodeError, ValueError, RequestError) as error:
+        cause = f"is damaged, or of a newer OuroDB ({error})"
+    else:
+        if not options.get("exported"):
+            return None
+    raise options.problem(
+        f"the schema that ouro export wrote for it {cause}; make a new plan with {options.flag('exported', 'false')}"
+    )
+
+
+class ExportedTable:
+    def __init__(self, records: _Records, manifest: Manifest, options: Options) -> None:
+        self._records = records
+        self._manifest = manifest
+        self._options = options
+        table = manifest.table
+        own = [column.name for column in table.columns]
+        if not {*table.primary_key, *table.static} <= set(own):
+            raise ValueError("it lacks a column of its key")
+        self._sources = {name: names.unused(name, own) if name == ROW_NUMBER else name for name in own}
+        """The import would count the rows anew for a source of that name."""
+        self._types = {self._sources[one.name]: full_type(one.type, manifest.types) for one in table.columns}
+
+    def describe(self) -> SourceTable:
+        manifest, table, options = self._manifest, self._manifest.table, self._options
+        rows = sum(span[1] for span in self.spans(2**62))
+        columns = []
+        for column, (name, type_) in zip(table.columns, self._types.items(), strict=True):
+            is_text = options.get("type", name) and not options.type_in_table(name)
+            cql_type = "text" if is_text else column.type
+            columns.append(SourceColumn(name, type_.cql_name, cql_type, column.name not in table.primary_key))
+        if not table.partition_key:
+            return replace(
+                keys.with_key(columns, self._types, rows, self._texts, options), types=manifest.types
+            )
+        key = tuple(self._sources[name] for name in table.primary_key)
+        layout = msgspec.structs.replace(
+            table,
+            source=options.table,
+            source_key=key,
+            columns=tuple(
+                Column(own, one.cql_type, one.name) for own, one in zip(self._sources, columns, strict=True)
+            ),
+        )
+        return SourceTable(
+            options.table,
+            tuple(columns),
+            key,
+            rows,
+            layout=layout,
+            types=manifest.types,
+            consistency=manifest.consistency,
+        )
+
+    def _texts(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
+        for batch in self.read({column.name: "text" for column in columns}, (0, 2**62, 0, 0)):
+            yield from (row for row in batch if not isinstance(row, Unreadable))
+
+    def spans(self, rows_each: int) -> list[Span]:
+        return self._records.spans(rows_each)
+
+    def account(self, *, is_plain: bool) -> Account | None:
+        return (
+            self._records.account(self._options.label) if isinstance(self._records, ExportedLines) else None
+        )
+
+    def read(self, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
+        readers = {name: self._reader(name, cql_type) for name, cql_type in types.items()}
+        records = enumerate(self._records.records(span), span[0] + 1)
+        return batches((self._row([*record, number], readers) for number, record in records), _size)
+
+    def _reader(self, name: str, cql_type: str) -> tuple[int, Callable[[Any], Any]]:
+        """A column's place in a record, and its reading. A value gets into another type through its text."""
+        if name == ROW_NUMBER:
+            return -1, int
+        if name not in self._types:
+            raise self._options.problem(f"it has no column {name!r}; make a new plan")
+        position, own = list(self._types).index(name), self._types[name]
+        read, write = self._records.reader(position, own), text_writer(own)
+        wanted = type_in_plan(cql_type, self._options, self._manifest.types)
+        if wanted == own:
+            return position, lambda value: Cell(read(value))
+        convert = exact_reading(wanted) if wanted.parts else str
+        return position, lambda value: convert(write(read(value)))
+
+    def _row(self, record: Row, readers: Mapping[str, tuple[int, Callable[[Any], Any]]]) -> Row | Unreadable:
+        row = []
+        for name, (position, read) in readers.items():
+            value = record[position]
+            try:
+                row.append(None if value is None else read(value))
+            except FAILURES:
+                where = f"{self._options.label}, row {record[-1]}, column {name}"
+                reason = f'{shown(str(value))} doesn\'t fit its column; the type "text" keeps it'
+                return Unreadable(where, reason, repr(record[:-1]))
+        return row
+
+
+def _size(row: Row | Unreadable) -> int:
+    if isinstance(row, Unreadable):
+        return len(row.text)
+    return len(row) + sum([len(value) for value in row if isinstance(value, bytes | str)])

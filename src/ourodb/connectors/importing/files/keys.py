@@ -1,0 +1,81 @@
+"""Proposes a file's key: a column that looks like one, and whose values are all there and all different."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from typing import Any, Final
+
+from ourodb.base import limits
+from ourodb.connectors.importing.files.options import Options, shown
+from ourodb.connectors.importing.source import ROW_NUMBER, SourceColumn, SourceTable
+
+_TYPES: Final = ("tinyint", "smallint", "int", "bigint", "varint", "text", "uuid", "date")
+_NAME: Final = re.compile(
+    r"(?:(?:^|[\W_])(?i:id|key|code|sku|uuid|guid|no|nr|number|isbn|email)|[a-z]I[dD])\.?$"
+)
+
+Values = Callable[[Sequence[SourceColumn]], Iterable[Sequence[Any]]]
+"""Reads some columns of all rows."""
+
+
+def with_key(
+    columns: Sequence[SourceColumn],
+    possible: Iterable[str],
+    rows: int,
+    values: Values,
+    options: Options,
+    *,
+    ascending: Sequence[str] = (),
+) -> SourceTable:
+    """Args:
+    possible: the columns that aren't known to be unfit.
+    ascending: those whose numbers rise from row to row; they need no sorting.
+    """
+    counter = SourceColumn(ROW_NUMBER, "row number", "bigint", is_nullable=False)
+    counted = SourceTable(options.table, (*columns, counter), (ROW_NUMBER,), rows)
+    if not options.needs_key:
+        return counted
+    names = set(possible)
+    likely = [one for one in columns if one is columns[0] or _NAME.search(one.name)]
+    likely.sort(key=lambda one: one.name.lower() != "id")
+    tried = [one for one in likely if one.name in names and one.cql_type in _TYPES][
+        : limits.FILE_KEYS_TRIED_MAX
+    ]
+    key = None
+    if tried and rows:
+        is_proven = tried[0].name in ascending and tried[0].cql_type == "bigint"
+        key = tried[0].name if is_proven else _unique(tried, values, options)
+    if key:
+        return SourceTable(options.table, tuple(columns), (key,), rows)
+    options.note(
+        f"no column that looks like a key has a different value in each row, so {ROW_NUMBER} counts them"
+    )
+    return counted
+
+
+def _unique(columns: Sequence[SourceColumn], values: Values, options: Options) -> str | None:
+    """SQLite sorts the values in a temporary file that has no name, with a few megabytes of memory."""
+    names = [f"c{index}" for index in range(len(columns))]
+    rows = ([None if value is None else str(value) for value in row] for row in values(columns))
+    try:
+        with closing(sqlite3.connect("")) as database:
+            database.execute("PRAGMA temp_store = FILE")
+            database.execute(f"CREATE TABLE cells ({', '.join(names)})")
+            database.executemany(f"INSERT INTO cells VALUES ({', '.join('?' * len(names))})", rows)
+            for column, name in zip(columns, names, strict=True):
+                length = f"coalesce(length({name}), 0)"
+                unfit = f"count(*) > 1 OR {length} NOT BETWEEN 1 AND {limits.FILE_KEY_CHARACTERS_MAX}"
+                found = database.execute(
+                    f"SELECT {name} FROM cells GROUP BY 1 HAVING {unfit} LIMIT 1"
+                ).fetchone()
+                if found is None:
+                    return column.name
+                options.note(
+                    f"{column.name} can't be the key: {shown(found[0] or '')} is repeated, empty or long"
+                )
+    except sqlite3.OperationalError as error:
+        raise options.problem(f"can't sort its keys: {error}; set TMPDIR to a folder with room") from None
+    return None

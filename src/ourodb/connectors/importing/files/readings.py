@@ -1,0 +1,269 @@
+"""Turns a cell of text into a value, by the type that the plan gives its column and by the plan's options.
+
+Where an option is missing and its choices give different values, the cell is unfit: nothing is guessed here.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from ourodb.connectors.importing.files import numbers, times
+from ourodb.connectors.importing.files.cells import MISSING
+from ourodb.connectors.importing.files.options import Options, shown
+from ourodb.connectors.importing.problems import Unfit
+from ourodb.connectors.importing.spelled import cell_reader, full_type, text_writer
+from ourodb.connectors.importing.values import FAILURES, Cell
+from ourodb.cql.types import CqlType
+from ourodb.errors import RequestError
+
+Reading = Callable[[str], Any]
+
+TEXT_TYPES: Final = ("text", "varchar", "ascii")
+_WHOLE_TYPES: Final = ("tinyint", "smallint", "int", "bigint", "varint")
+_TRUE: Final = "true t yes y on wahr ja vrai oui verdadero sí si vero sim waar".split()
+_FALSE: Final = "false f no n off falsch nein faux non falso não onwaar nee".split()
+TRUTHS: Final = dict.fromkeys(_TRUE, True) | dict.fromkeys(_FALSE, False)
+_SERIAL: Final = re.compile(r"-?[0-9]+(?:[.,][0-9]+)?")
+_UUID: Final = re.compile(r"\{?[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\}?", re.IGNORECASE)
+
+
+def read_uuid(text: str) -> UUID:
+    if not _UUID.fullmatch(text):
+        raise ValueError
+    return UUID(text)
+
+
+def read_truth(text: str) -> bool:
+    truth = {"1": True, "0": False}.get(text) if text.isdigit() else TRUTHS.get(text.lower())
+    if truth is None:
+        raise ValueError
+    return truth
+
+
+def read_list(text: str) -> list[Any]:
+    try:
+        value = json.loads(text, parse_float=Decimal)
+    except RecursionError:
+        raise ValueError from None
+    if not isinstance(value, list):
+        raise ValueError
+    return value
+
+
+def type_in_plan(cql_type: str, options: Options, statements: Sequence[str] = ()) -> CqlType:
+    """A plan for tables that exist has their types in the option ``user_types``; else ``statements`` count."""
+    given = options.get("user_types")
+    try:
+        return full_type(cql_type, json.loads(given) if given else statements)
+    except (ValueError, TypeError, RequestError) as error:
+        raise options.problem(f"the type {cql_type} can't be read ({error}); make a new plan") from None
+
+
+def exact_reading(type_: CqlType) -> Reading:
+    """Reads a text only if ``ouro export`` would spell its value so. It raises one of ``FAILURES``."""
+    read, write = cell_reader(type_), text_writer(type_)
+
+    def exact(text: str) -> Cell | None:
+        cell = read(str(text))
+        type_.validate(cell)
+        cell = type_.in_type_order(cell)
+        again = write(cell)
+        if again != text and not (type_.parts and _json_value(again) == _json_value(text)):
+            raise ValueError
+        # CQL reads a collection without elements as null, unless it is frozen.
+        return None if type_.is_multicell and type_.is_collection and cell == bytes(4) else Cell(cell)
+
+    return exact
+
+
+def _json_value(text: str) -> Any:
+    return json.loads(text, parse_float=Decimal, object_pairs_hook=sorted)
+
+
+def reading(cql_type: str, column: str, options: Options, *, is_typed: bool) -> Reading:
+    """The reading returns None for null, and raises Unfit. A type that it doesn't know gets the text.
+
+    A table that exists may have any type and any value, so the spelling of ``ouro export`` counts there too.
+    """
+    usual = _usual_reading(cql_type, column, options, is_typed=is_typed)
+    if options.get("user_types") is None or cql_type.lower() in TEXT_TYPES:
+        return usual
+    type_ = type_in_plan(cql_type, options)
+    exact, comes_first = exact_reading(type_), bool(type_.parts) or type_.references_duration
+
+    def read(cell: str) -> Any:
+        if not cell and type_.cql_name != "blob":
+            return None
+        if comes_first:
+            with suppress(*FAILURES, RecursionError):
+                return exact(cell)
+        try:
+            return usual(cell)
+        except Unfit:
+            with suppress(*FAILURES, RecursionError):
+                return exact(cell)
+            raise
+
+    return read
+
+
+def _usual_reading(cql_type: str, column: str, options: Options, *, is_typed: bool) -> Reading:
+    cql_type = cql_type.lower().replace(" ", "")
+    nulls = {word.strip() for word in (options.get("nulls", column) or "").split("|")}
+    parse = _parser(cql_type, column, options)
+    if parse is None:
+        if is_typed or options.marks_nulls:
+            nulls.discard("")
+            return lambda cell: None if cell is MISSING or cell in nulls else str(cell)
+        nulls.add("")
+        return lambda cell: None if cell in nulls else str(cell)
+    nulls.add("")
+
+    def read(cell: str) -> Any:
+        text = stripped(cell)
+        if text in nulls:
+            return None
+        try:
+            return parse(text)
+        except (ValueError, ArithmeticError):
+            raise Unfit(
+                f"{shown(text)} is no {cql_type}; mend it, give the column the type text, or add the word to the"
+                f" option {options.key('nulls', column)}"
+            ) from None
+
+    return read
+
+
+def stripped(cell: str) -> str:
+    """Only plain text is stripped: ``strip`` would take its class from a number."""
+    return cell.strip() if type(cell) is str else cell
+
+
+def _parser(cql_type: str, column: str, options: Options) -> Reading | None:
+    if cql_type in (*_WHOLE_TYPES, "decimal", "double", "float"):
+        return _number_parser(cql_type, column, options)
+    if cql_type in ("date", "timestamp"):
+        read = moment_reader(column, options)
+        moment = _deciding(read, times.depends_on_order, times.ORDERS, "date_order", column, options)
+        convert = _as_date if cql_type == "date" else _as_timestamp
+        return lambda text: convert(moment(text))
+    if cql_type.removeprefix("frozen<").startswith(("list<", "set<", "vector<")):
+        return read_list
+    simple: dict[str, Reading] = {
+        "boolean": read_truth,
+        "time": times.read_time,
+        "uuid": read_uuid,
+        "timeuuid": read_uuid,
+        "blob": _read_blob,
+    }
+    return simple.get(cql_type)
+
+
+def moment_reader(column: str, options: Options) -> Callable[[str, str], date]:
+    """The reader takes the text and the order of day and month."""
+    first_year, epoch = (
+        int(options.get("first_year", column) or times.FIRST_YEAR),
+        options.get("epoch", column),
+    )
+
+    def read(text: str, order: str) -> date:
+        if epoch and _SERIAL.fullmatch(text):
+            return times.read_serial(Decimal(text.replace(",", ".")), epoch)
+        return times.read_moment(text, order, first_year)
+
+    return read
+
+
+def _deciding(
+    read: Callable[[str, str], Any],
+    depends: Callable[[str], bool],
+    choices: Sequence[str],
+    option: str,
+    column: str,
+    options: Options,
+) -> Reading:
+    choice = options.get(option, column)
+    if choice:
+        return lambda text: read(text, choice)
+
+    def undecided(text: str) -> Any:
+        if not depends(text):
+            return read(text, choices[0])
+        found = list(outcomes(read, text, choices).values())
+        if not found:
+            raise ValueError
+        if found.count(found[0]) < len(found):
+            key = options.key(option, column)
+            raise Unfit(f"{shown(text)} is ambiguous; set the option {key} to {' or '.join(choices)}")
+        return found[0]
+
+    return undecided
+
+
+def outcomes(read: Callable[[str, str], Any], text: str, choices: Sequence[str]) -> dict[str, Any]:
+    """The value for each choice that can read the text."""
+    found = {}
+    for choice in choices:
+        try:
+            found[choice] = read(text, choice)
+        except ValueError:
+            continue
+    return found
+
+
+def _number_parser(cql_type: str, column: str, options: Options) -> Reading:
+    read = _deciding(numbers.read_number, numbers.depends_on_mark, numbers.MARKS, "decimal", column, options)
+    its_unit = options.get("unit", column) or ""
+    is_fraction = options.get("percent", column) != "points"
+    is_whole = cql_type in _WHOLE_TYPES
+
+    def parse(text: str) -> int | Decimal | float:
+        if is_whole and text.isdigit():
+            return int(text)
+        if cql_type in ("double", "float") and text.lower() == "nan":
+            return float(text)
+        number: Decimal
+        number, unit = read(text)
+        if unit and unit != its_unit:
+            raise Unfit(f"{shown(text)} has a unit; set the option {options.key('unit', column)} to {unit}")
+        if unit == "%" and is_fraction:
+            number = numbers.hundredth(number)
+        if is_whole:
+            if number.adjusted() > 4_000 or number != number.to_integral_value():
+                raise ValueError
+            return int(number)
+        return number if cql_type == "decimal" and number.is_finite() else _as_float(number, cql_type)
+
+    return parse
+
+
+def _as_float(number: Decimal, cql_type: str) -> float:
+    value = float(number)
+    if cql_type == "decimal" or (
+        number.is_finite() and (abs(value) == float("inf") or (number and not value))
+    ):
+        raise ValueError
+    return value
+
+
+def _as_date(moment: date) -> date:
+    if not isinstance(moment, datetime):
+        return moment
+    if moment.timetz() != time():
+        raise ValueError
+    return moment.date()
+
+
+def _as_timestamp(moment: date) -> datetime:
+    return moment if isinstance(moment, datetime) else datetime.combine(moment, time())
+
+
+def _read_blob(text: str) -> bytes:
+    return bytes.fromhex(text[2:]) if text.startswith(("0x", "\\x")) else text.encode()

@@ -1,0 +1,167 @@
+"""Chooses the moment as of which a SELECT reads a keyspace with leaders: that of AS OF, or one for all partitions.
+
+All pages are read as of the same moment while its history is kept. A client that takes longer continues as of a later
+one, unless it has named the moment.
+
+A read of one partition asks for no moment: it reads the present, and learns the moment from the replica
+(``isolation``). At ONE it also goes on without a leader, in the state that the remaining replicas have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+from ourodb.base.ports import MICROS
+from ourodb.cql.wire.primitives import Value
+from ourodb.errors import RequestError, Unavailable
+from ourodb.query.coordinator.coordinator import Coordinator
+from ourodb.query.coordinator.isolation import RESTARTS_MAX, PresentRead, TornRead
+from ourodb.query.coordinator.paging import PagingSeal
+from ourodb.query.coordinator.sources import EVERYWHERE
+from ourodb.query.plan.options import PRESENT, ExecuteOptions
+from ourodb.query.plan.select import ReadCommand, SelectPlan
+from ourodb.replication.ranges.client.follower_reads import not_kept
+from ourodb.replication.ranges.client.moments import choose_moment
+from ourodb.replication.ranges.client.reads import AT_ONE
+from ourodb.replication.ranges.read_messages import HistoryGone, Span
+from ourodb.replication.ranges.routes import RangeRoute
+from ourodb.replication.routes import Route
+from ourodb.storage.records.keys import next_position
+from ourodb.storage.tokens import FIRST_BOUND
+
+Chosen = Callable[[RequestError | None, ReadCommand], None]
+"""Called with the plan as it was bound."""
+
+
+class ReadMoments:
+    """Chooses the moments for one node's reads."""
+
+    def __init__(self, coordinator: Coordinator, seal: PagingSeal) -> None:
+        self._coordinator = coordinator
+        self._seal = seal
+
+    def choose(
+        self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, chosen: Chosen
+    ) -> bool:
+        """Put the moment into ``options``.
+
+        Returns:
+            whether it takes a while; then ``chosen`` is called.
+        Raises:
+            InvalidRequest: there is no such moment.
+        """
+        routes = self._coordinator.routes(plan.table.keyspace)
+        options.at_us = PRESENT
+        if not routes.keyspace.has_leaders:
+            return False
+        at_us, now_s = self._of_pages(plan, options, routes.keyspace.history_seconds)
+        at_us = at_us or plan.at_us(values, options)
+        if at_us:
+            kept_us = routes.keyspace.history_seconds * MICROS
+            if plan.names_moment and at_us < options.clock.wall_us() - kept_us:
+                raise not_kept(routes.keyspace)
+            options.at_us, options.now_s = at_us, now_s or at_us // MICROS
+            return False
+        if not plan.is_of_many and not options.restarts:
+            return False
+        command = plan.bind(values, options)
+        if command.positions is None or plan.table.view_of:
+            bounds = EVERYWHERE if plan.table.view_of else command.range or (FIRST_BOUND, b"")
+            found = list(routes.between(*bounds))
+        else:
+            found = [(each, next_position(each), routes.find(each)) for each in command.positions]
+        led = _spans_by_range(found)
+        if not led:
+            return False
+
+        def told(moment: int | RequestError) -> None:
+            if isinstance(moment, int):
+                moment = self._lasting(moment, routes.keyspace.history_seconds)
+                options.at_us, options.now_s = moment, max(options.now_s, moment // MICROS)
+                command.now_s = options.now_s
+                chosen(None, command)
+            else:
+                options.at_us = 0
+                chosen(moment, command)
+
+        choose_moment(self._coordinator.range_client, led, options.consistency, told)
+        return True
+
+    def present(
+        self, plan: SelectPlan, command: ReadCommand, options: ExecuteOptions, is_here: bool
+    ) -> PresentRead | None:
+        """Return the check for a page without a moment; None if it needs none.
+
+        Args:
+            is_here: it reads this node's rows without chunks.
+        """
+        if options.at_us > 0 or plan.point is not None or plan.table.virtual or not command.positions:
+            return None
+        routes = self._coordinator.routes(plan.table.keyspace)
+        if not routes.keyspace.has_leaders:
+            return None
+        range_ = routes.find(command.positions[0]).range if is_here else None
+        at_us = None if range_ is None else self._coordinator.range_client.moment_of(range_)
+        return PresentRead(options.consistency, at_us, not options.lacks_moment)
+
+    def start_over(self, plan: SelectPlan, options: ExecuteOptions, error: Exception) -> bool:
+        """Prepare ``options`` for another attempt at a page that has failed; False: the client gets the error."""
+        if options.restarts >= RESTARTS_MAX:
+            return False
+        if isinstance(error, TornRead):
+            options.at_us, options.avoided = error.at_us, (*options.avoided, *error.avoided)
+        elif plan.is_of_many or plan.names_moment or options.at_us == PRESENT:
+            return False
+        elif isinstance(error, HistoryGone):
+            options.at_us = PRESENT
+        elif isinstance(error, Unavailable) and options.consistency in AT_ONE:
+            options.at_us, options.lacks_moment = PRESENT, True
+        else:
+            return False
+        options.restarts += 1
+        return True
+
+    def keeping_history(self, names: Iterable[str]) -> list[str]:
+        """Those of these keyspaces whose tables can be read as of a moment."""
+        keyspaces = self._coordinator.cluster.schema.keyspaces
+        return [name for name in names if name in keyspaces and keyspaces[name].has_leaders]
+
+    def of_keyspaces(
+        self, names: Iterable[str], level: int, chosen: Callable[[int | RequestError], None]
+    ) -> None:
+        """Call ``chosen`` with a moment (us) as of which all these keyspaces can be read; 0: none is needed."""
+        routes = _spans_by_range(
+            part for name in names for part in self._coordinator.routes(name).between(*EVERYWHERE)
+        )
+        if not routes:
+            chosen(0)
+            return
+        kept_s = min(route.keyspace.history_seconds for route in routes)
+
+        def told(moment: int | RequestError) -> None:
+            chosen(self._lasting(moment, kept_s) if isinstance(moment, int) else moment)
+
+        choose_moment(self._coordinator.range_client, routes, level, told)
+
+    def _lasting(self, last_us: int, kept_s: int) -> int:
+        """Return the time of the last change, or the present if its history may expire during the read."""
+        now_us = self._coordinator.fetches.clock.wall_us()
+        return now_us if now_us - last_us > kept_s * MICROS // 2 else last_us
+
+    def _of_pages(self, plan: SelectPlan, options: ExecuteOptions, kept_s: int) -> tuple[int, int]:
+        """Return the earlier pages' moment and their second of expiry; zeros: they had none, or another will do."""
+        if options.paging_state is None or options.restarts:
+            return 0, 0
+        state = self._seal.open(options.paging_state, plan.hash, plan.table_hash)
+        # The moment of one partition is its range's last change, which may be long before the first page.
+        began_us = state.at_us if plan.is_of_many else max(state.at_us, state.now_s * MICROS)
+        is_old = options.clock.wall_us() - began_us > kept_s * MICROS
+        return (0, 0) if is_old and not plan.names_moment else (state.at_us, state.now_s)
+
+
+def _spans_by_range(parts: Iterable[tuple[bytes, bytes | None, Route]]) -> dict[RangeRoute, list[Span]]:
+    spans: dict[RangeRoute, list[Span]] = {}
+    for start, end, route in parts:
+        if isinstance(route, RangeRoute):
+            spans.setdefault(route, []).append((start, end))
+    return spans

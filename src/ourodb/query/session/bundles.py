@@ -1,0 +1,599 @@
+"""Runs the reads and writes of single rows, and the batches of one partition, that a client has sent together.
+
+Recipes bind the requests (``query.plan.recipe``). Those of one statement and one consistency level form a *bundle*,
+which is divided by replicas. All that doesn't depend on the values then happens once for a bundle: the check of the
+client's rights, the route, one message to each replica, one operation that counts the replies. Unprepared statements of
+one shape count as one statement (``query.session.shapes``), and so do batches for one table.
+
+Two kinds of writes read first, and form bundles only on the ring: increments of counters, if this node is a replica
+(``replication.ring.counters``), and statements with conditions, if it is the only one
+(``query.coordinator.cas_round``).
+
+A bundle has no meaning of its own. Whatever is wrong or rare, it *declines*: the request then takes the ordinary way
+through the processor, as if it had arrived alone. Only a write that may have taken place is never declined.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from ourodb.base import limits
+from ourodb.base.observe.metrics import Tally
+from ourodb.base.ports import LATER, MICROS, Clock, Random
+from ourodb.cql.wire import codes
+from ourodb.cql.wire.connection import Request
+from ourodb.cql.wire.requests import decode_execute
+from ourodb.errors import (
+    UNDONE,
+    Outdated,
+    Overloaded,
+    ReadTimeout,
+    RequestError,
+    Unavailable,
+    WriteTimeout,
+)
+from ourodb.query.coordinator.coordinator import Coordinator
+from ourodb.query.coordinator.fetches import AnyFetch
+from ourodb.query.coordinator.modifier import Modifier
+from ourodb.query.coordinator.read import tombstone_failure
+from ourodb.query.coordinator.signposts import Signposts
+from ourodb.query.plan.modification import ModificationPlan
+from ourodb.query.plan.options import ExecuteOptions
+from ourodb.query.plan.recipe import Recipe, bind, bind_batch
+from ourodb.query.plan.select import SelectPlan
+from ourodb.query.session.answer import Answer
+from ourodb.query.session.compiler import Compiler
+from ourodb.query.session.plans import outdated
+from ourodb.query.session.preparing import Preparing
+from ourodb.query.session.session import Session
+from ourodb.query.session.shapes import Queries, Shapes
+from ourodb.query.session.slices import read_slice
+from ourodb.query.session.statements import PreparedStatement, PreparedStatements
+from ourodb.replication.replica.writes import as_request_error, log_if_bug
+from ourodb.replication.routes import KeyspaceRoutes, Route
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.read.bare import bare_rows
+from ourodb.storage.read.chunk import rows_of
+from ourodb.storage.read.row import LiveRow, Wait
+from ourodb.storage.read.tombstones import TooManyTombstones
+from ourodb.storage.records.keys import next_position
+from ourodb.storage.records.mutation import Mutation, encoded_bytes
+from ourodb.storage.rows import Rows, TableRows
+
+if TYPE_CHECKING:
+    from ourodb.query.plan.recipe import Bound
+
+_SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
+
+
+class _Asked:
+    """A QUERY or a BATCH, whose text the audit log decodes if it needs it."""
+
+    def __init__(self, session: Session, request: Request) -> None:
+        self._session = session
+        self._request = request
+
+    @property
+    def text(self) -> str:
+        return self._session.text_of(self._request)
+
+
+class Bundle:
+    """Requests of one client that differ only in their values. Implements ``metrics.Answered`` for each of them.
+
+    Attributes:
+        positions: of each request.
+        items: the mutation of each write, or the key of each row that is read.
+        epoch: of the schema that they were bound to.
+        keyspace: the session's, when they were bound.
+    """
+
+    __slots__ = (
+        "_answered", "_noted", "_waits", "epoch", "items", "keyspace", "level", "noted_ns", "now_s", "positions",
+        "requests", "session", "since_ns", "skips_metadata", "statement", "tally",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        session: Session,
+        statement: PreparedStatement[Any],
+        level: int,
+        skips_metadata: bool,
+        now_s: int,
+        requests: list[Request],
+        positions: list[bytes],
+        items: list[Any],
+    ) -> None:
+        self.session = session
+        self.statement = statement
+        self.level = level
+        self.skips_metadata = skips_metadata
+        self.now_s = now_s
+        self.requests = requests
+        self.positions = positions
+        self.items = items
+        self.epoch = statement.epoch
+        self.keyspace = session.keyspace
+        self.tally: Tally = session.tallies.batch if requests[0][1] == codes.BATCH else statement.plan.tally
+        self.since_ns = session.begun_ns
+        self.noted_ns = session.noted_ns
+        self._waits = self._noted = 0
+        self._answered = requests
+
+    def divide(self, routes: KeyspaceRoutes) -> list[tuple[Route, Bundle]]:
+        """Return a bundle for each set of replicas."""
+        by_route = routes.divide(self.positions)
+        if len(by_route) == 1:
+            return [(route, self) for route in by_route]
+        parts: list[tuple[Route, Bundle]] = []
+        for route, places in by_route.items():
+            requests = [self.requests[at] for at in places]
+            positions, items = [self.positions[at] for at in places], [self.items[at] for at in places]
+            part = Bundle(
+                self.session,
+                self.statement,
+                self.level,
+                self.skips_metadata,
+                self.now_s,
+                requests,
+                positions,
+                items,
+            )
+            parts.append((route, part))
+        return parts
+
+    def will_come(self) -> None:
+        """Count the requests as in flight."""
+        self._waits = len(self.requests)
+        self.session.in_flight += self._waits
+        self.session.unanswered += self._waits
+
+    def has_come(self) -> bool:
+        """End ``will_come``, before the requests are answered or declined. Returns False if it has ended already."""
+        if not self._waits:
+            return False
+        self.session.in_flight -= self._waits
+        self.session.unanswered -= self._waits
+        self._waits = 0
+        self.session.wake()
+        return True
+
+    def answer_to(self, request: Request) -> Answer:
+        """Return the ``Answer`` of a request that leaves the bundle."""
+        answer = Answer(self.session, request)
+        answer.since_ns, answer.tally, answer.about = self.since_ns, self.tally, self._about(request)
+        answer.keyspace = self.keyspace
+        return answer
+
+    def decline(self, requests: list[Request]) -> None:
+        """Send requests the ordinary way."""
+        self.has_come()
+        for request in requests:
+            self.session.carry_out(self.answer_to(request))
+
+    def keep(self, count: int) -> None:
+        """Count the first requests as in flight, and decline the others."""
+        self.decline(self.requests[count:])
+        del self.requests[count:]
+        self.will_come()
+
+    def decline_some(self) -> list[Request]:
+        """Decline the requests while the client has room for their responses. Returns the others."""
+        self.has_come()
+        for at, request in enumerate(self.requests):
+            if self.session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+                return self.requests[at:]
+            self.session.carry_out(self.answer_to(request))
+        return []
+
+    def fail(self, error: RequestError) -> None:
+        for request in self.requests:
+            self.answer_to(request).error(error)
+
+    def count(self, answered: list[Request]) -> None:
+        """Count the requests that the bundle has answered itself. ``note`` is then called for all of them, or none."""
+        self._answered = answered
+        self.session.tallies.answered_all(self, len(answered))
+
+    def note(self, took_ns: int) -> None:
+        self.session.note(self.session, self._about(self._answered[self._noted]), took_ns, None)
+        self._noted += 1
+
+    def _about(self, request: Request) -> object:
+        return self.statement if request[1] == codes.EXECUTE else _Asked(self.session, request)
+
+
+class Bundles:
+    """Runs the bundles of all sessions of one node."""
+
+    def __init__(
+        self,
+        compiler: Compiler,
+        prepared: PreparedStatements[Any],
+        preparing: Preparing,
+        shapes: Shapes,
+        coordinator: Coordinator,
+        modifier: Modifier,
+        signposts: Signposts,
+        rows: Rows,
+        clock: Clock,
+        random: Random,
+    ) -> None:
+        self._compiler = compiler
+        self._prepared = prepared
+        self._preparing = preparing
+        self._shapes = shapes
+        self._coordinator = coordinator
+        self._counters = modifier.counters
+        self._alone = modifier.alone
+        self._signposts = signposts
+        self._rows = rows
+        self._clock = clock
+        self._random = random
+        self._slices_left = 0
+        """How many more slices the present ``start`` may begin: admission looks at the time only between two."""
+        self._next_us: Callable[[], int] = coordinator.peers.timestamps.next_us
+        self._recipe_of: Callable[[bytes], Recipe | None] = self._find_recipe
+
+    def start(self, session: Session, requests: list[Request], at: int) -> int:
+        """Start the requests from ``at`` on, as far as recipes take them. Returns where the others begin.
+
+        Reads that would give the client too much at once are moved there, too.
+        """
+        version, now_s = session.connection.version, self._clock.wall_us() // MICROS
+        opcode = requests[at][1]
+        queries = Queries(self._shapes, version, session.keyspace) if opcode == codes.QUERY else None
+        try:
+            if queries is not None:
+                end, bound = bind(
+                    requests, at, version, queries.recipe_of, self._next_us, now_s, queries.as_execute
+                )
+            elif opcode == codes.BATCH:
+                end, bound = self._bind_batches(session, requests, at, now_s)
+            else:
+                end, bound = bind(requests, at, version, self._recipe_of, self._next_us, now_s)
+        except Exception as error:
+            log_if_bug(error)
+            return at
+        self._slices_left = limits.REQUESTS_PER_TURN
+        for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
+            statement = self._prepared.get(id) if queries is None else queries.statement_of(id)
+            assert statement is not None
+            plan = statement.plan
+            if version < 5 and isinstance(plan, SelectPlan) and (plan.may_change or statement.turn):
+                skips_metadata = False
+            bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
+            parts = self._parts(bundle, metadata_id if queries is None else None)
+            left = [] if parts else bundle.decline_some()
+            for route, part in parts:
+                if not isinstance(plan, ModificationPlan):
+                    left += self._read(part, plan, route)
+                elif plan.increments is not None:
+                    self._count(part, plan, route)
+                elif plan.condition_recipe is not None:
+                    self._decide(part, plan, route)
+                else:
+                    self._write(part, route)
+            if left:
+                requests[end - len(left) : end] = left
+                end -= len(left)
+        return end
+
+    def _find_recipe(self, id: bytes) -> Recipe | None:
+        statement = self._prepared.get(id)
+        if statement is None or statement.epoch != self._compiler.epoch:
+            return None
+        plan = statement.plan
+        if not isinstance(plan, (SelectPlan, ModificationPlan)):
+            return None
+        self._prepared.touch(id)
+        if isinstance(plan, ModificationPlan) and plan.increments is not None:
+            return plan.increments
+        if isinstance(plan, ModificationPlan) and plan.condition_recipe is not None:
+            return (
+                plan.condition_recipe if self._coordinator.routes(plan.table.keyspace).may_be_alone else None
+            )
+        if isinstance(plan, SelectPlan) and plan.recipe is None:
+            plan.slice_debt = max(plan.slice_debt - 1, 0)
+            return None if plan.slice_debt > limits.SLICES_DECLINED else plan.slice_recipe
+        return plan.recipe
+
+    def _bind_batches(
+        self, session: Session, requests: list[Request], at: int, now_s: int
+    ) -> tuple[int, list[Bound]]:
+        """As ``bind``, for BATCHes of one table and one level. A client needs the same right for all of them."""
+        version, recipe_of = session.connection.version, partial(self._find_known_recipe, session)
+        first: tuple[bytes, int, Mutation] | None = None
+        mutations: list[Mutation] = []
+        records, room = 0, limits.BUNDLE_BYTES_MAX
+        while at + len(mutations) < len(requests) and records < limits.BUNDLE_REQUESTS_MAX:
+            _, opcode, flags, body, _ = requests[at + len(mutations)]
+            if opcode != codes.BATCH or flags & codes.FLAG_TRACING or len(body) > limits.LARGE_REQUEST_BYTES:
+                break
+            batch = bind_batch(body, version, recipe_of, self._next_us, now_s)
+            if batch is None:
+                break
+            # Each row copies its statement's constants, so a mutation may be far larger than its request.
+            room -= encoded_bytes(batch[2])
+            if room < 0:
+                break
+            if first is None:
+                first = batch
+            elif batch[1] != first[1] or batch[2].incarnation != first[2].incarnation:
+                break
+            mutations.append(batch[2])
+            records += len(batch[2].writes)
+        if first is None:
+            return at, []
+        end, positions = at + len(mutations), [mutation.position for mutation in mutations]
+        return end, [(first[0], b"", first[1], False, requests[at:end], positions, mutations)]
+
+    def _find_known_recipe(self, session: Session, id: bytes) -> Recipe | None:
+        """The recipe of a plain write in a batch, unless the client has to prepare it again."""
+        statement = self._prepared.get(id)
+        if statement is None or self._find_recipe(id) is None:
+            return None
+        plan = statement.plan
+        is_taken = isinstance(plan, ModificationPlan) and self._preparing.is_known(statement, session, None)
+        return plan.recipe if is_taken else None
+
+    def _parts(self, bundle: Bundle, metadata_id: bytes | None) -> list[tuple[Route, Bundle]]:
+        """Divide a bundle by replicas. Returns no part if it has to be declined."""
+        session, plan = bundle.session, bundle.statement.plan
+        connection = session.connection
+        if bundle.level in _SERIAL_LEVELS or outdated(plan, connection.version, metadata_id):
+            return []
+        if not self._preparing.is_known(bundle.statement, session, metadata_id):
+            return []
+        try:
+            if session.user is not None:
+                session.user.check_plan(plan, self._compiler.view.schema)
+            parts = bundle.divide(self._coordinator.routes(plan.table.keyspace))
+        except RequestError:
+            return []
+        return (
+            []
+            if connection.follows_leaders and self._signposts.has_any([part[0] for part in parts])
+            else parts
+        )
+
+    # Writes
+
+    def _write(self, bundle: Bundle, route: Route) -> None:
+        # At ANY each write needs its own hint.
+        if bundle.level == codes.Consistency.ANY or not self._coordinator.peers.has_release_3:
+            self._write_each(bundle, None)
+            return
+        bundle.will_come()
+        try:
+            done = partial(self._written, bundle)
+            self._coordinator.write_together(route, bundle.items, bundle.level, bundle.now_s, done)
+        except Exception as error:
+            if bundle.has_come():
+                bundle.fail(as_request_error(error))
+
+    def _count(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:
+        """Start increments. One that was added is never declined or sent again: it would count twice."""
+        count = 0
+        if self._coordinator.peers.has_release_3:
+            done = partial(self._written, bundle)
+            count = self._counters.add_together(plan, bundle.items, route, bundle.level, done)
+        bundle.keep(count)
+
+    def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:
+        """Start statements with conditions. One that was decided is never declined."""
+        version, done = bundle.session.connection.version, partial(self._decided, bundle)
+        options = ExecuteOptions(
+            self._clock,
+            self._random,
+            self._next_us(),
+            bundle.now_s,
+            consistency=bundle.level,
+            version=version,
+        )
+        bundle.keep(
+            self._alone.decide_together(plan, bundle.requests, bundle.positions, route, options, done)
+        )
+
+    def _decided(self, bundle: Bundle, bodies: list[bytes], error: RequestError | None) -> None:
+        bundle.has_come()
+        if error is not None:
+            bundle.fail(error)
+            return
+        for at, request in enumerate(bundle.requests):
+            bundle.session.connection.send_result(request[0], bodies[at])
+        bundle.count(bundle.requests)
+
+    def _write_each(self, bundle: Bundle, doubt: RequestError | None) -> None:
+        """Args:
+        doubt: see ``Answer``.
+        """
+        keyspace = bundle.statement.plan.table.keyspace
+        for at, request in enumerate(bundle.requests):
+            answer = bundle.answer_to(request)
+            answer.doubt = doubt
+            answer.will_come()
+            try:
+                self._coordinator.write(keyspace, bundle.items[at], bundle.level, bundle.now_s, answer)
+            except Exception as error:
+                answer.fail(error)
+
+    def _written(self, bundle: Bundle, error: RequestError | None) -> None:
+        if not bundle.has_come():
+            return
+        if error is None:
+            bundle.session.connection.send_voids(bundle.requests)
+            bundle.count(bundle.requests)
+        elif (
+            len(bundle.requests) == 1
+            or isinstance(error, (WriteTimeout, Overloaded, Outdated))
+            or bundle.statement.plan.is_counter
+        ):
+            bundle.fail(error)
+        elif bundle.epoch == self._compiler.epoch:
+            # One damaged row must not fail the others, nor a range that has changed.
+            self._write_each(bundle, None if isinstance(error, UNDONE) else error)
+        elif isinstance(error, Unavailable):
+            bundle.decline(bundle.requests)
+        else:
+            bundle.fail(error)
+
+    # Reads
+
+    def _read(self, bundle: Bundle, plan: SelectPlan, route: Route) -> list[Request]:
+        """Start reads. Returns those that have to wait until the client has taken some of its responses."""
+        later: list[Request] = []
+        if plan.point is None:
+            count = min(len(bundle.requests), self._slices_left)
+            self._slices_left -= count
+            later = bundle.requests[count:]
+            del bundle.requests[count:], bundle.positions[count:], bundle.items[count:]
+        if not bundle.requests or bundle.session.connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+            return bundle.requests + later
+        return self._begin_reads(bundle, plan, route) + later
+
+    def _begin_reads(self, bundle: Bundle, plan: SelectPlan, route: Route) -> list[Request]:
+        coordinator, rows, level = self._coordinator, self._rows.of(plan.table), bundle.level
+        try:
+            if coordinator.is_answered_here(route, level, len(bundle.requests)):
+                return self._answer(bundle, plan, rows, None)
+            if coordinator.can_confirm(route, level):
+                bundle.will_come()
+                coordinator.confirm(
+                    route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
+                )
+                return []
+            if len(bundle.requests) > 1 and plan.point is not None and coordinator.peers.has_release_3:
+                fetch = coordinator.fetch_together(
+                    rows, bundle.positions, bundle.items, bundle.now_s, route, level
+                )
+                bundle.will_come()
+                if fetch.is_done:
+                    self._fetched(bundle, plan, rows, fetch)
+                else:
+                    fetch.wake = partial(self._fetched, bundle, plan, rows, fetch)
+                return []
+        except RequestError:
+            pass
+        return bundle.decline_some()
+
+    def _confirmed(
+        self, bundle: Bundle, plan: SelectPlan, rows: TableRows, is_certain: bool, error: RequestError | None
+    ) -> None:
+        bundle.has_come()
+        if error is not None:
+            bundle.fail(error)
+        elif is_certain and bundle.epoch == self._compiler.epoch:
+            bundle.decline(self._answer(bundle, plan, rows, None))
+        else:
+            bundle.decline(bundle.requests)
+
+    def _fetched(self, bundle: Bundle, plan: SelectPlan, rows: TableRows, fetch: AnyFetch) -> None:
+        bundle.has_come()
+        chunk, error = fetch.chunk, fetch.error
+        if isinstance(error, ReadTimeout) and not fetch.has_moved:
+            bundle.fail(error)
+        elif chunk is None or bundle.epoch != self._compiler.epoch:
+            bundle.decline(bundle.requests)
+        else:
+            end = chunk.end
+            until = None if end is None else next_position(end[0]) if end[1] is None else end[0]
+            bare = chunk.bare
+            fetched = rows_of(rows, chunk.partitions) if bare is None else bare_rows(rows, bundle.items, bare)
+            bundle.decline(self._answer(bundle, plan, fetched, until))
+
+    def _answer(
+        self, bundle: Bundle, plan: SelectPlan, rows: TableRows, until: bytes | None
+    ) -> list[Request]:
+        """Answer reads from these rows. Returns the requests that are left because the rows are large.
+
+        Args:
+            until: the position from which on ``rows`` are incomplete; None: they are complete.
+        """
+        if plan.point is None:
+            return self._answer_slices(bundle, plan, rows)
+        session, positions, now_s = bundle.session, bundle.positions, bundle.now_s
+        keys: list[bytes] = bundle.items
+        try:
+            records = rows.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
+            count = len(records)
+            copier = plan.copier
+            stored = [record if isinstance(record, bytes) else None for record in records]
+            found = [None] * count if copier is None else copier.copy(keys[:count], stored, now_s, [])
+            for at in rows.maybe_deleted(positions[:count]):
+                found[at] = None
+        except Exception as error:
+            log_if_bug(error)
+            bundle.decline(bundle.requests)
+            return []
+        connection, answered, declined = session.connection, [], []
+        metadata = plan.metadata(connection.version)
+        one, none = metadata.rows(1, (), bundle.skips_metadata), metadata.rows(0, (), bundle.skips_metadata)
+        for at in range(count):
+            if at and connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+                count = at
+                break
+            request, row, record = bundle.requests[at], found[at], records[at]
+            if record is LATER or (until is not None and positions[at] >= until):
+                declined.append(request)
+                continue
+            if row is None and record is not None:
+                resolved = _resolved(plan, rows, positions[at], keys[at], now_s)
+                if isinstance(resolved, Wait):
+                    declined.append(request)
+                    continue
+                row = resolved
+            connection.send_result(request[0], none if row is None else one + row)
+            answered.append(request)
+        bundle.count(answered)
+        bundle.decline(declined)
+        return bundle.requests[count:]
+
+    def _answer_slices(self, bundle: Bundle, plan: SelectPlan, rows: TableRows) -> list[Request]:
+        """As ``_answer``, from this node's rows."""
+        connection, peers = bundle.session.connection, self._coordinator.peers
+        metadata = plan.metadata(connection.version)
+        skips, in_columns = bundle.skips_metadata, codes.IN_COLUMNS in connection.options
+        options = ExecuteOptions(self._clock, self._random, 0, bundle.now_s, version=connection.version)
+        answered: list[Request] = []
+        left: list[Request] = []
+        for at, request in enumerate(bundle.requests):
+            if at and connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
+                left = bundle.requests[at:]
+                break
+            found: tuple[int, list[bytes]] | None = None
+            try:
+                if plan.slice_debt <= limits.SLICES_DECLINED and not rows.is_held_up:
+                    parameters = decode_execute(connection.version, request[3]).parameters
+                    found = read_slice(plan, rows, bundle.positions[at], parameters, options)
+                    plan.slice_debt += limits.SLICES_DECLINED if found is None else -min(plan.slice_debt, 1)
+            except TooManyTombstones as error:
+                # It is counted and logged already.
+                failure = tombstone_failure(plan.table, error, bundle.level, peers.packed_address(peers.me))
+                bundle.answer_to(request).error(failure)
+                continue
+            except Exception as error:
+                log_if_bug(error)
+            if found is None:
+                bundle.decline([request])
+            else:
+                body = metadata.rows_page(found[0], found[1], skip_metadata=skips, in_columns=in_columns)
+                connection.send_result(request[0], body)
+                answered.append(request)
+        bundle.count(answered)
+        return left
+
+
+def _resolved(
+    plan: SelectPlan, rows: TableRows, position: bytes, key: bytes, now_s: int
+) -> bytes | Wait | None:
+    """The result row that isn't a plain copy of its record. ``Wait`` also stands for an error."""
+    assert plan.point is not None
+    try:
+        row = rows.get_row(position, rows.keys.clustering_of(key, position), now_s)
+        return plan.point.encode(row) if isinstance(row, LiveRow) else row
+    except Exception as error:
+        log_if_bug(error)
+        return Wait(key)

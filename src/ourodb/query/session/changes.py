@@ -1,0 +1,93 @@
+"""Checks before and after a schema change: the feature level that it needs, and the warnings that it earns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec import structs
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
+from ourodb.cluster.metadata.moving import awaited_for
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.changes import (
+    AddField,
+    AlterKeyspace,
+    Change,
+    CopyTable,
+    CreateAggregate,
+    CreateFunction,
+    CreateIndex,
+    CreateKeyspaceWithLeaders,
+    CreateView,
+    DropColumns,
+    TruncateTable,
+)
+
+
+def level_of(change: Change) -> tuple[int, str]:
+    """The feature level that all members need for a change, and the feature's name; 0 if every release has it."""
+    if "tombstone_gc" in getattr(change, "properties", ()):
+        return RELEASE_3, "Tables with tombstone_gc"
+    if isinstance(change, CreateKeyspaceWithLeaders | AlterKeyspace) and (change.leaders or change.spans):
+        return RELEASE_4, "Keyspaces with the options leaders or spans"
+    if isinstance(change, CreateKeyspaceWithLeaders | AlterKeyspace) and change.takes_wishes:
+        return RELEASE_3, "Keyspaces with timestamps = 'wish'"
+    if isinstance(change, CreateKeyspaceWithLeaders):
+        return RELEASE_2, "Keyspaces with consistency = 'global'"
+    if isinstance(change, CopyTable):
+        return RELEASE_2, "CREATE TABLE LIKE"
+    if isinstance(change, CreateIndex):
+        return RELEASE_2, "Indexes"
+    if isinstance(change, CreateFunction | CreateAggregate):
+        return RELEASE_2, "Functions of users"
+    if isinstance(change, CreateView):
+        return RELEASE_2, "Materialized views"
+    return 0, ""
+
+
+def as_all_know(
+    change: Change, members_without: Callable[[int], list[str]], now_us: int
+) -> tuple[Change, tuple[str, ...]]:
+    """The change in a form that all members can apply, and warnings about what that form lacks.
+
+    Args:
+        members_without: ``Node.members_without``.
+        now_us: a timestamp later than that of any acknowledged write.
+    """
+    if isinstance(change, AddField) and members_without(RELEASE_2):
+        return structs.replace(change, keeps_keys=False), ()
+    if isinstance(change, TruncateTable):
+        return structs.replace(change, at_us=0 if members_without(RELEASE_3) else now_us), ()
+    if (
+        not isinstance(change, DropColumns)
+        or not change.keeps_later
+        or not (former := members_without(RELEASE_3))
+    ):
+        return change, ()
+    warning = (
+        "DROP removes all values of a column, also what was written after the timestamp: if the column is added again,"
+        " it is empty. To keep them needs a version of OuroDB that not all nodes are known to have; upgrade"
+        f" {', '.join(former)} first, or start what is down"
+    )
+    return structs.replace(change, keeps_later=False), (warning,)
+
+
+def put_off(view: ClusterView, change: Change, up: Mapping[NodeId, bool]) -> tuple[str, ...]:
+    """The warning that a new replication takes effect only after rows have moved, if that is so.
+
+    Args:
+        up: the failure detector's verdict on each member.
+    """
+    if not isinstance(change, AlterKeyspace):
+        return ()
+    name = change.keyspace
+    wish = next((one for one in view.wishes if one.keyspace == name), None)
+    if wish is None and (view.move is None or view.move.keyspace != name):
+        return ()
+    told = (
+        f"the rows of keyspace {name} move in the background, and it keeps the replication that it had until then;"
+        " ouro status shows how far they are"
+    )
+    awaited = wish and awaited_for(view, wish, [node for node, is_up in up.items() if is_up])
+    return (f"{told}. They wait for node {awaited}, which is down" if awaited else told,)

@@ -1,0 +1,132 @@
+"""Chooses the replica that answers a read in a keyspace with leaders, and begins the request.
+
+Above ONE the leader answers, and the short reads and the bundles that one pass of the loop brings for a range share a
+message. At ONE this node's replica answers while it is fresh (``staleness``); a node without a replica asks the nearest
+one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from ourodb.base.ports import NodeId
+from ourodb.cql.wire.codes import Consistency
+from ourodb.replication.consistency import quorum
+from ourodb.replication.peers import RequestClass
+from ourodb.replication.ranges.client.batches import Gathering
+from ourodb.replication.ranges.client.follower_reads import (
+    NearestRequest,
+    PastRequest,
+    StaleReplicaRequest,
+    is_left_alone,
+    lacks_majority,
+)
+from ourodb.replication.ranges.client.read_requests import RangeFetch, ReadRequest, bundled_in, read_here
+from ourodb.replication.ranges.routes import RangeRoute
+from ourodb.replication.replica.reads import ReadCommand, end_of
+from ourodb.replication.routes import Route
+
+AT_ONE: Final = (Consistency.ONE, Consistency.LOCAL_ONE)
+"""The levels at which a read may miss what was acknowledged a moment ago."""
+
+BATCH_READS_MAX: Final = 256
+"""A message takes no further read once it has so many requests: the leader carries them out without a pause."""
+
+
+class RangeReads(Gathering[RangeFetch]):
+    """Begins all reads of ranges that this node coordinates."""
+
+    def read(self, command: ReadCommand, route: Route, level: int) -> RangeFetch:
+        """Read one chunk as the level asks for.
+
+        Raises:
+            Unavailable, InvalidRequest: nothing was begun.
+        """
+        assert isinstance(route, RangeRoute)
+        assert route.range is not None
+        client, at_us = self._client, command.rows.at_us
+        if level in AT_ONE and not at_us:
+            return self._read_at_one(command, route, level)
+        fetch = RangeFetch(command, level)
+        replica = client.range_store.replicas.get(route.range.id)
+        if level in AT_ONE and replica is not None and replica.has_reached(at_us):
+            PastRequest(client, route, fetch, True).start()
+            return fetch
+        client.check(route, level, write=False)
+        is_short = command.kind == RequestClass.READ and not (command.is_sliced or command.is_long)
+        if at_us:
+            PastRequest(client, route, fetch, False).start()
+        elif (
+            (is_short or fetch.bundled)
+            and client.peers.has_release_3
+            and (replica is None or not replica.leads)
+        ):
+            self.add(route, fetch)
+        else:
+            ReadRequest(client, route, (fetch,), command.kind).start()
+        return fetch
+
+    def _read_at_one(self, command: ReadCommand, route: RangeRoute, level: int) -> RangeFetch:
+        client = self._client
+        count = len(bundled_in(command)) or 1
+        if self.reads_here(route, level, count) or self._reads_without_majority(command, route, count):
+            return read_here(client, route, command)
+        fetch = RangeFetch(command, level)
+        has_majority = route.alive >= quorum(len(route.replicas.nodes))
+        node = self._nearest(route, has_majority)
+        if node:
+            NearestRequest(client, route, fetch, node, has_majority).start()
+        else:
+            client.check(route, level, write=False)
+            StaleReplicaRequest(client, route, (fetch,), command.kind).start()
+        return fetch
+
+    def reads_here(self, route: RangeRoute, level: int, count: int = 1) -> bool:
+        """Whether this node's replica answers ``count`` reads that begin now."""
+        client, range_ = self._client, route.range
+        if level not in AT_ONE or range_ is None:
+            return False
+        if client.staleness.answers(range_) or is_left_alone(client, range_):
+            client.staleness.reads += count
+            client.staleness.show_own(range_)
+            return True
+        return False
+
+    def _reads_without_majority(self, command: ReadCommand, route: RangeRoute, count: int) -> bool:
+        """Whether a replica that is cut off answers, though it can't tell how old it is, or has intents in other
+        partitions that no leader will resolve.
+        """
+        client, range_ = self._client, route.range
+        assert range_ is not None
+        if not lacks_majority(client, range_) or not client.staleness.has_shown(range_):
+            return False
+        replica = client.range_store.replicas[range_.id]
+        if replica.is_midway or replica.intents.hides(command.position, end_of(command), 0):
+            return False
+        client.staleness.reads += count
+        return True
+
+    def _nearest(self, route: RangeRoute, has_majority: bool) -> NodeId:
+        """The node whose replica answers a read at ONE; 0: this node has a replica, or has to ask the leader."""
+        client, range_ = self._client, route.range
+        assert range_ is not None
+        if (
+            not route.remote
+            or range_.id in client.range_store.replicas
+            or not client.staleness.remembers(range_)
+        ):
+            return NodeId(0)
+        node = route.remote[0][0]
+        if has_majority:
+            return NodeId(0) if node == client.leader_of(range_) else node
+        # The replica may be of any age, and lack what this node acknowledged before its start.
+        return node if client.staleness.shown(range_) else NodeId(0)
+
+    def _send(self, route: RangeRoute, wanted: Sequence[RangeFetch]) -> None:
+        start = count = 0
+        for end, fetch in enumerate(wanted, 1):
+            count += len(fetch.bundled) or 1
+            if count >= BATCH_READS_MAX or end == len(wanted):
+                ReadRequest(self._client, route, wanted[start:end], RequestClass.READ).start()
+                start, count = end, 0

@@ -1,0 +1,216 @@
+"""Balances load: a node that gets more requests as a leader than others do gives some of them away.
+
+A busy node periodically asks the other replicas of its ranges for their load. Only the busiest node acts, one step at a
+time: it has another replica lead one of its ranges. If no such transfer helps, it splits its hottest range where the
+requests divide in half. A partition is never split, however hot it is.
+
+A leadership stays near its clients: it goes only to a node of the same data centre, or to one a short round trip away,
+and never out of the data centre that the range prefers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import structlog
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.metadata.commands import LeadRange, SplitRange
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.errors import OuroError
+from ourodb.replication.peers import Peers
+from ourodb.replication.ranges.placement.load import Loads
+from ourodb.replication.ranges.placement.replica_changes import Submit
+from ourodb.replication.ranges.placement.sampled_keys import SampledKeys, bound_between
+from ourodb.replication.ranges.replica.census import States, take_census
+from ourodb.replication.ranges.replica.replica import RangeReplica
+
+log = structlog.get_logger()
+
+LOOKS: Final = 5
+"""The other nodes are asked at every so many calls of ``look``."""
+STEADY: Final = 2
+"""A node must be the busiest so many times in a row before it acts."""
+REST_LOOKS: Final = 15
+"""Seconds to wait after a step, whose effect shows only once the rates have adapted."""
+UNCUT_LOOKS: Final = 600
+"""Seconds before the node tries again to split a range that had no split point."""
+
+TELLING: Final = 64
+"""If so many sampled requests show no split point, the range has none."""
+
+BUSY: Final = 500
+"""Requests a second below which a node doesn't balance."""
+UNEVEN: Final = 1.25
+"""A node with so many times the mean load should give some away."""
+GAIN: Final = 0.05
+"""The least share of the busiest node's requests that a step has to take off it."""
+NEAR_MS: Final = 10
+"""The longest round trip to a node of another data centre that may get a leadership."""
+
+
+class Step(NamedTuple):
+    """A leadership transfer or a split.
+
+    Attributes:
+        range: its id.
+        heir: the node that is to lead it; 0: the range is to be split.
+    """
+
+    range: int
+    heir: NodeId = NodeId(0)
+
+
+def next_step(
+    rates: Mapping[int, float],
+    replicas: Mapping[int, Sequence[NodeId]],
+    loads: Mapping[NodeId, float],
+    uncut: Mapping[int, int],
+    sizes: Mapping[NodeId, float] | None = None,
+) -> Step | None:
+    """Return the step that this node should take, if it is the busiest for its size.
+
+    Args:
+        rates: requests a second of each range that it leads and may give away.
+        replicas: the other live replicas of each of them.
+        loads: requests a second of each of those nodes.
+        uncut: ranges that can't be split.
+        sizes: of those nodes, as multiples of this one's; None: all are alike.
+    """
+    mine = sum(rates.values())
+    sizes = sizes or dict.fromkeys(loads, 1.0)
+    if mine < BUSY or not loads or mine < max(load / sizes[node] for node, load in loads.items()):
+        return None
+    if mine * (1 + sum(sizes.values())) < UNEVEN * (mine + sum(loads.values())):
+        return None
+    moves = [
+        (max(mine - rate, (loads[node] + rate) / sizes[node]), number, node)
+        for number, rate in rates.items()
+        for node in replicas[number]
+        if rate
+    ]
+    if moves:
+        most, number, node = min(moves)
+        if most <= (1 - GAIN) * mine:
+            return Step(number, node)
+    large = [(rate, number) for number, rate in rates.items() if replicas[number] and number not in uncut]
+    if large and max(large)[0] >= GAIN * mine:
+        return Step(max(large)[1])
+    return None
+
+
+class LoadBalancer:
+    """The load balancer of one node."""
+
+    def __init__(
+        self,
+        replicas: Mapping[int, RangeReplica],
+        view: Callable[[], ClusterView],
+        peers: Peers,
+        loads: Loads,
+        asked: SampledKeys,
+        submit: Submit,
+    ) -> None:
+        self._replicas = replicas
+        self._view = view
+        self._peers = peers
+        self._loads = loads
+        self._asked = asked
+        self._submit = submit
+        self._looks = 0
+        self._next_look = LOOKS
+        self._steady = 0
+        """How often in a row this node was the busiest."""
+        self._uncut: dict[int, int] = {}
+        """Ranges that can't be split, each with the call of ``look`` at which that expires."""
+        self._is_busy = False
+
+    def look(self) -> None:
+        """Compare loads if that is due; called about once a second."""
+        self._looks += 1
+        if self._asked.range:
+            # A sample ends after a second, however few requests it has.
+            self._asked.end()
+        if self._looks < self._next_look or self._is_busy:
+            return
+        self._next_look = self._looks + LOOKS
+        rates = self._rates()
+        if sum(rates.values()) < BUSY:
+            self._steady = 0
+            return
+        others = {node for number in rates for node in self._heirs(number)}
+        if others:
+            self._is_busy = True
+            take_census(self._peers, sorted(others), self._counted)
+
+    def _rates(self) -> dict[int, float]:
+        return {
+            number: self._loads.per_second(number)
+            for number, replica in self._replicas.items()
+            if replica.may_split
+        }
+
+    def _heirs(self, number: int) -> list[NodeId]:
+        """The live nodes that could lead a range instead of this one."""
+        me, up, replica = self._peers.me, self._peers.up, self._replicas[number]
+        return [
+            node
+            for node in replica.range.nodes
+            if node != me and up.get(node) and not replica.rank(node) and self._is_near(node)
+            if node not in self._peers.slow
+        ]
+
+    def _is_near(self, node: NodeId) -> bool:
+        members, peers = self._view().members, self._peers
+        return (
+            members[node].data_center == members[peers.me].data_center
+            or peers.round_trips.of_ms(node) <= NEAR_MS
+        )
+
+    def _counted(self, states: States) -> None:
+        self._is_busy = False
+        loads = {
+            node: sum(state.per_second for state in told if state.leader == node)
+            for node, told in states.items()
+            if told is not None
+        }
+        self._uncut = {number: until for number, until in self._uncut.items() if until > self._looks}
+        rates = self._rates()
+        replicas = {number: [node for node in self._heirs(number) if node in loads] for number in rates}
+        sites = self._view().sites()
+        sizes = {node: sites.size(node) / sites.size(self._peers.me) for node in loads}
+        step = next_step(rates, replicas, loads, self._uncut, sizes)
+        self._steady = 0 if step is None else self._steady + 1
+        if step is None or self._steady < STEADY:
+            return
+        if step.heir:
+            log.info("a busy node transfers a leadership", range=step.range, node=step.heir)
+            self._take(LeadRange(step.range, step.heir))
+        else:
+            self._asked.listen(step.range, lambda positions: self._cut(step.range, positions))
+
+    def _cut(self, number: int, positions: list[bytes]) -> None:
+        view = self._view()
+        range_ = view.ranges.get(number)
+        if range_ is None or number not in self._rates():
+            return
+        at = bound_between(view.schema.keyspaces[range_.keyspace], range_.start, positions)
+        if at is None:
+            if len(positions) >= TELLING:
+                self._uncut[number] = self._looks + UNCUT_LOOKS
+        else:
+            log.info("a busy range is split", range=number, keyspace=range_.keyspace)
+            self._take(SplitRange(number, at, is_automatic=True))
+
+    def _take(self, command: LeadRange | SplitRange) -> None:
+        self._is_busy = True
+        self._steady = 0
+
+        def decided(outcome: Any) -> None:
+            self._is_busy = False
+            self._next_look = self._looks + REST_LOOKS
+            if isinstance(outcome, OuroError):
+                log.info("a busy node can't shed load yet", reason=str(outcome))
+
+        self._submit(command, decided)

@@ -1,0 +1,88 @@
+"""Finds the position that splits a range into halves of equal size."""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.base.ports import Store
+from ourodb.base.time_slices import SlicedWork
+from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.model import KEY, Keyspace
+from ourodb.cql.types.base import CqlType
+from ourodb.cql.types.names import native_type
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.keys import TableKeys
+
+MARKS: Final = 256
+"""A table's keys are summed in at least so many pieces; the split point is as exact as one piece."""
+
+_TOKEN: Final = struct.Struct(">Q")
+
+
+def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[bytes | None, int]]:
+    """Scan all keys of a range; return where its second half begins, and its size in bytes.
+
+    The position is None if the range can't be split: all rows are of one partition, or, in a keyspace that is sharded
+    by key, of partitions whose keys begin with the same value.
+    """
+    sizes: Counter[bytes] = Counter()
+    for table in keyspace.tables.values():
+        if not table.virtual:
+            keys = TableKeys(table)
+            last = keys.end if range_.end is None else keys.prefix(range_.end)
+            marks = yield from _marks(store, keyspace, keys.incarnation, (keys.prefix(range_.start), last))
+            for bound, size in marks:
+                sizes[bound] += size
+    # Both halves have to have rows.
+    return halving(sizes, after=min(sizes, default=b"")), sizes.total()
+
+
+def _marks(
+    store: Store, keyspace: Keyspace, incarnation: bytes, keys: tuple[bytes, bytes]
+) -> SlicedWork[list[tuple[bytes, int]]]:
+    """Cut a table's keys into a few hundred pieces; return the range bound at each one's first key, and its bytes."""
+    marks: list[tuple[bytes, int]] = []
+    step = size = 0
+    first = b""
+    for count, (key, value) in enumerate(store.scan(DATA, *keys), 1):
+        first = first or key
+        size += len(key) + len(value)
+        if size > step:
+            marks.append((bound_at(keyspace, first[len(incarnation) :]), size))
+            size, first = 0, b""
+            if len(marks) == 2 * MARKS:
+                marks = [
+                    (one[0], one[1] + next_[1]) for one, next_ in zip(marks[::2], marks[1::2], strict=True)
+                ]
+                step = max(2 * step, marks[0][1])
+        if count % limits.STEP_UNITS == 0:
+            yield limits.STEP_UNITS
+    if first:
+        marks.append((bound_at(keyspace, first[len(incarnation) :]), size))
+    return marks
+
+
+def halving(weights: Counter[bytes], after: bytes) -> bytes | None:
+    """Of the bounds above ``after``, the one that comes nearest to having half of the weight before it."""
+    total, before = weights.total(), 0
+    found: list[tuple[int, bytes]] = []
+    for bound in sorted(weights):
+        if bound > after:
+            found.append((abs(2 * before - total), bound))
+        before += weights[bound]
+    return min(found)[1] if found else None
+
+
+def bound_at(keyspace: Keyspace, position: bytes) -> bytes:
+    """The range bound at a partition: its token, or the first value of its key."""
+    type_ = key_type(keyspace)
+    return position[: _TOKEN.size if type_ is None else type_.decode_ordered(position, 0)[1]]
+
+
+def key_type(keyspace: Keyspace) -> CqlType | None:
+    """The type of the column that a keyspace is sharded by; None: it is sharded by hash."""
+    sharding = keyspace.sharding
+    return native_type(sharding.key) if sharding is not None and sharding.by == KEY else None

@@ -1,0 +1,75 @@
+"""Removes members through the metadata log, after forcing the ranges that need it
+(``replication.ranges.replica.forcing``)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.metadata.departure import awaited_by, departures, together
+from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.metadata.submissions import Applied
+from ourodb.errors import InvalidRequest, OuroError
+from ourodb.replication.peers import Peers
+from ourodb.replication.ranges.replica.census import CopyState, States, take_census
+from ourodb.replication.ranges.replica.forcing import command_of, keepers, losses_of
+from ourodb.replication.ranges.store import RangeStore
+
+OnRemoved = Callable[[list[str] | OuroError], None]
+"""Called once the removal is committed, with sentences on what keyspaces with leaders may have lost."""
+
+
+def send_away(
+    metadata: Metadata,
+    peers: Peers,
+    range_store: RangeStore,
+    nodes: Sequence[NodeId],
+    done: OnRemoved,
+    *,
+    is_dead: bool,
+    is_forced: bool,
+) -> list[NodeId]:
+    """Remove members from the cluster; see ``Node`` for the arguments and the result."""
+    view = metadata.view
+    live = [node for node, is_up in peers.up.items() if is_up]
+    commands = departures(view, nodes, live, is_dead=is_dead, is_forced=is_forced)
+    awaited = awaited_by(view, nodes, live) if is_dead else []
+
+    def depart(losses: list[str]) -> None:
+        def decided(outcome: Applied | OuroError) -> None:
+            if isinstance(outcome, OuroError) and losses:
+                outcome = InvalidRequest(f"the nodes aren't removed yet: {outcome}. But {'; '.join(losses)}")
+            done(outcome if isinstance(outcome, OuroError) else losses)
+
+        if not commands:
+            done(losses)
+        each = together(len(commands), decided)
+        for command in commands:
+            metadata.submit_member(command, each)
+
+    def force(states: States) -> None:
+        try:
+            found = keepers(view, nodes, states, peers.me)
+        except InvalidRequest as error:
+            done(error)
+            return
+        losses = losses_of(view, found)
+        if found:
+            metadata.submit_member(
+                command_of(found),
+                lambda outcome: done(outcome) if isinstance(outcome, OuroError) else depart(losses),
+            )
+        else:
+            depart(losses)
+
+    def ask_others(own: Sequence[CopyState]) -> None:
+        others = sorted(holders - {*nodes, peers.me})
+        take_census(peers, others, lambda states: force({**states, peers.me: own}))
+
+    holders = {node for one in view.ranges.values() if {*nodes} & {*one.holders} for node in one.holders}
+    if is_dead and is_forced and holders and view.feature_level >= RELEASE_3:
+        range_store.states(ask_others, are_measured=False)
+    else:
+        depart([])
+    return awaited

@@ -1,0 +1,142 @@
+"""Recovers a replica whose store was restored from a snapshot, and so has lost votes and acknowledged entries.
+
+If it joined its group at once, an acknowledged write could be lost, or replicas could diverge. So it waits until it
+knows that one of these holds:
+
+- Another replica leads without it. It asks that leader for its applied index, which covers every entry that the
+  restored replica ever acknowledged, and fetches all rows as of that index or later.
+- All other replicas were restored, too. Their logs are of different moments, so the first leader needs the votes of all
+  (``Raft.needs_all``): the newest log then has every entry that any replica has applied. The others follow it, or fetch
+  its rows if its log begins too late for them.
+
+Source: Michael, Ports, Sharma, Szekeres 2017, "Recovering shared objects without stable storage" (what a process that
+has lost its memory may answer, and when).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import NodeId, Scheduler
+from ourodb.cluster.gossip.gossip import Gossip
+from ourodb.cluster.gossip.state import FROM_SNAPSHOT
+from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.peers import Peers
+from ourodb.replication.ranges.replica.snapshot_messages import SnapshotRequest, ask_source, decode_given
+
+log = structlog.get_logger()
+
+PATIENCE: Final = 120
+"""Retries after which the replica logs what it waits for."""
+
+
+@dataclass(slots=True)
+class Memory:
+    """Whether this node and its peers were restored from snapshots.
+
+    Attributes:
+        is_lost: this store was, and the node doesn't know yet which ranges have been created since.
+        gossip: tells the other nodes so until every replica here has recovered.
+    """
+
+    is_lost: bool = False
+    gossip: Gossip | None = None
+
+    def lose(self, gossip: Gossip) -> None:
+        """Announce that this node has started from a restored store."""
+        self.gossip = gossip
+        gossip.update(**{FROM_SNAPSHOT: "yes"})
+
+    def come_back(self) -> None:
+        """Announce that all replicas of this node have recovered."""
+        if self.gossip is not None:
+            self.gossip.update(**{FROM_SNAPSHOT: ""})
+
+    def is_everyones(self, range_: Range, me: NodeId) -> bool:
+        """Whether all nodes of a range were restored, and none has fully recovered. A range that is split off now may
+        then have started elsewhere before the snapshots were taken.
+        """
+        return all(self.hears(FROM_SNAPSHOT, node) for node in (me, *range_.nodes))
+
+    def hears(self, name: str, node: NodeId) -> bool:
+        """Whether a node's gossip state has this field set."""
+        state = None if self.gossip is None else self.gossip.states.get(node)
+        return state is not None and bool(state.text(name))
+
+
+class Amnesia:
+    """The recovery of one replica."""
+
+    def __init__(
+        self,
+        peers: Peers,
+        scheduler: Scheduler,
+        memory: Memory,
+        range_of: Callable[[], Range],
+        begin: Callable[[], None],
+        fetch: Callable[[int, NodeId], None],
+    ) -> None:
+        """
+        Args:
+            range_of: returns the range as it is now.
+            begin: called if all other replicas were restored, too.
+            fetch: called with the applied index and the id of a leader that wasn't.
+        """
+        self._peers = peers
+        self._scheduler = scheduler
+        self._memory = memory
+        self._range_of = range_of
+        self._begin = begin
+        self._fetch = fetch
+        self._run = 0
+        self._looks = 0
+
+    def look(self) -> None:
+        """Check which of the two cases holds, and retry until one does."""
+        self._run += 1
+        self._looks += 1
+        peers, memory, range_ = self._peers, self._memory, self._range_of()
+        others = [node for node in range_.nodes if node != peers.me]
+        live = [node for node in others if peers.up.get(node)]
+        knowing = [node for node in live if not memory.hears(FROM_SNAPSHOT, node)]
+        if len(live) == len(others) and not knowing:
+            self.stop()
+            self._begin()
+            return
+        if self._looks == PATIENCE:
+            log.warning(
+                "a restored replica waits for another replica to lead; or, if a majority was restored, for all others"
+                " to be restored too",
+                range=range_.id,
+                nodes=range_.nodes,
+                down=[node for node in others if node not in live],
+            )
+        if knowing:
+            node, run = knowing[self._looks % len(knowing)], self._run
+            wanted = SnapshotRequest(range_.id, 0, leads=True)
+            ask_source(peers, node, wanted, partial(self._answered, run, node), lambda why: self._later(run))
+        else:
+            self._later(self._run)
+
+    def stop(self) -> None:
+        """Cancel the recovery."""
+        self._run += 1
+
+    def _later(self, run: int) -> None:
+        """Schedule the next check, unless this one was cancelled."""
+        if run == self._run:
+            self._scheduler.after(limits.REFILL_RETRY_MS, lambda: self.look() if run == self._run else None)
+
+    def _answered(self, run: int, node: NodeId, body: bytes) -> None:
+        given = decode_given(body)
+        if run == self._run and given.leads and given.epoch >= self._range_of().forced:
+            self.stop()
+            self._fetch(given.applied, node)
+        else:
+            self._later(run)

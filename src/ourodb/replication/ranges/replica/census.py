@@ -1,0 +1,100 @@
+"""Asks nodes for the state of their replicas.
+
+COPIES carries a ``u8``, 1 if sizes are wanted too, and a ``u32`` for each range of interest; without any, all are. The
+response is a list of ``CopyState``, which may gain fields. A node that doesn't answer in time is reported as unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.asking import Heard, ask
+from ourodb.replication.peers import Peers, RequestClass
+
+NOT_WHOLE: Final = (0, 0)
+UNBORN: Final = (0, 1)
+"""In place of the end of a log: the rows are being fetched; the range was split off, and hasn't started here yet."""
+
+
+class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A node's report on one replica.
+
+    Attributes:
+        range: its id.
+        leader: the leader that the replica knows of; 0: none.
+        term: the replica's Raft term.
+        applied: the index of the last applied entry.
+        keys, bytes: estimates of its rows; None if another replica leads.
+        per_second: requests that this replica gets as the leader.
+        unequal: nodes whose rows a scrub has lately found to differ.
+        last: term and index of the last entry of its log.
+        voters: by that log; none while the replica is out of the group.
+        is_cold: see ``Loads.is_cold``.
+        prepared: see ``Seals.prepared``.
+    """
+
+    range: int
+    leader: int = 0
+    term: int = 0
+    applied: int = 0
+    keys: int | None = None
+    bytes: int | None = None
+    per_second: float = 0.0
+    unequal: tuple[NodeId, ...] = ()
+    # A plain default is omitted by its identity, which compiled code doesn't keep.
+    last: tuple[int, int] = msgspec.field(default_factory=lambda: NOT_WHOLE)
+    voters: tuple[NodeId, ...] = ()
+    is_cold: bool = False
+    prepared: int = 0
+
+
+States = Mapping[NodeId, Sequence[CopyState] | None]
+"""By node; None: it hasn't answered."""
+
+encode_states = msgspec.msgpack.Encoder().encode
+_decode_states = msgspec.msgpack.Decoder(list[CopyState]).decode
+
+
+def ranges_asked(body: bytes) -> list[int]:
+    """The ranges that a COPIES message names."""
+    return [int.from_bytes(body[at : at + 4], "big") for at in range(1, len(body), 4)]
+
+
+def take_census(
+    peers: Peers,
+    nodes: Sequence[NodeId],
+    done: Callable[[States], None],
+    *,
+    are_measured: bool = False,
+    ranges: Sequence[int] = (),
+) -> None:
+    """Ask those of these other nodes that are up, and call ``done`` once, later.
+
+    Args:
+        are_measured: ask for the sizes of their replicas, too.
+        ranges: ask only about these.
+    """
+    states: dict[NodeId, Sequence[CopyState] | None] = dict.fromkeys(nodes)
+    awaited: set[NodeId] = set()
+
+    def told(node: NodeId, heard: Heard) -> None:
+        if isinstance(heard, bytes):
+            states[node] = _decode_states(heard)
+        awaited.remove(node)
+        if not awaited:
+            done(states)
+
+    body = bytes([are_measured]) + b"".join(number.to_bytes(4, "big") for number in ranges)
+    for node in states:
+        if peers.up.get(node) and ask(
+            peers, RequestClass.WRITE, node, Verb.COPIES, body, partial(told, node)
+        ):
+            awaited.add(node)
+    if not awaited:
+        peers.later(partial(done, states))

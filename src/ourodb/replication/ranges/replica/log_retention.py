@@ -1,0 +1,131 @@
+"""Decides how far a replica compacts its log: up to what all replicas have, and the older half past a bound.
+
+A replica that fetches its rows from here also needs the entries since its fetch began, in the end from the leader.
+These are kept while it makes progress; otherwise, under load, it would have to start over for ever.
+
+The bounds, and the total of all logs of a node, are in ``LogBudget``.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
+from ourodb.cluster.metadata.entries import EntryLog
+from ourodb.cluster.raft.messages import Entry
+from ourodb.cluster.raft.raft import Raft, Role
+from ourodb.replication.ranges.replica.log_budget import LogBudget
+
+ENTRIES_KEPT: Final = 256
+"""Entries that all replicas have are compacted once there are so many."""
+
+PART_MIN: Final = 64
+"""A log isn't scanned unless more than one in so many of its entries can be compacted."""
+
+
+class LogRetention:
+    """The retention of one replica's log.
+
+    Attributes:
+        bytes: the size of the kept payloads.
+        floor: all replicas have the entries up to this index.
+    """
+
+    __slots__ = ("_given", "_log", "_logs", "bytes", "floor")
+
+    def __init__(self, log: EntryLog, logs: LogBudget) -> None:
+        self._log = log
+        self._logs = logs
+        self._given: dict[NodeId, tuple[int, int]] = {}
+        """For each replica that fetches rows or just has: its index, and until when (ms) the next entries are kept."""
+        self.bytes = 0
+        self.floor = 0
+
+    def hold(self, by: int) -> None:
+        """Add so many bytes to the log's size; negative to release them."""
+        self.bytes += by
+        self._logs.hold(by)
+
+    def weigh(self) -> None:
+        """Recount the log's size."""
+        kept = self._log.between(0, self._log.last_index)
+        self.hold(sum([len(entry.payload) for entry in kept]) - self.bytes)
+
+    def is_crowded(self, applied: int) -> bool:
+        """Whether the node's logs are too large together, and this one has entries that aren't applied yet."""
+        return self._logs.is_full and self._log.last_index > applied
+
+    def give(
+        self, to: NodeId, index: int, bytes_max: int, raft: Raft, applied: int, now_ms: int
+    ) -> tuple[Entry, ...] | None:
+        """Return applied entries after ``index`` for a fetching replica, and keep the next; None if compacted."""
+        kept = raft.entries_after(index)
+        if kept is None:
+            return None
+        last = index
+        for entry in kept:
+            bytes_max -= len(entry.payload)
+            if entry.index > applied or (bytes_max < 0 and last > index):
+                break
+            last = entry.index
+        if to not in self._given or self._given[to][0] != index:
+            self._given[to] = index, now_ms + limits.REFILL_KEPT_MS
+        return tuple(kept[: last - index])
+
+    def needless(self, raft: Raft, applied: int, now_ms: int) -> int:
+        """The index to compact up to: what all replicas have, or the older half of a log that is too large."""
+        start = self._start
+        most = self._awaited(raft, applied, now_ms) if self._given else applied
+        index = min(self.floor, most)
+        if index - start < ENTRIES_KEPT:
+            index = start
+        entries, logs = self._log.last_index - start, self._logs
+        if entries > logs.entries_max or self.bytes > logs.bytes_max:
+            is_far_past = entries > 2 * logs.entries_max or self.bytes > 2 * logs.bytes_max
+            index = max(index, self._half(raft, most, now_ms, waits=not is_far_past))
+        return index
+
+    def older_half(self, raft: Raft, applied: int, now_ms: int) -> int:
+        """The index to compact up to while the node's logs are too large together."""
+        is_small = self.bytes <= self._logs.bytes_max
+        most = self._awaited(raft, applied, now_ms) if is_small and self._given else applied
+        return max(min(self.floor, most), self._half(raft, most, now_ms, waits=is_small))
+
+    def _awaited(self, raft: Raft, applied: int, now_ms: int) -> int:
+        """The index after which replicas that fetch rows, or just have, still need the entries."""
+        for node, (index, until_ms) in list(self._given.items()):
+            match = raft.matched(node) or 0
+            if (match > index and match >= applied) or (match <= index and now_ms >= until_ms):
+                del self._given[node]
+            elif match > index:
+                self._given[node] = match, now_ms + limits.REFILL_KEPT_MS
+        # After a restart ``applied`` may be below an index that was served before it.
+        return min([applied, *[index for index, _ in self._given.values()]])
+
+    @property
+    def _start(self) -> int:
+        snapshot = self._log.snapshot
+        assert snapshot is not None
+        return snapshot.index
+
+    def _half(self, raft: Raft, most: int, now_ms: int, *, waits: bool) -> int:
+        """The last index of the older half of the log, at most ``most``.
+
+        Args:
+            waits: keep the entries that a responsive follower lacks.
+        """
+        index = self._start
+        if waits and raft.role is Role.LEADER:
+            most = min(most, raft.answered_match(now_ms))
+        if (most - index) * PART_MIN <= self._log.last_index - index:
+            # This runs after each write: scanning all entries to drop a few would take too long.
+            return index
+        kept = self._log.between(index, self._log.last_index)
+        left = self.bytes // 2
+        for entry in kept[: (len(kept) + 1) // 2]:
+            left -= len(entry.payload)
+            index = entry.index
+            if left < 0:
+                break
+        return min(index, most)

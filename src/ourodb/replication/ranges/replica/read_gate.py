@@ -1,0 +1,53 @@
+"""Holds back the reads of partitions with intents until the transactions' outcome is known."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.intents import Intents
+
+OnReadable = Callable[[Exception | None], None]
+
+
+class ReadGate:
+    """The reads that wait at one replica."""
+
+    def __init__(self, intents: Intents) -> None:
+        self._intents = intents
+        self._waiting: list[tuple[bytes, bytes | None, int, OnReadable]] = []
+
+    def when(self, start: bytes, end: bytes | None, at_us: int, done: OnReadable) -> None:
+        """Call ``done`` once no intent hides the partitions in [start, end); mostly at once.
+
+        Args:
+            at_us: the moment as of which they are read; 0: now.
+            done: called with NotLeading if some of them were split off meanwhile.
+        """
+        if self._intents.promises and self._intents.hides(start, end, at_us):
+            self._waiting.append((start, end, at_us, done))
+        else:
+            done(None)
+
+    def look_again(self) -> None:
+        """Release the reads that need wait no longer, after an intent was resolved."""
+        waiting, self._waiting = self._waiting, []
+        for start, end, at_us, done in waiting:
+            self.when(start, end, at_us, done)
+
+    def refuse(self) -> None:
+        """The replica has halted: the reads that wait ask another node."""
+        waiting, self._waiting = self._waiting, []
+        for _, _, _, done in waiting:
+            done(NotLeading(0))
+
+    def keep(self, range_: Range) -> None:
+        """Drop the intents of what was split off, and refuse the reads that wait for it."""
+        waiting, self._waiting = self._waiting, []
+        self._intents.keep(range_)
+        for start, end, at_us, done in waiting:
+            if range_.has(start) and (range_.end is None or (end is not None and end <= range_.end)):
+                self.when(start, end, at_us, done)
+            else:
+                done(NotLeading(0))

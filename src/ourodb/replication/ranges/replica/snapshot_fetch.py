@@ -1,0 +1,419 @@
+"""Fetches all rows of a range for a replica that the log can't bring up to date.
+
+A replica needs this when it is new, or was down while the entries that it lacks were compacted. It first deletes its
+rows of the range, or rows that were deleted and purged meanwhile would come back. Then it asks another replica for all
+rows, table by table, chunk by chunk, while writes go on there. Each chunk comes with the entries applied since the last
+one, which are applied here too. Merging is commutative, so it doesn't matter that some rows include them already and
+others haven't arrived. The source therefore keeps its log only from one chunk to the next, however long the fetch
+takes. Several chunks are in flight, and are written in order (``replication.pipeline``).
+
+Once it has all rows, and all entries that the source had applied by then, the replica goes on with a log that begins
+there. Until then it is out of the group: it takes no entries, neither votes nor leads, and serves no reads. The group
+loses nothing by that: entries are compacted only when a majority of other replicas has them.
+
+The fetched rows are copies, which the index of changes doesn't name (``storage.changes.entries``). But a replica that
+had the range before counts among the majority that names each write, so it names the records that are later than all it
+had.
+
+A mark in the store says that the rows are incomplete. It is on disk before anything is deleted, and is removed in the
+batch that writes the new log, after all rows. A replica that finds it at its start fetches again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import islice
+from typing import Final
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Clock, NodeId, Scheduler, Store, value_of
+from ourodb.cluster.metadata.entries import EntryLog
+from ourodb.cluster.raft.log import Stored
+from ourodb.cluster.raft.messages import Entry, Snapshot
+from ourodb.cluster.topology.ranges import Range
+from ourodb.errors import OuroError, RequestError
+from ourodb.replication.asking import Heard
+from ourodb.replication.pace import Pace
+from ourodb.replication.peers import Peers
+from ourodb.replication.pipeline import Pipeline, Pipelines
+from ourodb.replication.ranges.replica.amnesia import Memory
+from ourodb.replication.ranges.replica.census import NOT_WHOLE
+from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
+from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
+from ourodb.replication.replica.writes import Writes
+from ourodb.replication.ring.streaming.source import following
+from ourodb.storage.changes.entries import ALL_COPIED
+from ourodb.storage.engine.families import METADATA
+from ourodb.storage.read.chunk import decode_chunk
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.keys import Slice
+from ourodb.storage.records.mutation import Mutation, in_pieces
+from ourodb.storage.records.record import CorruptRecord
+from ourodb.storage.rows import Rows
+from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.past import past_key
+
+log = structlog.get_logger()
+
+MARK: Final = b"refill/"
+"""In METADATA, followed by the range's id (u32): its rows are incomplete. The value (u64) is
+``SnapshotFetch.least``.
+"""
+
+TABLES_AHEAD: Final = 128
+"""Requests name the next tables in runs of so many, so that they stay short."""
+
+
+def mark_of(number: int) -> bytes:
+    """The key of a range's mark."""
+    return MARK + number.to_bytes(4, "big")
+
+
+def unfinished(store: Store, number: int) -> int | None:
+    """The ``least`` index of a range's unfinished fetch; None: its rows are complete."""
+    found = value_of(store, METADATA, mark_of(number))
+    return None if found is None else int.from_bytes(found, "big")
+
+
+def mark_unfinished(store: Store, number: int) -> None:
+    """Have a range's replica fetch its rows when it starts. Raises the store's errors."""
+    if unfinished(store, number) is None:
+        entries = EntryLog(store, number)
+        entries.recover()
+        store.apply(((METADATA, mark_of(number), entries.last_index.to_bytes(8, "big")),))
+
+
+def finish(entries: EntryLog, range_: Range, snapshot: Snapshot, emptied_us: int) -> None:
+    """Begin the log at the snapshot whose rows have been fetched, and remove the mark. Not synced.
+
+    Args:
+        emptied_us: when a table of the keyspace was last truncated or dropped. Its rows weren't fetched, so the
+            replica's past begins no earlier.
+    Raises:
+        StoreError, Overloaded: nothing was written.
+    """
+    term = max(entries.term, snapshot.term)
+    vote = entries.vote if term == entries.term else None
+    state = State.decode(snapshot.data)
+    # The rows of ranges that were split off weren't fetched.
+    state = state._replace(
+        stamp=max(state.stamp, emptied_us), epoch_fetched=range_.since or state.epoch_fetched
+    )
+    snapshot = replace(snapshot, data=state.encode())
+    mark = (METADATA, mark_of(range_.id), None)
+    since = (METADATA, past_key(range_.id), State(state.stamp).encode())
+    entries.replace(Stored(term, vote, snapshot, ()), [mark, since])
+
+
+def end_of_log(entries: EntryLog, store: Store) -> tuple[int, int]:
+    """Term and index of the last entry of a replica's log; ``NOT_WHOLE`` if its rows are incomplete."""
+    if entries.snapshot is None:
+        entries.recover()
+    if entries.snapshot is None or unfinished(store, entries.group) is not None:
+        return NOT_WHOLE
+    return entries.term_at(entries.last_index) or 0, entries.last_index
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotFetches:
+    """What the fetches of one node share.
+
+    Attributes:
+        epoch: returns the epoch of the metadata log that this node has applied.
+        pace: throttles incoming chunks.
+        memory: whether the store was restored from a snapshot.
+        may_be_absorbed: whether a range's rows may belong to another replica here, by a later view than the node's.
+    """
+
+    rows: Rows
+    store: Store
+    writes: Writes
+    peers: Peers
+    clock: Clock
+    scheduler: Scheduler
+    pace: Pace
+    epoch: Callable[[], int]
+    pipelines: Pipelines
+    memory: Memory = field(default_factory=Memory)
+    may_be_absorbed: Callable[[Range], bool] = field(default=lambda range_: False)
+
+
+class SnapshotFetch:
+    """One running fetch.
+
+    Attributes:
+        rows, bytes: received so far.
+    """
+
+    def __init__(
+        self,
+        shared: SnapshotFetches,
+        range_: Range,
+        least: int,
+        source: NodeId,
+        done: Callable[[Snapshot], None],
+        *,
+        is_last: bool = False,
+    ) -> None:
+        """
+        Args:
+            least: the source must have applied this index, which covers every entry that this replica may have
+            acknowledged.
+            source: the node to ask first; 0: any.
+            done: called with the snapshot that the log continues from. The rows are written but not synced, and the
+            mark is still there.
+            is_last: the range was forced onto this node, and no other has its rows: it starts empty.
+        """
+        self.rows = 0
+        self.bytes = 0
+        self._shared = shared
+        self._pipeline = Pipeline(shared.pipelines)
+        self._range = range_
+        self._least = least
+        self._source = source
+        self._leader = source
+        self._done = done
+        self._is_last = is_last
+        self._copied_us = ALL_COPIED
+        self._run = 0
+        self._after: int | None = None
+        """Entries up to this index are applied; None: the source hasn't answered yet."""
+        self._seen = 0
+        """The chunks received may reflect entries up to this index."""
+        self._tables: deque[int] = deque()
+        """Incarnations of the tables still to fetch; the first is being fetched."""
+        self._emptied_at = 0
+        """The epoch at which the rows were deleted."""
+        self._start = range_.start
+        self._slices: tuple[Slice, ...] | None = None
+
+    def had(self, applied_us: int) -> None:
+        """Note that the replica is no new one, and had applied the changes up to a timestamp."""
+        self._copied_us = applied_us - limits.CHANGES_REFETCHED_US
+
+    def begin(self) -> None:
+        """Delete the range's rows here, and fetch them all."""
+        self.stop()
+        run, store = self._run, self._shared.store
+
+        def marked(error: Exception | None) -> None:
+            if run != self._run:
+                return
+            if self._shared.may_be_absorbed(self._range):
+                self._later(self.begin)
+                return
+            try:
+                if error is not None:
+                    raise error
+                self._empty()
+            except OuroError as refusal:
+                log.warning(
+                    "a replica can't delete its old rows yet", range=self._range.id, reason=str(refusal)
+                )
+                self._later(self.begin)
+                return
+            if self._is_last:
+                state = State(self._shared.clock.wall_us(), forced=self._range.forced)
+                self._done(Snapshot(1, 1, self._range.nodes, state.encode()))
+            else:
+                self._ask()
+
+        try:
+            store.apply(((METADATA, mark_of(self._range.id), self._least.to_bytes(8, "big")),))
+        except OuroError as error:
+            marked(error)
+            return
+        store.sync(marked)
+
+    def stop(self) -> None:
+        """Cancel the fetch."""
+        self._run += 1
+        self._pipeline.close()
+
+    def heard(self, leader: NodeId) -> None:
+        """Ask the leader from now on: the replica will follow its log, and a source keeps the entries asked for."""
+        if leader != self._leader:
+            self._leader = self._source = leader
+
+    def follow(self, range_: Range) -> None:
+        """Adopt the range as it is now; other nodes may have replicas."""
+        self._range = range_
+
+    def _empty(self) -> None:
+        shared, range_ = self._shared, self._range
+        clearing = Clearing(shared.store)
+        for table, _ in list(shared.rows.registered()):
+            if table.keyspace == range_.keyspace:
+                shared.rows.clear(clearing, table, range_.start, range_.end)
+        clearing.carry_out()
+        self._after, self._seen, self._emptied_at = None, 0, shared.epoch()
+
+    def _later(self, step: Callable[[], None]) -> None:
+        self._pipeline.close()
+        run = self._run
+        self._shared.scheduler.after(limits.REFILL_RETRY_MS, lambda: step() if run == self._run else None)
+
+    # Requests
+
+    def _ask(self) -> None:
+        peers, range_ = self._shared.peers, self._range
+        least = max(self._least, self._after or 0)
+        wanted = SnapshotRequest(range_.id, least, self._after)
+        if self._after is not None and self._tables:
+            wanted.incarnation = self._tables[0]
+            wanted.start, wanted.end, wanted.slices = self._start, range_.end, self._slices
+            wanted.next_tables = list(islice(self._tables, 1, 1 + (len(self._tables) - 1) % TABLES_AHEAD))
+            wanted.range_start = range_.start
+        others = [node for node in range_.holders if node != peers.me and peers.up.get(node)]
+        if self._source not in others:
+            self._source = others[0] if others else NodeId(0)
+        run, pace = self._run, self._shared.pace
+
+        def heard(reply: Heard) -> None:
+            if isinstance(reply, bytes):
+                pace.add(partial(self.answered, run, wanted, reply))
+            else:
+                self.failed(run, reply if isinstance(reply, str) else "the source doesn't answer")
+
+        self._pipeline.ask(self._source, wanted, heard)
+
+    def failed(self, run: int, why: str) -> None:
+        """Ask the next replica, since the source doesn't answer or refuses."""
+        if run != self._run:
+            return
+        log.info(
+            "a replica retries fetching its rows",
+            range=self._range.id,
+            source=self._source,
+            reason=why,
+        )
+        others = [node for node in self._range.holders if node != self._shared.peers.me]
+        if self._source in others:
+            self._source = others[(others.index(self._source) + 1) % len(others)]
+        self._later(self._ask)
+
+    def answered(self, run: int, wanted: SnapshotRequest, body: bytes) -> None:
+        """Handle the source's response."""
+        if run != self._run:
+            return
+        given = decode_given(body)
+        if given.epoch > self._shared.epoch():
+            # The source may have a table that this node doesn't know yet.
+            self._later(self._ask)
+            return
+        if given.epoch < max(self._range.forced, self._range.grown):
+            self.failed(run, "the source's replica is from before the range was forced or merged")
+            return
+        rows = self._shared.rows
+        if rows.has(wanted.incarnation) and given.epoch < rows.known(wanted.incarnation).table.restored_at:
+            self.failed(
+                run, "the source hasn't heard of the end of a restore, and takes its table for dropped"
+            )
+            return
+        self._seen = max(self._seen, given.applied)
+        self.bytes += len(body)
+        if wanted.after is None:
+            assert given.snapshot is not None
+            self._after = given.snapshot.index
+            # A table that is created later gets all its rows from log entries, and a restored one has the others here.
+            of_keyspace = [table for table, _ in rows.registered() if table.keyspace == self._range.keyspace]
+            if any(table.restored_at > self._emptied_at for table in of_keyspace):
+                # Its loaded rows weren't deleted, and the source may have purged their tombstones.
+                self.begin()
+                return
+            self._tables = deque(table.incarnation for table in of_keyspace)
+            self._start, self._slices = self._range.start, None
+            self._ask()
+        elif given.entries is None:
+            log.info(
+                "a replica fetches its rows anew: the source has compacted its log", range=self._range.id
+            )
+            self.begin()
+        else:
+            self._take(wanted, given, given.entries)
+
+    # Writing the rows
+
+    def _take(self, wanted: SnapshotRequest, given: SnapshotChunk, entries: Sequence[Entry]) -> None:
+        """Write a chunk and its entries; if that fails, request them again."""
+        run, rows, writes = self._run, self._shared.rows, self._shared.writes
+        now_s = self._shared.clock.wall_us() // MICROS
+        left: deque[tuple[list[Mutation], int, int | None]] = deque()
+        end = None
+        try:
+            for entry in entries:
+                if not entry.kind:
+                    # A range that was split off since isn't fetched, and may have its own replica here.
+                    here = [each for each in changes_of(entry) if self._range.has(each.position)]
+                    here = [each for each in here if rows.has(each.incarnation)]
+                    left.append((here, head_of(entry).stamp // MICROS, None))
+            if wanted.incarnation:
+                chunk = decode_chunk(given.rows)
+                end = chunk.end
+                for partition in chunk.partitions:
+                    partition.stamped_at = now_s
+                    self.rows += len(partition.writes)
+                pieces = in_pieces(chunk.partitions, limits.APPLIED_RECORDS_MAX)
+                left += [(piece, now_s, self._copied_us) for piece in pieces]
+        except CorruptRecord as error:
+            self.failed(run, f"the chunk can't be read: {error}")
+            return
+        batches_lost = rows.batches_lost
+
+        def step() -> Wait | None:
+            while left:
+                mutations, at_s, copied_us = left[0]
+                wait = rows.apply_many(mutations, at_s, copied_us=copied_us) if mutations else None
+                if wait is not None:
+                    return wait
+                left.popleft()
+            return None
+
+        def written(error: RequestError | None) -> None:
+            if run != self._run:
+                return
+            if wanted.incarnation and not rows.has(wanted.incarnation):
+                # The table was dropped. The entries that came with its chunk are requested again.
+                self._next_table()
+            elif error is not None or rows.batches_lost != batches_lost:
+                self.failed(run, f"the chunk can't be written now: {error or 'the store has lost a batch'}")
+                return
+            else:
+                self._written(wanted, given, entries, end)
+                return
+            self._ask()
+
+        writes.run(step, written)
+
+    def _written(
+        self,
+        wanted: SnapshotRequest,
+        given: SnapshotChunk,
+        entries: Sequence[Entry],
+        end: tuple[bytes, bytes | None] | None,
+    ) -> None:
+        if entries:
+            self._after = entries[-1].index
+        if wanted.incarnation:
+            start, slices = following(self._start, self._slices, end)
+            if not start or (self._range.end is not None and start >= self._range.end):
+                self._next_table()
+            else:
+                self._start, self._slices = start, slices
+        elif given.snapshot is not None and self._after == given.snapshot.index >= self._seen:
+            self.stop()
+            log.info(
+                "a replica has fetched all its rows", range=self._range.id, rows=self.rows, bytes=self.bytes
+            )
+            self._done(given.snapshot)
+            return
+        self._ask()
+
+    def _next_table(self) -> None:
+        self._tables.popleft()
+        self._start, self._slices = self._range.start, None

@@ -1,0 +1,85 @@
+"""REFILL: how a replica asks another for the rows of a range, and the response."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.raft.messages import Entry, Snapshot
+from ourodb.replication.asking import Heard, ask
+from ourodb.replication.peers import Peers, RequestClass
+from ourodb.replication.pipeline import Turn
+from ourodb.storage.records.keys import Slice
+
+
+class SnapshotRequest(msgspec.Struct, array_like=True):
+    """A request for the next part of a range.
+
+    Attributes:
+        range: its id.
+        least: the source must have applied this index.
+        after: also send the entries after this index; None: send none.
+        incarnation: of the table whose rows are wanted; 0: no rows, but a snapshot for the log to continue from.
+        start, end, slices: the partitions in [start, end), as ``read_chunk`` takes them.
+        leads: the source must be the leader, and have applied all that was committed before the request.
+        next_tables, range_start: the tables that the requester will ask for next, and from where.
+    """
+
+    range: int
+    least: int
+    after: int | None = None
+    incarnation: int = 0
+    start: bytes = b""
+    end: bytes | None = None
+    slices: Sequence[Slice] | None = None
+    leads: bool = False
+    next_tables: Sequence[int] = ()
+    range_start: bytes = b""
+    turn: Turn | None = None
+
+
+class SnapshotChunk(msgspec.Struct, array_like=True):
+    """The source's response.
+
+    Attributes:
+        epoch: of the source's metadata log: a requester that is behind it may lack a table.
+        applied: the rows reflect the entries up to this index.
+        entries: those after the requested index, perhaps not all; None: they are compacted.
+        snapshot: as of ``applied``; only if no rows were requested.
+        rows: an encoded chunk.
+        leads: the source has confirmed that it leads, as requested.
+    """
+
+    epoch: int
+    applied: int
+    entries: tuple[Entry, ...] | None
+    snapshot: Snapshot | None = None
+    rows: bytes = b""
+    leads: bool = False
+
+
+encode = msgspec.msgpack.Encoder().encode
+decode_given = msgspec.msgpack.Decoder(SnapshotChunk).decode
+decode_wanted = msgspec.msgpack.Decoder(SnapshotRequest).decode
+
+
+def ask_source(
+    peers: Peers,
+    source: NodeId,
+    wanted: SnapshotRequest,
+    answered: Callable[[bytes], None],
+    failed: Callable[[str], None],
+) -> None:
+    """Send a request; ``failed`` is called at once if the source can't be reached."""
+
+    def told(heard: Heard) -> None:
+        if isinstance(heard, bytes):
+            answered(heard)
+        else:
+            failed(heard if isinstance(heard, str) else "the source doesn't answer")
+
+    if not ask(peers, RequestClass.STREAM, source, Verb.REFILL, encode(wanted), told):
+        failed("the source can't be reached")

@@ -1,0 +1,136 @@
+"""Serves the rows of a range to a replica that fetches them.
+
+Each response is as of one moment, with rows of one table and entries of the log. The source remembers a fetch only to
+answer ahead (``replication.pipeline``), so any replica that has applied as much as the requester can continue where
+another stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from msgspec import structs
+
+from ourodb.base import limits
+from ourodb.base.ports import BULK, MICROS, Clock, Link, NodeId
+from ourodb.cluster.peer.messages import Verb
+from ourodb.errors import OuroError
+from ourodb.replication.messages import encode_failure
+from ourodb.replication.pace import Pace
+from ourodb.replication.peers import Peers
+from ourodb.replication.pipeline import Cursors
+from ourodb.replication.ranges.replica.intents import LEDGERS
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.snapshot_messages import (
+    SnapshotChunk,
+    SnapshotRequest,
+    decode_wanted,
+    encode,
+)
+from ourodb.replication.replica.replica import Handler
+from ourodb.replication.ring.streaming.source import read_chunk, rest_after
+from ourodb.storage.read.chunk import Chunk, End
+from ourodb.storage.rows import Rows
+
+
+class NoSnapshot(OuroError):
+    """This node has no replica of the range, or one that is behind the requester."""
+
+
+class SnapshotSource:
+    """Answers the REFILL requests to one node."""
+
+    def __init__(
+        self,
+        replica_of: Callable[[int], RangeReplica | None],
+        epoch: Callable[[], int],
+        rows: Rows,
+        peers: Peers,
+        clock: Clock,
+        pace: Pace,
+    ) -> None:
+        self._replica_of = replica_of
+        self._epoch = epoch
+        self._rows = rows
+        self._peers = peers
+        self._clock = clock
+        self._pace = pace
+        self._cursors: Cursors[SnapshotRequest] = Cursors()
+
+    def handlers(self) -> dict[int, Handler]:
+        """The message handlers, by verb."""
+        return {Verb.REFILL: self._on_wanted}
+
+    def _on_wanted(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
+        wanted, arrived_ms = decode_wanted(body), self._peers.now_ms()
+        replica = self._replica_of(wanted.range)
+        if not wanted.leads or replica is None:
+            self._pace.add(lambda: self._answer(link, node, request, wanted, arrived_ms))
+            return
+
+        def confirmed(error: Exception | None) -> None:
+            if error is None:
+                self._answer(link, node, request, wanted, arrived_ms)
+            else:
+                self._peers.fail(link, Verb.REFILL, request, encode_failure(error), BULK)
+
+        replica.read(confirmed)
+
+    def _answer(
+        self, link: Link, node: NodeId, request: int, wanted: SnapshotRequest, arrived_ms: int
+    ) -> None:
+        give, waited_ms = partial(self._give, node, wanted.after), self._peers.now_ms() - arrived_ms
+        try:
+            reply = self._cursors.reply(node, wanted, wanted.turn, give, waited_ms)
+        except OuroError as error:
+            self._peers.fail(link, Verb.REFILL, request, encode_failure(error), BULK)
+            return
+        self._peers.reply(link, Verb.REFILL, request, reply, BULK)
+
+    def _give(
+        self, node: NodeId, written: int | None, wanted: SnapshotRequest, chunk_bytes: int
+    ) -> tuple[bytes, SnapshotRequest | None]:
+        """Return the answer, and the request that follows from it.
+
+        Args:
+            written: the requester has the entries up to this index, and continues there if replies are lost.
+        """
+        replica = self._replica_of(wanted.range)
+        if replica is not None and replica.is_current and replica.last[1] < wanted.least:
+            # The requester's log ends with entries that were never committed. An idle range would never get that far.
+            replica.advance(0, lambda error: None)
+        if replica is None or not replica.can_give or replica.applied < wanted.least:
+            raise NoSnapshot("the source has no complete replica of the range, or is behind")
+        after = replica.applied if wanted.after is None else wanted.after
+        entries = replica.applied_after(after, limits.REFILL_ENTRIES_BYTES_MAX, node)
+        if written is not None and written < after:
+            # The log is kept from the index that was asked for last.
+            replica.applied_after(written, 0, node)
+        given = SnapshotChunk(self._epoch(), replica.applied, entries)
+        if not wanted.incarnation:
+            given.snapshot, given.leads = replica.snapshot(), wanted.leads
+            return encode(given), None
+        # A table that was dropped has no rows.
+        chunk = Chunk([])
+        if self._rows.has(wanted.incarnation):
+            if wanted.incarnation >= LEDGERS:
+                replica.save_intents()
+            rows, now_s = self._rows.known(wanted.incarnation), self._clock.wall_us() // MICROS
+            chunk = read_chunk(rows, wanted.start, wanted.end, wanted.slices, now_s, chunk_bytes)
+        given.rows = chunk.encode()
+        if entries is None:
+            return encode(given), None
+        return encode(given), _following(wanted, entries[-1].index if entries else after, chunk.end)
+
+
+def _following(wanted: SnapshotRequest, after: int, end: End | None) -> SnapshotRequest | None:
+    """Return the next request for rows, after a chunk that ended at ``end`` and entries up to ``after``."""
+    following = structs.replace(wanted, least=max(wanted.least, after), after=after)
+    rest = rest_after(wanted.start, wanted.end, wanted.slices, end)
+    if rest is None:
+        if not wanted.next_tables:
+            return None
+        following.incarnation, following.next_tables = wanted.next_tables[0], wanted.next_tables[1:]
+    following.start, following.slices = rest or (wanted.range_start, None)
+    return following

@@ -1,0 +1,733 @@
+"""Holds a node's range replicas, and routes other nodes' messages to them.
+
+COPY       u32 range | [u32 ``RangeReplica.forced``, if the highest bit of the range is set] | a message of consensus
+COPIES     see ``census``
+SUCCEED    u32 range; see ``preferred_leader``
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import DATA, URGENT, Link, NodeId, Ports, Timer
+from ourodb.cluster.metadata.history import retention_s
+from ourodb.cluster.metadata.view import ClusterView, blank_view
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.raft.messages import Message, decode_message, encode_message, is_ordered
+from ourodb.cluster.raft.timing import Timing
+from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.difference import changed, difference
+from ourodb.cql.schema.model import HISTORY_SECONDS, Table
+from ourodb.errors import OuroError, ProtocolError
+from ourodb.replication.messages import Aborted, NotLeading
+from ourodb.replication.pace import Pace
+from ourodb.replication.peers import Peers
+from ourodb.replication.pipeline import Pipelines
+from ourodb.replication.ranges.placement.leftovers import Leftovers
+from ourodb.replication.ranges.placement.load import Loads
+from ourodb.replication.ranges.placement.load_balancer import LoadBalancer
+from ourodb.replication.ranges.placement.merging import Merging
+from ourodb.replication.ranges.placement.preferred_leader import PreferredLeader, has_claim
+from ourodb.replication.ranges.placement.range_merge import MergeContext
+from ourodb.replication.ranges.placement.replica_changes import ReplicaChanges, Submit
+from ourodb.replication.ranges.placement.sampled_keys import SampledKeys
+from ourodb.replication.ranges.placement.sizes import RangeSizes
+from ourodb.replication.ranges.placement.splitting import Splitting
+from ourodb.replication.ranges.replica.census import (
+    CopyState,
+    States,
+    encode_states,
+    ranges_asked,
+    take_census,
+)
+from ourodb.replication.ranges.replica.contention import Contention
+from ourodb.replication.ranges.replica.epoch_wait import EpochWait
+from ourodb.replication.ranges.replica.full_disks import FullDisks
+from ourodb.replication.ranges.replica.intents import LEDGERS, Intents, ledger_keys, ledger_table
+from ourodb.replication.ranges.replica.lifecycle import ReplicaState
+from ourodb.replication.ranges.replica.log_budget import LogBudget
+from ourodb.replication.ranges.replica.queue import Change, OnCommitted
+from ourodb.replication.ranges.replica.quiescence import Quiescence
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.scrub import Scrub
+from ourodb.replication.ranges.replica.seals import Seals
+from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetches, mark_unfinished
+from ourodb.replication.ranges.replica.snapshot_source import SnapshotSource
+from ourodb.replication.ranges.replica.split_replicas import SplitReplicas
+from ourodb.replication.ranges.replica.truncated import Truncated
+from ourodb.replication.replica.replica import Handler, Replica
+from ourodb.replication.replica.writes import Writes
+from ourodb.storage.rows import Rows
+from ourodb.storage.spans import uncovered
+from ourodb.storage.tokens import FIRST_BOUND, PositionRange
+from ourodb.storage.write.past import Past
+
+log = structlog.get_logger()
+
+_RANGE: Final = struct.Struct(">I")
+_FORCED_RANGE: Final = struct.Struct(">II")
+_IS_FORCED: Final = 1 << 31
+
+LOOK_MS: Final = 1_000
+"""The interval of the periodic work: load, leadership, splits, moves, scrubbing."""
+
+STARTED_AT_ONCE: Final = 16
+"""Replicas started in one loop pass."""
+
+MOVING_LOOK_MS: Final = 100
+"""The interval between steps of a replica change."""
+
+
+class RangeStore:
+    """The replicas of one node: starts and stops them as the metadata says, and routes messages to them.
+
+    Attributes:
+        replicas: the replicas, by range id.
+        loads: their request rates.
+        quiescence: the idle ones.
+        seals: those that are about to merge into their neighbours.
+        merging: begins merges.
+        memory: whether the store was restored from a snapshot.
+        contention: partitions that requests had to wait for.
+        scrub: compares their rows with those of other replicas.
+        sampled: the keys that requests name, while the load balancer looks for a split point.
+        is_past_held: no old values or truncated tables expire, since a backup is about to copy the store.
+    """
+
+    def __init__(
+        self,
+        view: ClusterView,
+        ports: Ports,
+        rows: Rows,
+        peers: Peers,
+        replica: Replica,
+        stored_keys: Callable[..., int],
+        epoch: Callable[[], int],
+        writes: Writes,
+        pace: Pace,
+        logs: LogBudget,
+        truncated: Truncated,
+        submit: Submit,
+    ) -> None:
+        """
+        Args:
+            stored_keys: estimates how many keys the store has between two keys.
+            epoch: returns the applied epoch of the metadata log, entries that changed nothing included.
+            pace: throttles the rows that replicas send to each other.
+        """
+        self.replicas: dict[int, RangeReplica] = {}
+        self.is_past_held = False
+        self._logs = logs
+        self._truncated = truncated
+        self._is_shortening = False
+        logs.crowded = self._crowded
+        self._ports = ports
+        self._rows = rows
+        self._peers = peers
+        self._replica = replica
+        self._armed: dict[RangeReplica, None] = {}
+        self._ending: list[Callable[[], None]] = []
+        self._view = view
+        self._applied_epoch = epoch
+        self.loads = Loads(ports.clock, self.replicas)
+        self._sizes = RangeSizes(ports.store, replica.slicer, stored_keys)
+        self._leftovers = Leftovers(ports.store, rows, ports.scheduler, lambda: self._held.values())
+        self._split_replicas = SplitReplicas(self.replicas, lambda: ports.scheduler.soon(self._hear_early))
+        self._splitting = Splitting(
+            self.replicas, lambda: self._view, ports.store, replica.slicer, self._sizes, submit
+        )
+        self.seals = Seals(self.replicas, ports, submit)
+        merges = MergeContext(lambda: self._view, self._census, submit, ports.scheduler)
+        self.merging = Merging(self.replicas, self.loads, merges, peers.now_ms)
+        self._replica_changes = ReplicaChanges(self.replicas, lambda: peers.me, peers.up, submit)
+        self.sampled = SampledKeys()
+        self._load_balancer = LoadBalancer(
+            self.replicas, lambda: self._view, peers, self.loads, self.sampled, submit
+        )
+        self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
+        self._full_disks = FullDisks(ports.store, peers)
+        self._is_leaving = False
+        self._is_looking = False
+        self._starting: dict[int, RangeReplica] = {}
+        """Replicas to be started in the next loop passes."""
+        self._is_starting = False
+        self._timer: Timer | None = None
+        self._early: dict[int, list[tuple[NodeId, int, Message]]] = {}
+        """The last few Raft messages for each range whose replica hasn't started here yet."""
+        self._snapshot_fetches = SnapshotFetches(
+            rows,
+            ports.store,
+            writes,
+            peers,
+            ports.clock,
+            ports.scheduler,
+            pace,
+            epoch,
+            Pipelines(peers, Verb.REFILL),
+            may_be_absorbed=self._may_be_absorbed,
+        )
+        self.quiescence = Quiescence(self.replicas, peers, ports)
+        self.memory = self._snapshot_fetches.memory
+        self._on_remembered: Callable[[], None] | None = None
+        self.contention = Contention(peers.now_ms)
+        self._followed = blank_view()
+        """The view that the replicas, ledgers and histories follow."""
+        self._held: dict[int, Range] = {}
+        """The ranges of which this node has a replica, or is to get one."""
+        self._epoch_waits: dict[EpochWait, None] = {}
+        self._ledgers: dict[str, Table] = {}
+        """The table of intents and transaction records of each keyspace with leaders."""
+        self._pasts: dict[str, Past] = {}
+        """The history of the rows of each such keyspace."""
+        self._snapshot_source = SnapshotSource(self.replicas.get, epoch, rows, peers, ports.clock, pace)
+        self.scrub = Scrub(self.replicas, lambda: self._view, rows, peers, ports, pace)
+        ports.store.follow_batches(self._batch_ended)
+
+    @property
+    def view(self) -> ClusterView:
+        """The view of the cluster that the replicas follow."""
+        return self._view
+
+    @property
+    def applied(self) -> int:
+        """The entries that all replicas here have applied."""
+        return sum(replica.applied for replica in self.replicas.values())
+
+    def handlers(self) -> dict[int, Handler]:
+        """The message handlers, by verb."""
+        return {
+            Verb.COPY: self._on_copy,
+            Verb.COPIES: self._on_question,
+            Verb.SUCCEED: self._on_successor,
+            **self._snapshot_source.handlers(),
+            **self.quiescence.handlers(),
+            **self.scrub.handlers(),
+        }
+
+    def view_changed(self, view: ClusterView) -> None:
+        """Start the replicas that a new view gives this node, and stop those that it takes away."""
+        self._view = view
+        me, before, self._followed = self._peers.me, self._followed, view
+        ended, begun = difference(before.ranges.values(), view.ranges.values())
+        held = {each.id: each for each in begun if me in each.holders}
+        if any(each.parent for each in (*ended, *begun)):
+            self._split_replicas.view_changed(view)
+        self._follow_ledgers(before, view, ended, begun)
+        self._held.update(held)
+        for number in [each.id for each in ended if each.id in self._held and each.id not in held]:
+            del self._held[number]
+            self.replicas.pop(number).stop()
+        self._leftovers.view_changed(view, self._held)
+        for number, each in held.items():
+            self._leftovers.hold(each, view.epoch)
+            if number not in self.replicas:
+                replica = RangeReplica(
+                    each,
+                    me,
+                    self._ports,
+                    self._rows,
+                    self._applied_epoch,
+                    self._send,
+                    self._arm,
+                    self._logs,
+                    self._snapshot_fetches,
+                    self.quiescence.changed,
+                    Intents(self._ledgers[each.keyspace]),
+                    self._pasts[each.keyspace],
+                )
+                self.replicas[number] = replica
+                replica.locks.on_wait = partial(self.contention.note, each.keyspace)
+                replica.timing = Timing(round_trips=self._peers.round_trips)
+                replica.epoch_wait.waiting = self._epoch_waits
+                replica.on_split = self._split_replicas.look
+                replica.is_awaited = partial(self._split_replicas.awaits, number)
+                replica.full_disks = self._full_disks
+                replica.has_forgotten = self.memory.is_lost
+                self._starting[number] = replica
+                self.loads.begin(number)
+            else:
+                self._follow_range(self.replicas[number], each)
+        old, new, _, _ = changed(before.schema, view.schema)
+        rules = [[(one.name, one.leaders, one.spans) for one in side if one.is_pinned] for side in (old, new)]
+        are_kept = before.members is view.members and rules[0] == rules[1]
+        self._follow_ranks(view, list(held if are_kept else self._held))
+        for wait in list(self._epoch_waits):
+            wait.check()
+        if any(each.sealed for each in (*ended, *begun)):
+            self.seals.view_changed(view)
+        if not self._is_starting:
+            self._start_some()
+        self._split_replicas.look()
+        self._hear_early()
+        if self._timer is None and (self.replicas or self._truncated.incarnations):
+            # The rows of a table may be gone without a note of it.
+            self._truncated.forget(self._pasts)
+            self._timer = self._ports.scheduler.after(LOOK_MS, self._look)
+
+    def _follow_ranks(self, view: ClusterView, numbers: list[int]) -> None:
+        """Rank the nodes of each range by the data centres that it prefers for its leader."""
+        sites, me, keyspaces = view.sites(), self._peers.me, view.schema.keyspaces
+        for number in numbers:
+            replica = self.replicas[number]
+            range_ = replica.range
+            leaders = view.rule_of(range_).leaders if keyspaces[range_.keyspace].is_pinned else ()
+            ranks = sites.ranks(range_.holders, leaders) if leaders else {}
+            if ranks != replica.group.ranks:
+                replica.group.set_ranks(ranks, me)
+                if (
+                    replica.leader
+                    and has_claim(replica, me)
+                    and not self._peers.up.get(range_.final_replicas[0])
+                ):
+                    self._preferred_leader.hurry(number)
+
+    def _follow_ledgers(
+        self, before: ClusterView, view: ClusterView, ended: list[Range], begun: list[Range]
+    ) -> None:
+        """Keep a table of intents and a history for each keyspace with leaders."""
+        firsts = {each.keyspace: each.id for each in begun if each.start == FIRST_BOUND}
+        for name in [each.keyspace for each in ended if each.start == FIRST_BOUND]:
+            # In a snapshot of the metadata, a new keyspace may have the name already. It has other ranges.
+            if self._ledgers[name].incarnation - LEDGERS != firsts.get(name):
+                # A failed store takes the deletion of the rows, and refuses only that of a small note.
+                with suppress(OuroError):
+                    self._rows.drop(self._ledgers.pop(name).incarnation)
+                with suppress(OuroError):
+                    self._pasts.pop(name).drop()
+        for name, first in firsts.items():
+            if name not in self._ledgers:
+                ledger = self._ledgers[name] = ledger_table(name, first)
+                self._rows.register(ledger, ledger_keys(ledger))
+                self._pasts[name] = Past(self._ports.store, ledger.incarnation, HISTORY_SECONDS)
+        _, keyspaces, _, tables = changed(before.schema, view.schema)
+        # A schedule of backups sets the retention of all.
+        is_for_all = before.backups.schedule != view.backups.schedule
+        names = [each.name for each in keyspaces] + sorted(view.histories.keys() - before.histories.keys())
+        for name in list(self._pasts) if is_for_all else [name for name in names if name in self._pasts]:
+            past, history = self._pasts[name], view.histories.get(name)
+            past.keep(retention_s(view, view.schema.keyspaces[name]))
+            if history is not None:
+                past.schema_us, past.emptied_us = history.changed_us, history.emptied_us
+        self._rows.follow_pasts(self._pasts, tables)
+
+    def ledger_of(self, keyspace: str) -> int:
+        """The incarnation of a keyspace's ledger."""
+        return self._ledgers[keyspace].incarnation
+
+    def _start_some(self) -> None:
+        """Start a few replicas: a thousand at once would block the loop."""
+        for number in list(self._starting)[:STARTED_AT_ONCE]:
+            replica = self._starting.pop(number)
+            if self.replicas.get(number) is replica:
+                replica.begin()
+        self._is_starting = bool(self._starting)
+        if self._is_starting:
+            self._ports.scheduler.soon(self._start_more)
+
+    def _start_more(self) -> None:
+        if self._is_leaving:
+            return
+        self._start_some()
+        self._split_replicas.look()
+        self._hear_early()
+
+    def _hear_early(self) -> None:
+        """Deliver the buffered Raft messages of replicas that have started since."""
+        for number in list(self._early):
+            if number in self.replicas and not self._is_to_begin(number):
+                for sender, forced, message in self._early.pop(number):
+                    if forced == self.replicas[number].forced:
+                        self.replicas[number].step(sender, message)
+            elif number not in self._view.ranges:
+                del self._early[number]
+
+    def _is_to_begin(self, number: int) -> bool:
+        """Whether this node's replica of a range is about to start."""
+        return self.replicas[number].state in (ReplicaState.NEW, ReplicaState.UNBORN)
+
+    def _may_be_absorbed(self, range_: Range) -> bool:
+        """Whether a replica to the left of a range is ahead of the view, or has yet to read its log.
+
+        The node may have restarted with a view from before a merge. A fetch would then replace newer rows.
+        """
+        epoch = self._applied_epoch()
+        return any(
+            left.state is ReplicaState.NEW or max(left.epoch_applied, left.epoch_fetched) > epoch
+            for left in self.replicas.values()
+            if left.range.keyspace == range_.keyspace and left.range.start < range_.start
+        )
+
+    def _follow_range(self, replica: RangeReplica, range_: Range) -> None:
+        """Hand a replica its range as the metadata has it now."""
+        before = replica.range
+        replica.follow(range_)
+        if before.sealed and not range_.sealed:
+            # The next merge may fail, too, and each holds up the range's clients.
+            self.loads.warm(range_.id)
+        if range_.final_replicas[0] == self._peers.me != before.final_replicas[0]:
+            self._preferred_leader.hurry(range_.id)
+        if range_.target_replicas and not before.target_replicas:
+            self._look_closely()
+
+    def fetch_anew(self, view: ClusterView, keyspace: str, gaps: Sequence[PositionRange]) -> None:
+        """Have the replicas that lack the rows of some positions fetch theirs. Raises the store's errors.
+
+        Args:
+            view: the next one that the replicas follow.
+        """
+        numbers = [
+            one.id
+            for one in view.ranges.values()
+            # An only replica has no source, and would never serve its other tables again.
+            if one.keyspace == keyspace and self._peers.me in one.holders and one.nodes != (self._peers.me,)
+            if list(uncovered(one.start, one.end, gaps)) != [(one.start, one.end)]
+        ]
+        for number in numbers:
+            if number in self.replicas:
+                self.replicas[number].lacks_rows()
+        for number in numbers:
+            mark_unfinished(self._ports.store, number)
+
+    def split_past(self, size: int) -> None:
+        """Split the ranges that this node leads when they exceed so many bytes."""
+        self._splitting.bytes_max = self.merging.split_bytes = size
+
+    def remember(self, done: Callable[[], None]) -> None:
+        """Call ``done`` once every replica has recovered from a restore; the node knows all ranges by now."""
+        self.memory.is_lost = False
+        self._on_remembered = done
+        self._look_for_memories()
+
+    def _look_for_memories(self) -> None:
+        done = self._on_remembered
+        if done is not None and all(replica.remembers for replica in self.replicas.values()):
+            self._on_remembered = None
+            self.memory.come_back()
+            done()
+
+    def settle(self) -> None:
+        """End the loop pass: run its callbacks, then settle the armed replicas."""
+        ending, self._ending = self._ending, []
+        for callback in ending:
+            callback()
+        armed, self._armed = self._armed, {}
+        for replica in armed:
+            replica.settle()
+
+    def hand_over(self) -> None:
+        """Transfer the leadership of all ranges to other nodes, since this one is about to stop."""
+        self._is_leaving = True
+        for replica in self.replicas.values():
+            live = [node for node in replica.voters if node != self._peers.me and self._peers.up.get(node)]
+            if live:
+                replica.hand_over(min(live, key=replica.rank))
+
+    def stop(self) -> None:
+        """Stop all replicas and the periodic work."""
+        self._is_leaving = True
+        if self._timer is not None:
+            self._timer.cancel()
+        self.quiescence.stop()
+        self.seals.stop()
+        for replica in self.replicas.values():
+            replica.stop()
+
+    def _look(self) -> None:
+        # This runs without any replica, too: history and truncated tables have to expire.
+        self._timer = self._ports.scheduler.after(LOOK_MS, self._look)
+        stirred = self.quiescence.look()
+        self.loads.look(stirred)
+        if not self.is_past_held:
+            for past in self._pasts.values():
+                # If the store refuses writes, the next call tries again.
+                with suppress(OuroError):
+                    past.forget(self._ports.clock.wall_us())
+            self._truncated.forget(self._pasts)
+        self._save_space()
+        self._look_for_memories()
+        self._split_replicas.look()
+        for replica in [self.replicas[number] for number in stirred if number in self.replicas]:
+            if replica.lacks_split:
+                self._arm(replica)
+            if replica.rests_at is None and (not replica.leader or self._peers.me not in replica.voters):
+                replica.wake()
+        if not self._is_leaving:
+            self._preferred_leader.look(stirred)
+            self._splitting.look(stirred)
+            self.merging.look()
+            self._load_balancer.look()
+            self.scrub.look()
+            if self._replica_changes.is_needed:
+                self._look_closely()
+
+    def _save_space(self) -> None:
+        """Compact the logs of idle ranges, which may hold deleted rows; on a full disk, let other nodes lead."""
+        is_full, is_up = self._ports.store.read_only is not None, self._peers.up.get
+        for replica in list(self.replicas.values()):
+            holders = replica.range.holders
+            # An only replica never rests, and keeps its log for no other.
+            is_idle = replica.rests_at is not None or len(holders) == 1
+            if replica.log_bytes > limits.RESTING_LOG_BYTES_MAX and is_idle and all(map(is_up, holders)):
+                replica.shorten()
+            if (
+                is_full
+                and replica.leads
+                and (to := self._full_disks.successor(replica.voters, replica.group.lag))
+            ):
+                log.warning("the leader hands over, since its disk is full", range=replica.range.id, node=to)
+                replica.hand_over(to)
+
+    def _look_closely(self) -> None:
+        """Schedule the next step of the replica changes in progress."""
+        if not self._is_looking:
+            self._is_looking = True
+            self._ports.scheduler.after(MOVING_LOOK_MS, self._move_on)
+
+    def _move_on(self) -> None:
+        self._is_looking = False
+        if not self._is_leaving:
+            self._replica_changes.look()
+            if self._replica_changes.is_needed:
+                self._look_closely()
+
+    def _batch_ended(self, error: OuroError | None) -> None:
+        if error is not None:
+            for replica in self.replicas.values():
+                replica.lost(error)
+
+    def _crowded(self) -> None:
+        """Schedule the compaction of the largest logs, since all together are too large."""
+        if not self._is_shortening:
+            self._is_shortening = True
+            self._ports.scheduler.soon(self._shorten)
+
+    def _shorten(self) -> None:
+        self._is_shortening = False
+        for replica in sorted(self.replicas.values(), key=lambda replica: replica.log_bytes, reverse=True):
+            if not self._logs.is_full:
+                break
+            replica.shorten()
+
+    def at_end(self, callback: Callable[[], None]) -> None:
+        """Run a callback at the end of this loop pass, before the replicas are settled."""
+        self._ports.arm()
+        self._ending.append(callback)
+
+    def _arm(self, replica: RangeReplica) -> None:
+        if not self._armed:
+            self._ports.arm()
+        self._armed[replica] = None
+
+    # Raft messages and leadership transfers
+
+    def _send(self, node: NodeId, number: int, message: Message) -> None:
+        link = self._peers.links.get(node)
+        if link is not None:
+            forced = self.replicas[number].forced
+            head = _FORCED_RANGE.pack(number | _IS_FORCED, forced) if forced else _RANGE.pack(number)
+            body = head + encode_message(message)
+            lane = DATA if is_ordered(message) else URGENT
+            link.send(lane, self._peers.message(Verb.COPY, body))
+
+    def _on_copy(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
+        number, forced, start = self._read_head(_RANGE, body)[0], 0, _RANGE.size
+        if number & _IS_FORCED:
+            number ^= _IS_FORCED
+            forced, start = self._read_head(_FORCED_RANGE, body)[1], _FORCED_RANGE.size
+        message = decode_message(body[start:])
+        replica = self.replicas.get(number)
+        if replica is not None and not self._is_to_begin(number):
+            if forced == replica.forced:
+                replica.step(node, message)
+        elif replica is not None or epoch > self._view.epoch:
+            self._early[number] = [*self._early.get(number, [])[-8:], (node, forced, message)]
+        window = self._logs.windows.get(node)
+        if window is not None and window.waiting:
+            window.give_turns(self._replicate)
+
+    def _replicate(self, number: int) -> None:
+        replica = self.replicas.get(number)
+        if replica is not None:
+            replica.replicate()
+
+    def _ask_to_lead(self, leader: NodeId, number: int) -> None:
+        link = self._peers.links.get(leader)
+        if link is not None:
+            link.send(DATA, self._peers.message(Verb.SUCCEED, _RANGE.pack(number)))
+
+    def _on_successor(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
+        (number,) = self._read_head(_RANGE, body)
+        replica = self.replicas.get(number)
+        if replica is None or not replica.leads:
+            return
+        # The sender may have learnt before this node that it is the preferred leader.
+        nodes = replica.range.final_replicas
+        is_first = has_claim(replica, node) or (node in nodes and epoch > self._view.epoch)
+        if is_first and node in replica.voters and self._preferred_leader.may_follow(number, node):
+            log.info("the leader hands over to the preferred leader", range=number, node=node)
+            replica.hand_over(node)
+
+    # Status
+
+    def states(
+        self, done: Callable[[Sequence[CopyState]], None], *, are_measured: bool, ranges: Sequence[int] = ()
+    ) -> None:
+        """Report the state of each replica of this node.
+
+        Args:
+            done: called at once, or later if sizes are to be measured.
+            ranges: report only on these.
+        """
+        # A range that another node leads is measured there.
+        measured = [
+            number for number, replica in self._among(ranges) if replica.leader in (0, self._peers.me)
+        ]
+
+        def tell(sizes: Mapping[int, tuple[int, int]]) -> None:
+            states = []
+            for number, replica in self._among(ranges):
+                keys, size = sizes.get(number, (None, None))
+                rate = round(self.loads.per_second(number), 2)
+                found = self.scrub.unequal.get(number)
+                unequal = () if found is None else found.nodes
+                voters = replica.range.nodes if replica.is_unborn else replica.voters
+                states.append(
+                    CopyState(
+                        number,
+                        replica.leader,
+                        replica.term,
+                        replica.applied,
+                        keys,
+                        size,
+                        rate,
+                        unequal,
+                        replica.last,
+                        voters,
+                        is_cold=self.loads.is_cold(number),
+                        prepared=self.seals.prepared(number),
+                    )
+                )
+            done(states)
+
+        if are_measured:
+            self._sizes.measure(self._view, measured, tell)
+        else:
+            tell({})
+
+    def _among(self, ranges: Sequence[int]) -> list[tuple[int, RangeReplica]]:
+        numbers = list(ranges) or list(self.replicas)
+        return [(number, self.replicas[number]) for number in numbers if number in self.replicas]
+
+    def _census(
+        self,
+        nodes: Sequence[NodeId],
+        ranges: Sequence[int],
+        are_measured: bool,
+        done: Callable[[States], None],
+    ) -> None:
+        """``take_census`` for nodes that may include this one."""
+        me = self._peers.me
+
+        def add_own(told: States) -> None:
+            self.states(lambda own: done({**told, me: own}), are_measured=are_measured, ranges=ranges)
+
+        others = [node for node in nodes if node != me]
+        take_census(
+            self._peers, others, add_own if me in nodes else done, are_measured=are_measured, ranges=ranges
+        )
+
+    def _on_question(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
+        self.states(
+            lambda states: self._peers.reply(link, Verb.COPIES, request, encode_states(states)),
+            are_measured=body[:1] == b"\x01",
+            ranges=ranges_asked(body),
+        )
+
+    # Reads and writes
+
+    def is_outdated(self, number: int, epoch: int) -> bool:
+        """Whether a request made as of an epoch may name rows that have left the range, or were redefined."""
+        replica = self.replicas.get(number)
+        if replica is None:
+            return False
+        fence = self._replica.fence
+        return epoch < replica.range.since or (
+            fence is not None and epoch < fence.epoch and fence.is_redefined(replica.range.keyspace, epoch)
+        )
+
+    def lead(self, replica: RangeReplica, change: Change, position: bytes) -> None:
+        """Queue a client's change.
+
+        Args:
+            position: of its first partition, for the load balancer; empty: it has none.
+        """
+        if self.sampled.range == replica.range.id and position:
+            self.sampled.note(position)
+        replica.lead(change)
+
+    def read(self, number: int, position: bytes, end: bytes | None, at_us: int, done: OnCommitted) -> None:
+        """Call ``done`` when the rows of [position, end) can be read here (``RangeReplica.read``, ``reach``)."""
+        replica = self.replicas.get(number)
+        if replica is None:
+            done(NotLeading(0))
+            return
+        if self.sampled.range == number:
+            self.sampled.note(position)
+
+        def confirmed(error: Exception | None) -> None:
+            if error is None:
+                replica.read_gate.when(position, end, at_us, done)
+            else:
+                done(error)
+
+        if at_us:
+            replica.reach(at_us, confirmed)
+        else:
+            replica.read(confirmed)
+
+    def read_bundle(self, number: int, positions: Sequence[bytes], done: OnCommitted) -> None:
+        """``read`` for the partitions of a bundle's reads; see ``admit_bundle``."""
+        replica = self.replicas.get(number)
+        if replica is None:
+            done(NotLeading(0))
+        else:
+            replica.read(partial(self.admit_bundle, replica, positions, done), 0)
+
+    def admit_bundle(
+        self, replica: RangeReplica, positions: Sequence[bytes], done: OnCommitted, error: Exception | None
+    ) -> None:
+        """Let a bundle's reads go on, now that the leadership is confirmed; or pass on the ``error`` why it isn't.
+
+        If one of them would have to wait for an intent, ``done`` gets ``Aborted``, and each is read alone.
+        """
+        if error is None and replica.intents.hides_any(positions):
+            error = Aborted("a partition of the bundle has an intent")
+        if error is None:
+            self.count_bundle(replica, positions)
+        done(error)
+
+    def count_bundle(self, replica: RangeReplica, positions: Sequence[bytes]) -> None:
+        """Count and sample the requests of a bundle once it is served. Those of a refused one come again, alone."""
+        replica.requests += len(positions)
+        for position in positions:
+            if self.sampled.range != replica.range.id:
+                break
+            self.sampled.note(position)
+
+    def leader_of(self, number: int) -> NodeId:
+        """The leader of a range, as far as this node's replica knows; 0: unknown, or no replica is here."""
+        replica = self.replicas.get(number)
+        return NodeId(0) if replica is None else replica.leader
+
+    def _read_head(self, head: struct.Struct, body: bytes) -> tuple[int, ...]:
+        try:
+            return head.unpack_from(body)
+        except struct.error:
+            raise ProtocolError("a message about a range is cut short") from None

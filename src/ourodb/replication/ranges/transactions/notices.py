@@ -1,0 +1,61 @@
+"""Carries notices (``notice_messages``) between nodes. Those of one loop pass for one node share a message."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ourodb.base import limits
+from ourodb.base.ports import DATA, URGENT, Link, NodeId
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.ranges.client.requests import RangeClient
+from ourodb.replication.ranges.transactions.notice_messages import Heartbeat, Notice, decode_notices
+from ourodb.replication.ranges.write_messages import encode
+from ourodb.replication.replica.replica import Handler
+
+
+class Notices:
+    """The notices of one node.
+
+    Attributes:
+        listeners: by the class of the notice; each is called with the sender and the notice.
+    """
+
+    def __init__(self, client: RangeClient) -> None:
+        self.listeners: dict[type, Callable[[NodeId, Any], None]] = {}
+        self._client = client
+        self._waiting: dict[NodeId, list[Notice]] = {}
+
+    def handlers(self) -> dict[int, Handler]:
+        """By verb."""
+        return {Verb.NOTICES: self._on_message}
+
+    def send(self, node: NodeId, notice: Notice) -> None:
+        """Send a notice to a node, which may be this one."""
+        if isinstance(notice, Heartbeat):
+            # It must not wait behind the transaction's own rows.
+            self._send(node, URGENT, [notice])
+            return
+        if not self._waiting:
+            self._client.scheduler.soon(self._send_all)
+        self._waiting.setdefault(node, []).append(notice)
+
+    def _send_all(self) -> None:
+        waiting, self._waiting = self._waiting, {}
+        for node, notices in waiting.items():
+            for at in range(0, len(notices), limits.NOTICES_PER_MESSAGE_MAX):
+                self._send(node, DATA, notices[at : at + limits.NOTICES_PER_MESSAGE_MAX])
+
+    def _send(self, node: NodeId, lane: int, notices: Sequence[Notice]) -> None:
+        peers = self._client.peers
+        if node == peers.me:
+            self._deliver(node, notices)
+        elif node in peers.links:
+            peers.links[node].send(lane, peers.message(Verb.NOTICES, encode(notices)))
+
+    def _on_message(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
+        self._deliver(node, decode_notices(body))
+
+    def _deliver(self, sender: NodeId, notices: Sequence[Notice]) -> None:
+        for notice in notices:
+            self.listeners[type(notice)](sender, notice)

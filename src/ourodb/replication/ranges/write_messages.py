@@ -1,0 +1,273 @@
+"""RANGE_WRITE: what a node asks the leader of a range to change, and the leader's answers.
+
+A message has all that one pass of the loop brought for one range. Each *item* in it has an outcome of its own, so the
+leader answers whenever some items have ended, until all have. A leader that fails the whole message has begun no item.
+
+=============  =========================================================================================================
+``bytes``      A plain write: encoded mutations, all or none. Without any, the range's log is to name the present epoch.
+``Restore``    The same, but the mutations keep their timestamps.
+``Bundle``     Plain writes of one mutation each, all or none. The leader aborts it if one of them would have to wait.
+``Command``    A change that depends on rows, or lies in several ranges (``replication.ranges.transactions``).
+``Lock``       Lock and read the partitions of a parallel transaction.
+``Prepare``    Write its intents under that lock; in its first range, commit.
+``Resolve``    A transaction has ended: apply its intents, or remove them.
+``Status``     Has a transaction committed? If it hasn't, it never will, unless the answer says ``has_intent``.
+=============  =========================================================================================================
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+import msgspec
+
+from ourodb.cql.schema.model import Schema
+from ourodb.replication.ranges.replica.commit_marks import SentMark
+from ourodb.replication.ranges.replica.transaction_records import Place
+from ourodb.storage.read.chunk import Chunk
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.keys import Slice
+from ourodb.storage.records.mutation import Mutation
+
+
+class Restore(msgspec.Struct, array_like=True, tag=0):
+    """Encoded mutations from a backup. Newer changes win over them, even those that are in the log already."""
+
+    mutations: bytes
+
+
+class Read(msgspec.Struct, array_like=True, gc=False):
+    """Rows of one partition of one table that a command depends on.
+
+    Attributes:
+        row: the clustering key of the one row; None: the rows are those of ``slices``.
+        rows_max: only so many of the first live rows are wanted, and the chunk may end early; 0: all are needed.
+    """
+
+    place: Place
+    incarnation: int
+    row: bytes | None = None
+    slices: Sequence[Slice] = ()
+    rows_max: int = 0
+
+
+class Command(msgspec.Struct, array_like=True, gc=False, tag=1):
+    """A condition, a counter, a list index, a transaction, or a logged batch over several ranges.
+
+    Attributes:
+        partitions: all that it reads or changes, ascending.
+        reads: in the order of their partitions. A command of one partition may have none: it reads the store.
+        program: what the last leader makes a ``Job`` of; empty where the changes are known beforehand.
+        writes: the changes that are known beforehand, encoded, of the partitions that no leader holds yet.
+        epoch: of the metadata log, as of which the gateway compiled it.
+        level: the client's consistency level, which errors name.
+        transaction: the id that the first leader drew; empty on the way to that leader.
+        held: how many of the partitions the leaders before this one hold.
+        seen: the encoded chunk of each read in these partitions.
+        wants_decision: the sender has intents to write, so it wants the decision before the outcome.
+    """
+
+    partitions: Sequence[Place]
+    reads: Sequence[Read] = ()
+    program: bytes = b""
+    writes: dict[Place, bytes] = {}
+    epoch: int = 0
+    level: int = 0
+    transaction: bytes = b""
+    held: int = 0
+    seen: Sequence[bytes] = ()
+    wants_decision: bool = False
+
+    def is_redefined(self, schema: Schema) -> bool:
+        """Whether one of its keyspaces is gone or has changed, so that the command may mean something else now."""
+        checked = ""
+        for name, _ in self.partitions:
+            if name != checked:
+                checked, keyspace = name, schema.keyspaces.get(name)
+                if keyspace is None or keyspace.redefined_at > self.epoch:
+                    return True
+        return False
+
+    def is_outdated(self, schema: Schema, job: Job | None) -> bool:
+        """The same, or its job is outdated."""
+        return self.is_redefined(schema) or (job is not None and job.is_outdated())
+
+
+class Resolve(msgspec.Struct, array_like=True, gc=False, tag=2):
+    """Ends a transaction in some partitions of the range. A second one changes nothing; that of a commit fails.
+
+    Attributes:
+        at_us: when the transaction committed; 0: it never will.
+    """
+
+    transaction: bytes
+    positions: Sequence[bytes]
+    at_us: int
+
+
+class Status(msgspec.Struct, array_like=True, tag=3):
+    """Asks for a transaction's record, and for its intents in some partitions of the range."""
+
+    transaction: bytes
+    positions: Sequence[bytes]
+
+
+class Bundle(msgspec.Struct, array_like=True, tag=4):
+    """The encoded mutations of a client's bundle. Each is a write of its own, and gets a timestamp of its own."""
+
+    mutations: bytes
+
+
+class Lock(msgspec.Struct, array_like=True, gc=False, tag=5):
+    """Its outcome has the ``Grant``, and as rows the chunk of each read. A second one gives up the first's lock.
+
+    Attributes:
+        command: the transaction's id and epoch, and its partitions and reads in this range.
+        began_us: when the client asked; the earlier transaction wins a conflict.
+    """
+
+    command: Command
+    range: int
+    coordinator: int
+    began_us: int
+
+
+class Grant(msgspec.Struct, array_like=True, gc=False):
+    """A lock: the node that has it, its number, and that node's time after the reads."""
+
+    leader: int
+    number: int
+    now_s: int
+
+
+class Prepare(msgspec.Struct, array_like=True, gc=False, tag=6):
+    """The decision of a parallel transaction, for the range that gave it the ``grant``.
+
+    Attributes:
+        command: the transaction's id and epoch, its writes in this range, and the partitions that the entry names.
+        has_changes: in any range. If not, the leader only confirms that the lock has lasted.
+        first, first_leader: the range that commits, and the node that gets the votes.
+        voters: for that range, all others.
+    """
+
+    command: Command
+    range: int
+    grant: int
+    has_changes: bool
+    first: int
+    first_leader: int
+    voters: Sequence[int]
+
+
+class RangeWrite(msgspec.Struct, array_like=True, gc=False):
+    """The body of RANGE_WRITE."""
+
+    range: int
+    items: Sequence[bytes | Restore | Bundle | Command | Resolve | Status | Lock | Prepare]
+
+
+class Part(msgspec.Struct, array_like=True, gc=False):
+    """What a command did in one range.
+
+    Attributes:
+        index, term: of an entry of the range's log; the command left nothing after it.
+        waited_for: the partition that another request held, if the command had to wait.
+        waited_ms: until its turn came.
+        mark: of the rows that it has read.
+    """
+
+    range: int
+    index: int
+    term: int
+    has_changes: bool
+    waited_for: Place | None
+    waited_ms: int
+    mark: SentMark | None = None
+
+
+class Outcome(msgspec.Struct, array_like=True, gc=False):
+    """How an item has ended.
+
+    Attributes:
+        rows: of a command's result, encoded.
+        invalid: the body of the ERROR that the command's evaluation gave; nothing was changed.
+        has_changes: the command changes something, so each range but the first writes intents.
+        writes: the encoded changes of the partitions that earlier leaders hold.
+        is_final: False: this is only the decision, and the outcome follows.
+        at_us: for a command, the time of its latest intent; for a status, that of the commit, or 0.
+        parts: one for each range from this one on.
+        has_intent: for a status: an intent is left in the partitions, or the transaction is still under way.
+        failure: the leader didn't carry the item out (``encode_failure``).
+        error: the same, as the body of the ERROR that the client gets.
+        warnings: of the evaluation, for the client.
+        grant: for a lock.
+    """
+
+    rows: Sequence[bytes] = ()
+    invalid: bytes = b""
+    has_changes: bool = False
+    writes: dict[Place, bytes] = {}
+    is_final: bool = True
+    at_us: int = 0
+    parts: Sequence[Part] = ()
+    has_intent: bool = False
+    failure: bytes = b""
+    error: bytes = b""
+    warnings: Sequence[str] = ()
+    grant: Grant | None = None
+
+
+class WriteAnswer(msgspec.Struct, array_like=True, gc=False):
+    """The items that have ended since the last answer, by their number in the message.
+
+    Attributes:
+        index, term: of the last entry that the leader has applied; 0: it doesn't say.
+        written: the plain writes, restores, bundles and resolves that took place.
+    """
+
+    index: int
+    term: int
+    written: Sequence[int] = ()
+    outcomes: Sequence[tuple[int, Outcome]] = ()
+
+
+class Evaluation(msgspec.Struct):
+    """What a command changes, the encoded rows of its result, and warnings for the client."""
+
+    changes: dict[Place, list[Mutation]]
+    rows: Sequence[bytes]
+    warnings: Sequence[str] = ()
+
+
+class Job(Protocol):
+    """The statements of a command, compiled and bound. ``query.session.evaluation`` implements it."""
+
+    def command(self, *, names_reads: bool) -> Command:
+        """Its partitions, reads and program.
+
+        Args:
+            names_reads: name the reads even where the leader could read its store.
+        Raises:
+            InvalidRequest: a value is missing or wrong.
+        """
+        ...
+
+    def is_outdated(self) -> bool:
+        """Whether a table or a function has changed since the statements were compiled."""
+        ...
+
+    def evaluate(self, reads: Sequence[Read], chunks: Sequence[Chunk], now_s: int) -> Evaluation | Wait:
+        """Decide on the chunk of each read; without reads, on this node's store.
+
+        Args:
+            now_s: the leader's time, by which rows expire.
+        Raises:
+            RequestError: what the client is told.
+        """
+        ...
+
+
+encode = msgspec.msgpack.Encoder().encode
+decode_write = msgspec.msgpack.Decoder(RangeWrite).decode
+decode_answer = msgspec.msgpack.Decoder(WriteAnswer).decode

@@ -1,0 +1,182 @@
+"""Keeps the rows that a node accepted for a table after a TRUNCATE that it had missed.
+
+TRUNCATE gives a table a new incarnation and deletes the old one's rows. A node that is cut off or paused keeps using
+the old one. It acknowledges writes, at ``ONE`` or together with other cut-off nodes, and these are newer than the
+truncation. So a node that learns of a truncation late keeps the old incarnation for a while, scans it, and writes what
+is newer to the current replicas like any coordinator. Timestamps stay, so nothing newer is replaced, and duplicates do
+no harm. A timestamp in the future doesn't show when the data was written, so such data is dropped. The node's hints
+from that time are treated alike.
+
+Keyspaces with leaders need none of this: their leaders order every write.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+from uuid import UUID
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Ports, Store
+from ourodb.cql.schema.model import Schema, Table
+from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import OuroError, RequestError
+from ourodb.replication.pace import Pace
+from ourodb.replication.replica.writes import OnWritten
+from ourodb.replication.ring.streaming.source import following, read_chunk
+from ourodb.replication.ring.writer import Writer, write_each
+from ourodb.storage.engine.families import METADATA
+from ourodb.storage.read.unload import renamed_shards
+from ourodb.storage.records.fresh import written_between
+from ourodb.storage.records.keys import Slice
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.rows import Rows
+
+log = structlog.get_logger()
+
+NOTE: Final = b"salvage/"
+"""In METADATA, followed by the old incarnation (u32); its value is the table's id."""
+
+MISSED: Final = b"missed truncation/"
+"""The same, but kept after the scan, since hints may outlast it."""
+
+
+def noted(store: Store, prefix: bytes = NOTE) -> Iterator[tuple[int, UUID]]:
+    """Yield the old incarnations that are recorded under a prefix, with the ids of their tables."""
+    for key, value in store.scan(METADATA, prefix, prefix + b"\xff" * 5):
+        yield int.from_bytes(key[len(prefix) :], "big"), UUID(bytes=value)
+
+
+class Salvage:
+    """Scans the old incarnations of one node in turn."""
+
+    def __init__(self, ports: Ports, rows: Rows, coordinator: Writer, pace: Pace) -> None:
+        self._rows = rows
+        self._store = store = ports.store
+        self._coordinator = coordinator
+        self._clock = ports.clock
+        self._scheduler = ports.scheduler
+        self._pace = pace
+        self._left = deque(noted(store))
+        self._missed = dict(noted(store, MISSED))
+        coordinator.writing.hints.renewed = self._renewed
+        self._start = b""
+        self._slices: tuple[Slice, ...] | None = None
+        self._saved = 0
+        if self._left:
+            self._go_on()
+
+    def keep(self, table: Table, schema: Schema) -> bool:
+        """Keep a table's old incarnation if this node learnt of its truncation late; return whether it does."""
+        now = present_table(schema, table.id)
+        if now is None:
+            return False
+        if self._clock.wall_us() - now.truncated_at_us <= limits.TRUNCATION_LATE_MS * 1_000:
+            return False
+        try:
+            notes = [_note(table.incarnation, prefix) for prefix in (NOTE, MISSED)]
+            self._store.apply([(METADATA, note, table.id.bytes) for note in notes])
+        except OuroError as error:
+            log.warning("rows from after a truncation are kept until this node stops", reason=str(error))
+        self._rows.keep(table)
+        self._missed[table.incarnation] = table.id
+        self._left.append((table.incarnation, table.id))
+        if len(self._left) == 1:
+            self._go_on()
+        return True
+
+    def _renewed(self, mutation: Mutation) -> Mutation | None:
+        """As ``Hints.renewed``."""
+        table_id = self._missed.get(mutation.incarnation)
+        table = None if table_id is None else present_table(self._coordinator.cluster.schema, table_id)
+        until_us = self._clock.wall_us() + limits.CLOCK_AHEAD_MAX_US
+        return None if table is None else salvaged(mutation, table, until_us)
+
+    def _go_on(self) -> None:
+        self._pace.add(self._step)
+
+    def _step(self) -> None:
+        """Salvage the next chunk."""
+        incarnation, table_id = self._left[0]
+        table = present_table(self._coordinator.cluster.schema, table_id)
+        if table is None:
+            # It was dropped, and its rows go with it.
+            self._end()
+            return
+        now_s = self._clock.wall_us() // MICROS
+        try:
+            rows = self._rows.of(replace(table, incarnation=incarnation))
+            chunk = read_chunk(rows, self._start, None, self._slices, now_s)
+        except OuroError as error:
+            self._put_off(error)
+            return
+        start, slices = following(self._start, self._slices, chunk.end)
+
+        def written(error: RequestError | None) -> None:
+            if error is not None:
+                self._put_off(error)
+            elif not start:
+                self._end()
+            else:
+                self._start, self._slices = start, slices
+                self._go_on()
+
+        def write(mutation: Mutation, done: OnWritten) -> None:
+            self._coordinator.write(table.keyspace, mutation, Consistency.ONE, now_s, done)
+
+        until_us = self._clock.wall_us() + limits.CLOCK_AHEAD_MAX_US
+        later = [one for partition in chunk.partitions if (one := salvaged(partition, table, until_us))]
+        self._saved += sum(len(mutation.writes) for mutation in later)
+        write_each(later, write, written)
+
+    def _end(self) -> None:
+        """Drop the first old incarnation, whose scan is complete, and start the next."""
+        incarnation, _ = self._left[0]
+        try:
+            self._rows.drop(incarnation)
+            self._store.apply(((METADATA, _note(incarnation), None),))
+        except OuroError as error:
+            self._put_off(error)
+            return
+        if self._saved:
+            log.info("what was written while this node missed a truncation is kept", rows=self._saved)
+        self._left.popleft()
+        self._start, self._slices, self._saved = b"", None, 0
+        if self._left:
+            self._go_on()
+
+    def _put_off(self, error: Exception) -> None:
+        """Retry later, because no replica is reachable or the store can't be read or written."""
+        log.info("rows from after a truncation can't be written to the table yet", reason=str(error))
+        self._scheduler.after(limits.STREAM_RETRY_MS, self._go_on)
+
+
+def _note(incarnation: int, prefix: bytes = NOTE) -> bytes:
+    return prefix + incarnation.to_bytes(4, "big")
+
+
+def salvaged(written: Mutation, table: Table, until_us: int) -> Mutation | None:
+    """Convert a mutation of a table's old incarnation to the current one; return None if nothing of it survives.
+
+    Args:
+        until_us: data with a later timestamp may be from before the truncation, and is dropped.
+    """
+    later = written_between(written, table.truncated_at_us, until_us)
+    if later is None:
+        return None
+    writes = later.writes
+    if table.is_counter:
+        # The node may have counted in the new incarnation already.
+        writes = [(suffix, renamed_shards(record, written.incarnation)) for suffix, record in writes]
+    return Mutation(table.incarnation, later.position, writes, later.stamped_at)
+
+
+def present_table(schema: Schema, table_id: UUID) -> Table | None:
+    """Find a truncated table by its id, which TRUNCATE doesn't change. A new table may have a dropped one's id."""
+    return next(
+        (each for each in schema.stored_tables() if each.id == table_id and each.truncated_at_us), None
+    )

@@ -1,0 +1,183 @@
+"""The source side of a move: serves the rows of a range to the node that gains it.
+
+A *stream* is a series of requests and replies. Each request names the move, the table and where to continue. The reply
+is a chunk of records as stored, with tombstones and timestamps, and says where it ends. So either side may restart at
+any time: the source remembers a stream only to answer ahead (``replication.pipeline``). A request for a move that isn't
+running is refused, so a late one can't resurrect deleted data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import islice
+
+import msgspec
+from msgspec import structs
+
+from ourodb.base import limits
+from ourodb.base.ports import BULK, MICROS, Clock, Link, NodeId
+from ourodb.base.time_slices import SlicedWork, finish
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.messages import Verb
+from ourodb.errors import OuroError
+from ourodb.replication.pace import Pace
+from ourodb.replication.peers import Peers
+from ourodb.replication.pipeline import Cursors, Turn
+from ourodb.replication.replica.replica import Acknowledgement, Handler
+from ourodb.replication.ring.paxos.acceptor import Acceptor
+from ourodb.storage.read.chunk import Chunk, End, Room, beyond, reading_range, reading_slices
+from ourodb.storage.records.keys import ALL_ROWS, Slice, next_position
+from ourodb.storage.rows import Rows, TableRows
+
+
+class StreamRows(msgspec.Struct, array_like=True, tag=1):
+    """Ask for records of the partitions in [start, end).
+
+    Attributes:
+        slices: of the first partition alone, whose other rows were given before; None: everything.
+    """
+
+    move: int
+    incarnation: int
+    start: bytes
+    end: bytes | None
+    slices: Sequence[Slice] | None = None
+    turn: Turn | None = None
+
+
+class StreamStates(msgspec.Struct, array_like=True, tag=2):
+    """Ask for the Paxos states of the partitions in [start, end)."""
+
+    move: int
+    incarnation: int
+    start: bytes
+    end: bytes | None
+    turn: Turn | None = None
+
+
+Question = StreamRows | StreamStates
+States = list[tuple[bytes, bytes]]
+"""(position, state) in order; a list shorter than STREAM_STATES_MAX is the last."""
+
+encode = msgspec.msgpack.Encoder().encode
+decode_states = msgspec.msgpack.Decoder(States).decode
+_decode_question = msgspec.msgpack.Decoder(Question).decode
+
+
+class StreamSource:
+    """Serves the stream requests of other nodes."""
+
+    def __init__(
+        self,
+        view: Callable[[], ClusterView],
+        rows: Rows,
+        acceptor: Acceptor,
+        peers: Peers,
+        clock: Clock,
+        pace: Pace,
+    ) -> None:
+        self._view = view
+        self._rows = rows
+        self._acceptor = acceptor
+        self._peers = peers
+        self._clock = clock
+        self._pace = pace
+        self._cursors: Cursors[Question] = Cursors()
+
+    def handlers(self) -> dict[int, Handler]:
+        """Return the message handlers by verb."""
+        return {Verb.STREAM: self._on_question}
+
+    def _on_question(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
+        question = _decode_question(body)
+        answer = Acknowledgement(self._peers, link, Verb.STREAM, request, BULK)
+        arrived_ms = self._peers.now_ms()
+        self._pace.add(lambda: answer(self._reply_to(node, question, self._peers.now_ms() - arrived_ms)))
+
+    def _reply_to(self, node: NodeId, question: Question, waited_ms: int) -> bytes | OuroError:
+        move = self._view().move
+        if move is None or move.id != question.move:
+            return OuroError(f"move {question.move} isn't under way here")
+        try:
+            return self._cursors.reply(node, question, question.turn, self._answer, waited_ms)
+        except OuroError as error:
+            return error
+
+    def _answer(self, question: Question, chunk_bytes: int) -> tuple[bytes, Question | None]:
+        """Return the answer, and the question that follows from it."""
+        if isinstance(question, StreamRows):
+            chunk = self._read(question, chunk_bytes)
+            rest = rest_after(question.start, question.end, question.slices, chunk.end)
+            return chunk.encode(), rest and structs.replace(question, start=rest[0], slices=rest[1])
+        found = self._acceptor.states(question.incarnation, question.start, question.end)
+        states = list(islice(found, limits.STREAM_STATES_MAX))
+        if len(states) < limits.STREAM_STATES_MAX:
+            return encode(states), None
+        return encode(states), structs.replace(question, start=states[-1][0] + b"\x00")
+
+    def _read(self, question: StreamRows, chunk_bytes: int) -> Chunk:
+        if not self._rows.has(question.incarnation):
+            # Dropped since: there is nothing to give.
+            return Chunk([])
+        rows, now_s = self._rows.known(question.incarnation), self._clock.wall_us() // MICROS
+        return read_chunk(rows, question.start, question.end, question.slices, now_s, chunk_bytes)
+
+
+def read_chunk(
+    rows: TableRows,
+    start: bytes,
+    end: bytes | None,
+    slices: Sequence[Slice] | None,
+    now_s: int,
+    bytes_max: int = limits.STREAM_CHUNK_BYTES_MAX,
+) -> Chunk:
+    """``reading_chunk`` at once, within the limits of a stream."""
+    room = limits.STREAM_CHUNK_ROWS_MAX, bytes_max, limits.CHUNK_KEYS_PER_PASS
+    return finish(reading_chunk(rows, start, end, slices, now_s, room))
+
+
+def reading_chunk(
+    rows: TableRows,
+    start: bytes,
+    end: bytes | None,
+    slices: Sequence[Slice] | None,
+    now_s: int,
+    room: Sequence[int],
+) -> SlicedWork[Chunk]:
+    """Records of the partitions in [start, end).
+
+    Args:
+        slices: of the partition at ``start`` alone, whose other rows were read before; None: everything.
+        room: the chunk's most rows, bytes and keys.
+    """
+    # However many tombstones there are: they have to move with their range, and can only go once they were compared.
+    rows = rows.without_limits()
+    rows_max, bytes_max, keys_max = room
+    if slices is None:
+        return reading_range(rows, start, end, ALL_ROWS, Room(rows_max, bytes_max, keys_max), now_s=now_s)
+    return reading_slices(rows, start, slices, Room(rows_max, bytes_max, keys_max), now_s=now_s)
+
+
+def following(
+    start: bytes, slices: Sequence[Slice] | None, end: End | None
+) -> tuple[bytes, tuple[Slice, ...] | None]:
+    """Return ``start`` and ``slices`` for the chunk after one that ended at ``end``; start is b"" if there is none.
+
+    Args:
+        start, slices: of the chunk that ended.
+    """
+    if end is not None and end[1] is not None:
+        rest = tuple(beyond(slices or ALL_ROWS, end[1]))
+        return (end[0] if rest else next_position(end[0])), rest or None
+    if end is not None:
+        return next_position(end[0]), None
+    # The rest of a partition is followed by others.
+    return (b"" if slices is None else next_position(start)), None
+
+
+def rest_after(
+    start: bytes, end: bytes | None, slices: Sequence[Slice] | None, up_to: End | None
+) -> tuple[bytes, tuple[Slice, ...] | None] | None:
+    """As ``following``, for a chunk of [start, end) that ended at ``up_to``; None if nothing of the range is left."""
+    start, rest = following(start, slices, up_to)
+    return None if not start or (end is not None and start >= end) else (start, rest)

@@ -1,0 +1,546 @@
+"""A node's metrics in Prometheus's text format: their names, help texts and values.
+
+Names and meanings must stay stable, because users' dashboards and alerts depend on them. New metrics follow
+Prometheus's conventions: base units at the end of the name, and labels for values that can be summed.
+``docs/monitoring.md`` maps them to Cassandra's.
+
+A node with hundreds of tables exports tens of thousands of lines, so the event loop only collects the numbers and
+another thread formats them.
+"""
+
+from __future__ import annotations
+
+import struct
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import accumulate
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from ourodb import __version__
+from ourodb.base import limits
+from ourodb.base.observe.metrics import ERROR_NAMES, STEPS, VERBS, VERBS_OF_TABLES, Place, Tally
+from ourodb.base.ports import MICROS, MS_NS, NodeId
+from ourodb.cql.schema.model import Schema, Table
+from ourodb.node.node import Node
+from ourodb.replication.detours import broken_links
+from ourodb.server.admin.backups import is_overdue
+from ourodb.server.net.clients import ClientServer
+from ourodb.server.net.peers import PeerTransport
+from ourodb.storage.engine.rocks import DataFile, RocksStore
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+Labels = tuple[str, ...]
+
+NS: Final = 1_000_000_000
+FIRST_STEP: Final = 28
+"""2^14 ns, 16 µs: no request is faster."""
+LAST_STEP: Final = 68
+"""2^34 ns, 17 s."""
+STEPS_OF_VERBS: Final = range(FIRST_STEP, LAST_STEP + 1)
+STEPS_OF_TABLES: Final = range(FIRST_STEP, LAST_STEP + 1, 2)
+"""Every second bucket only: there are many tables, and each bucket is a line."""
+
+OF_VERBS: Final = "ouro_request_duration_seconds"
+OF_TABLES: Final = "ouro_table_request_duration_seconds"
+
+
+class Family(NamedTuple):
+    """One metric: a "counter" or a "gauge", with its help text and its values by label."""
+
+    kind: str
+    name: str
+    meaning: str
+    labels: Labels
+    values: Mapping[Labels, float]
+
+
+def _gauge(name: str, meaning: str, value: float) -> Family:
+    return Family("gauge", name, meaning, (), {(): value})
+
+
+def _counter(name: str, meaning: str, value: float) -> Family:
+    return Family("counter", name, meaning, (), {(): value})
+
+
+def exposition(
+    node: Node,
+    store: RocksStore,
+    clients: ClientServer,
+    transport: PeerTransport,
+    disk: tuple[int, int, int],
+) -> Callable[[], bytes]:
+    """Collect the current numbers, and return a function that formats them on any thread.
+
+    Args:
+        disk: total, used and free bytes of the disk that holds the data folder.
+    """
+    schema = node.view.schema
+    collected = [
+        *_singles(node, store, clients, transport, disk),
+        *_labelled(node),
+        *_health(node),
+        *_backups(node),
+        *_feeds(node),
+    ]
+    collected += _change_indexes(node)
+    tallies = tallies_of(node)
+    tables_max = node.config.tables_measured
+
+    def text() -> bytes:
+        from prometheus_client import ProcessCollector
+        from prometheus_client.exposition import generate_latest
+
+        requests, errors = _requests(tallies)
+        ours = _converted([*collected, errors, _table_sizes(store, schema, tables_max)])
+        families = [*ours, *ProcessCollector(registry=None).collect()]
+        # All that it needs of a registry is this method.
+        return generate_latest(SimpleNamespace(collect=lambda: families)) + requests.encode()
+
+    return text
+
+
+def tallies_of(node: Node) -> dict[Place, Tally]:
+    """Return a node's tallies since its start; those of dropped tables are in the shared ones."""
+    schema = node.view.schema
+    return node.processor.tallies.all(lambda keyspace, table: schema.table(keyspace, table) is not None)
+
+
+def quantile_ms(counts: Sequence[int], share: float) -> float:
+    """Return the latency that this share of a tally's requests stayed under, rounded up to a bucket's bound."""
+    left = share * sum(counts)
+    for step, count in enumerate(counts):
+        left -= count
+        if count and left <= 0:
+            return float(2 ** (step / 2) / MS_NS)
+    return 0.0
+
+
+def _converted(families: Iterable[Family]) -> Iterable[Metric]:
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+
+    kinds: dict[str, Any] = {"counter": CounterMetricFamily, "gauge": GaugeMetricFamily}
+    for family in families:
+        metric = kinds[family.kind](family.name, family.meaning, labels=family.labels)
+        for labels, value in family.values.items():
+            metric.add_metric(labels, value)
+        yield metric
+
+
+def _requests(tallies: Mapping[Place, Tally]) -> tuple[str, Family]:
+    """Return the latency histograms by verb and by table, and the error counts."""
+    by_verb, by_table = [], []
+    errors: dict[Labels, float] = {}
+    for verb in VERBS:
+        counts, total_ns, failed = [0] * STEPS, 0, dict.fromkeys(ERROR_NAMES, 0)
+        for (its_verb, keyspace, table), tally in tallies.items():
+            if its_verb != verb:
+                continue
+            its_counts, its_total_ns = tally.counts.copy(), tally.total_ns
+            counts = list(map(int.__add__, counts, its_counts))
+            total_ns += its_total_ns
+            for name, count in tally.errors.copy().items():
+                failed[name] += count
+            if verb in VERBS_OF_TABLES and any(its_counts):
+                labels = {"keyspace": keyspace, "table": table, "verb": verb}
+                by_table.append(_histogram(OF_TABLES, labels, its_counts, its_total_ns, STEPS_OF_TABLES))
+        by_verb.append(_histogram(OF_VERBS, {"verb": verb}, counts, total_ns, STEPS_OF_VERBS))
+        errors.update({(verb, name): count for name, count in failed.items()})
+    text = (
+        f"# HELP {OF_VERBS} Latency of client requests, failed ones included.\n"
+        f"# TYPE {OF_VERBS} histogram\n{''.join(by_verb)}"
+        f"# HELP {OF_TABLES} Latency of requests by table; empty names stand for all other tables.\n"
+        f"# TYPE {OF_TABLES} histogram\n{''.join(by_table)}"
+    )
+    meaning = "Requests of clients that failed."
+    return text, Family("counter", "ouro_request_errors", meaning, ("verb", "error"), errors)
+
+
+def _histogram(
+    name: str, labels: Mapping[str, str], counts: Sequence[int], total_ns: int, steps: Iterable[int]
+) -> str:
+    """Format one histogram; Prometheus's client library takes ten times as long.
+
+    Args:
+        counts: requests per bucket, as in ``Tally``.
+    """
+    named = ",".join(f'{label}="{escaped(value)}"' for label, value in labels.items())
+    sums = list(accumulate(counts))
+    start = f'{name}_bucket{{{named},le="'
+    return (
+        "".join([f'{start}{BOUNDS[step]}"}} {sums[step]}\n' for step in steps])
+        + f'{start}+Inf"}} {sums[-1]}\n{name}_count{{{named}}} {sums[-1]}\n{name}_sum{{{named}}} {total_ns / NS}\n'
+    )
+
+
+def escaped(value: str) -> str:
+    """Escape a label's value for use between quotes.
+
+    Source: Prometheus, "Exposition formats", text-based format.
+    """
+    return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+
+
+BOUNDS: Final = {step: str(float(f"{2 ** (step / 2) / NS:.3g}")) for step in STEPS_OF_VERBS}
+"""Each bucket's upper bound, in seconds."""
+
+
+def _table_sizes(store: RocksStore, schema: Schema, tables_max: int) -> Family:
+    """Return each table's bytes on disk; all but the largest ``tables_max`` are summed under an empty name."""
+    values: dict[Labels, float] = {}
+    ordered = sorted(sized_tables(store, schema), key=lambda sized: -sized[0])
+    for size, table in ordered[:tables_max]:
+        values[table.keyspace, table.name] = size
+    if ordered[tables_max:]:
+        values["", ""] = sum(size for size, _ in ordered[tables_max:])
+    meaning = "Bytes in data files; of a file that several tables share, each has an equal part."
+    return Family("gauge", "ouro_table_disk_bytes", meaning, ("keyspace", "table"), values)
+
+
+def sized_tables(store: RocksStore, schema: Schema) -> Iterable[tuple[float, Table]]:
+    """Return all stored tables with their bytes on disk, the oldest first."""
+    tables = sorted(schema.stored_tables(), key=lambda table: table.incarnation)
+    return zip(sizes_of_tables(store.files(), [table.incarnation for table in tables]), tables, strict=True)
+
+
+def sizes_of_tables(
+    files: Iterable[DataFile], incarnations: Sequence[int], weights: Sequence[float] = ()
+) -> list[float]:
+    """Return each table's bytes on disk; ``incarnations`` must be ascending.
+
+    Args:
+        weights: a file that several tables share is divided in proportion to these; by default equally.
+    """
+    sizes = [0.0] * len(incarnations)
+    for first, last, size, _ in files:
+        if min(len(first), len(last)) < 4:
+            continue
+        start = bisect_left(incarnations, struct.unpack_from(">I", first)[0])
+        end = bisect_right(incarnations, struct.unpack_from(">I", last)[0])
+        together = sum(weights[start:end])
+        for index in range(start, end):
+            sizes[index] += size * weights[index] / together if together else size / (end - start)
+    return sizes
+
+
+def _labelled(node: Node) -> list[Family]:
+    members = node.view.members
+    labels = "member", "address", "dc", "rack"
+    named: dict[NodeId, Labels] = {
+        id: (str(id), f"{member.peer[0]}:{member.peer[1]}", member.data_center, member.rack)
+        for id, member in members.items()
+        if len(members) <= limits.MEMBERS_MEASURED_MAX or not node.peers.up.get(id)
+    }
+    up = {names: bool(node.peers.up.get(id)) for id, names in named.items()}
+    hints = {names: node.hints.waiting(id) for id, names in named.items()}
+    skews = {names: node.skews.offset(id) for id, names in named.items()}
+    ahead_s = {names: skew.ahead_us / 1_000_000 for names, skew in skews.items() if skew is not None}
+    ahead = "How far a member's clock is ahead of this node's."
+    return [
+        Family("gauge", "ouro_build_info", "The version that runs.", ("version",), {(__version__,): 1}),
+        Family("gauge", "ouro_member_up", "1 for members that this node considers up, else 0.", labels, up),
+        Family("gauge", "ouro_member_hints", "Hints that this node keeps for a member.", labels, hints),
+        Family("gauge", "ouro_member_clock_ahead_seconds", ahead, labels, ahead_s),
+    ]
+
+
+def _health(node: Node) -> list[Family]:
+    assert node.gossip is not None
+    links: dict[Labels, float] = {
+        (str(origin), str(target)): 1
+        for origin, target in list(broken_links(node.gossip))[: limits.MEMBERS_MEASURED_MAX]
+    }
+    slow: dict[Labels, float] = {(str(id), cause): 1 for id, cause in node.peers.slow.items()}
+    none: dict[Labels, float] = {("", ""): 0}
+    broken = "1 for a member that reaches a peer only through a third node."
+    return [
+        Family("gauge", "ouro_link_broken", broken, ("member", "peer"), links or none),
+        Family(
+            "gauge", "ouro_member_slow", "1 for a member too slow to lead.", ("member", "cause"), slow or none
+        ),
+        _counter("ouro_peer_messages_relayed", "Messages carried around broken links.", node.detours.relayed),
+    ]
+
+
+def _change_indexes(node: Node) -> list[Family]:
+    """Return size and age of the largest indexes of changes; the others are together under an empty name."""
+    now_s = node.ports.clock.wall_us() // MICROS
+    sizes: dict[Labels, float] = {}
+    ages: dict[Labels, float] = {}
+    for at, (table, index) in enumerate(sorted(node.change_indexes, key=lambda each: -each[1].size)):
+        is_measured = at < node.config.tables_measured
+        labels = (table.keyspace, table.name) if is_measured else ("", "")
+        sizes[labels] = sizes.get(labels, 0) + index.size
+        if is_measured:
+            ages[labels] = max(now_s - (index.oldest_s or now_s), 0)
+    names = "keyspace", "table"
+    return [
+        Family("gauge", "ouro_table_changes_bytes", "Bytes of the kept changes, uncompressed.", names, sizes),
+        Family("gauge", "ouro_table_changes_age_seconds", "Age of the oldest kept change.", names, ages),
+        _counter(
+            "ouro_changes_dropped_early",
+            "Times that changes were dropped before --cdc-retention, to keep to --cdc-disk-percent.",
+            node.change_indexes.dropped_early,
+        ),
+    ]
+
+
+def _feeds(node: Node) -> list[Family]:
+    """Return this node's feeds of changes."""
+    counts: dict[Labels, float] = {}
+    lags: dict[Labels, float] = {}
+    for feed in node.feeds.report():
+        table = feed["keyspace"], feed["table"]
+        counts[table] = counts.get(table, 0) + 1
+        lags[table] = max(lags.get(table, 0), feed["lag_s"])
+    labels, lag = ("keyspace", "table"), "Age of the last mark of a table's slowest follower at this node."
+    return [
+        Family("gauge", "ouro_feed_followers", "Followers of a table at this node.", labels, counts),
+        Family("gauge", "ouro_feed_lag_seconds", lag, labels, lags),
+        _counter("ouro_feed_events", "Rows and deletions that were sent to followers.", node.feeds.events),
+    ]
+
+
+def _backups(node: Node) -> list[Family]:
+    """Return the cluster's backups as this node's view has them."""
+    backups, now_us = node.view.backups, node.ports.clock.wall_us()
+    last, schedule = backups.last, backups.schedule
+    return [
+        _gauge(
+            "ouro_backup_time_seconds",
+            "Unix time as of which the last backup has the rows; 0 if there is none.",
+            0 if last is None else last.moment_us / MICROS,
+        ),
+        _gauge(
+            "ouro_backup_interval_seconds",
+            "Interval of the schedule of backups; 0 if there is none.",
+            0 if schedule is None else schedule.every_s,
+        ),
+        _gauge(
+            "ouro_backup_overdue",
+            "1 while the schedule is paused, or has had no backup for two intervals.",
+            schedule is not None and (schedule.is_paused or is_overdue(schedule, now_us)),
+        ),
+        _gauge(
+            "ouro_backup_failures",
+            "Scheduled backups that have failed in a row.",
+            0 if schedule is None else schedule.failures,
+        ),
+        _gauge("ouro_backup_under_way", "1 while the cluster is being backed up.", backups.run is not None),
+        _gauge(
+            "ouro_restore_under_way",
+            "1 while a backup is being restored.",
+            node.view.restores.run is not None,
+        ),
+    ]
+
+
+def _singles(
+    node: Node,
+    store: RocksStore,
+    clients: ClientServer,
+    transport: PeerTransport,
+    disk: tuple[int, int, int],
+) -> list[Family]:
+    processor, fetches, copying = node.processor, node.coordinator.fetches, node.copying.progress
+    up = sum(bool(node.peers.up.get(one)) for one in node.view.members)
+    disk_bytes, _, free_bytes = disk
+    compactions = store.compactions()
+    return [
+        _gauge("ouro_client_connections", "Connected clients.", clients.connections),
+        _counter("ouro_clients_refused", "Client connections refused on arrival.", clients.refused),
+        _counter("ouro_clients_cut_off", "Clients cut off for not keeping up.", clients.cut_off),
+        _gauge(
+            "ouro_requests",
+            "Requests of the clients that are connected now.",
+            sum(session.requests for session in clients.sessions()),
+        ),
+        _gauge(
+            "ouro_requests_waiting", "Requests of clients that wait for their turn.", node.admission.waiting
+        ),
+        _counter(
+            "ouro_requests_refused",
+            "Requests refused because the node was overloaded.",
+            node.admission.refused,
+        ),
+        _gauge("ouro_loop_late_ms", "Lag of the node's event loop.", node.peers.congestion.late_ms),
+        _gauge("ouro_prepared_statements", "Prepared statements kept.", len(processor.prepared)),
+        _counter(
+            "ouro_prepared_evicted", "Prepared statements evicted from the cache.", processor.prepared.evicted
+        ),
+        _counter("ouro_store_puts", "Keys written.", store.puts),
+        _counter("ouro_store_syncs", "Fsyncs of the write-ahead log.", store.syncs),
+        _counter("ouro_store_damaged_reads", "Reads that met damage on disk.", store.damaged),
+        _gauge("ouro_store_read_only", "1 while writes are refused.", store.read_only is not None),
+        _gauge("ouro_store_bytes", "Bytes in data files and in memory.", store.size_bytes()),
+        _gauge("ouro_disk_bytes", "Size of the disk that has the data folder.", disk_bytes),
+        _gauge("ouro_disk_free_bytes", "Free bytes on the disk that has the data folder.", free_bytes),
+        _gauge("ouro_compactions_running", "Compactions under way.", compactions.running),
+        _gauge(
+            "ouro_compaction_pending_bytes",
+            "Bytes that compactions have still to rewrite.",
+            compactions.pending_bytes,
+        ),
+        _counter(
+            "ouro_tombstone_warnings",
+            "Reads that met many tombstones in one partition (--tombstone-warn).",
+            node.rows.tombstones.warned,
+        ),
+        _counter(
+            "ouro_tombstone_failures",
+            "Reads that failed on too many tombstones (--tombstone-fail).",
+            node.rows.tombstones.failed,
+        ),
+        _counter("ouro_purge_slices", "Slices of purging done.", node.upkeep.purge_slices),
+        _gauge("ouro_members", "Members of the cluster.", len(node.view.members)),
+        _gauge("ouro_members_up", "Members that this node considers up.", up),
+        _gauge("ouro_voters", "Voters of the metadata log.", len(node.view.voters)),
+        _gauge(
+            "ouro_voters_up",
+            "Voters that this node considers up. More than half are needed.",
+            sum(bool(node.peers.up.get(voter)) for voter in node.view.voters),
+        ),
+        _gauge("ouro_epoch", "Entries of the metadata log that are applied.", node.view.epoch),
+        _gauge("ouro_peer_requests", "Operations that wait for peers.", node.peers.in_flight),
+        _counter("ouro_peer_timeouts", "Operations that timed out.", node.peers.expired),
+        _counter("ouro_peer_requests_in", "Requests of peers about rows.", node.requests_in),
+        _counter("ouro_peer_messages_in", "Messages of peers.", transport.messages_in),
+        _counter("ouro_peer_messages_out", "Messages to peers.", transport.messages_out),
+        _counter(
+            "ouro_peer_messages_shed",
+            "Messages dropped because a peer doesn't keep up.",
+            transport.messages_shed,
+        ),
+        _counter(
+            "ouro_peer_handshakes_refused",
+            "Connections to the peer port that failed their handshake.",
+            transport.handshakes_refused,
+        ),
+        _gauge(
+            "ouro_ranges_led",
+            "Ranges of keyspaces with leaders that this node leads.",
+            sum(replica.leads for replica in node.range_store.replicas.values()),
+        ),
+        _gauge(
+            "ouro_range_copies", "Replicas of ranges that this node holds.", len(node.range_store.replicas)
+        ),
+        _counter(
+            "ouro_range_slices_compared",
+            "Slices of ranges that this node has scrubbed as their leader.",
+            node.range_store.scrub.slices,
+        ),
+        _counter(
+            "ouro_range_slices_unequal",
+            "Scrubbed slices in which a replica had different rows.",
+            node.range_store.scrub.differences,
+        ),
+        _counter(
+            "ouro_range_entries",
+            "Committed entries of the ranges' logs that this node has applied.",
+            node.range_store.loads.entries,
+        ),
+        _gauge(
+            "ouro_range_commit_ms",
+            "Recent mean time to commit a write in ranges that this node leads.",
+            node.range_store.loads.commit_ms,
+        ),
+        _counter(
+            "ouro_range_requests_refused",
+            "Requests of clients refused because the range had no leader.",
+            node.coordinator.range_client.refused,
+        ),
+        _gauge(
+            "ouro_transactions_under_way",
+            "Transactions that this node coordinates.",
+            node.transactions.under_way,
+        ),
+        _counter(
+            "ouro_transactions_done",
+            "Transactions that this node has committed as coordinator.",
+            node.transactions.counts.done,
+        ),
+        _counter(
+            "ouro_transactions_refused",
+            "Transactions that this node coordinated and that didn't commit.",
+            node.transactions.counts.refused,
+        ),
+        _counter(
+            "ouro_transactions_unknown",
+            "Transactions that this node coordinated whose outcome was unknown.",
+            node.transactions.counts.unknown,
+        ),
+        _counter(
+            "ouro_transactions_settled_later",
+            "Intents that this node has recovered after their coordinator was gone.",
+            node.recovery.settled,
+        ),
+        _counter(
+            "ouro_partition_waits",
+            "Requests that waited for a transaction's lock in ranges that this node leads.",
+            node.range_store.contention.waits,
+        ),
+        _gauge("ouro_move_ranges", "Ranges that this node streams in for a move.", copying.ranges),
+        _gauge(
+            "ouro_move_ranges_done",
+            "Ranges that this node has finished streaming in for the move.",
+            copying.ranges_done,
+        ),
+        _gauge("ouro_move_rows", "Rows that this node has streamed in for the move.", copying.rows),
+        _gauge("ouro_move_bytes", "Bytes that this node has streamed in for the move.", copying.bytes),
+        _gauge(
+            "ouro_moves_waiting",
+            "Moves that wait for their turn.",
+            len((*node.view.wishes, *node.view.put_off)),
+        ),
+        _gauge(
+            "ouro_healing_nodes",
+            "Members that are down, and will be removed if they stay down.",
+            len(node.metadata.prospects()),
+        ),
+        _gauge("ouro_hints", "Hints kept for peers.", node.hints.total),
+        _gauge("ouro_hint_bytes", "Bytes of hints kept.", node.hints.bytes),
+        _counter("ouro_hints_delivered", "Hints delivered.", node.hints.delivered),
+        _counter("ouro_hints_dropped", "Hints dropped.", node.hints.dropped),
+        _gauge(
+            "ouro_copies_compared_time_seconds",
+            "Unix time as of which all of this node's replicas are repaired; 0 if some never were.",
+            node.repairs.compared_s,
+        ),
+        _gauge(
+            "ouro_members_behind",
+            "Members that were down for longer than hints last, and need repair.",
+            sum(node.repairs.missed.since(member) > 0 for member in node.view.members),
+        ),
+        _counter(
+            "ouro_repair_rows_compared",
+            "Rows that this node has compared with other replicas.",
+            node.repairs.tally.rows,
+        ),
+        _counter(
+            "ouro_repair_rows_mended",
+            "Rows that this node found missing or different on a replica.",
+            node.repairs.tally.mended,
+        ),
+        _counter(
+            "ouro_repair_asked_bytes",
+            "Bytes that repair exchanged to find differing rows.",
+            node.repairs.tally.asked_bytes,
+        ),
+        _counter(
+            "ouro_repair_bytes",
+            "Bytes that repair exchanged to fix differing rows.",
+            node.repairs.tally.bytes,
+        ),
+        _counter("ouro_read_mismatches", "Reads whose digests differed.", fetches.mismatches),
+        _counter("ouro_read_repairs", "Replicas repaired by reads.", fetches.repairs),
+        _counter("ouro_read_speculations", "Reads sent to one more replica.", fetches.speculations),
+        _counter("ouro_paxos_contentions", "Ballots lost to others.", node.paxos.contentions),
+        _gauge(
+            "ouro_index_builds",
+            "Indexes and views that are being built from existing rows.",
+            len(node.processor.index_builds.under_way),
+        ),
+        _counter("ouro_batches_replayed", "Logged batches replayed.", node.batches.replayed),
+    ]

@@ -1,0 +1,262 @@
+"""The admin API for operations on the whole ring: healing, rebalancing, the history of moves, users and view checks.
+
+It serves commands such as ``ouro heal``, ``ouro rebalance`` and ``ouro operations``, and returns plain data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import Any, Final
+
+from ourodb.cluster.gossip.features import RELEASE_2
+from ourodb.cluster.metadata.commands import ChangeAccess, Heal, PauseHealing, Rebalance
+from ourodb.cluster.metadata.healing import PAUSED, Prospect, plan
+from ourodb.cluster.metadata.operations import Operation
+from ourodb.cluster.metadata.ranges import evenly_led
+from ourodb.cluster.topology.rebalancing import evened, unevenness
+from ourodb.cql.auth.changes import AccessChange, AlterRole, CreateRole
+from ourodb.cql.auth.model import Role
+from ourodb.errors import InvalidRequest, OuroError
+from ourodb.node.node import Node
+from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
+from ourodb.server.admin.status import moves_report
+from ourodb.storage.indexes.verifying import Drift
+
+RESUME: Final = "ouro heal --resume"
+
+
+def heal(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Pause healing, resume it, or remove the nodes that are down right now.
+
+    Args:
+        asked: exactly one of "pause", "resume" and "now" is true.
+    """
+    wanted = [name for name in ("pause", "resume", "now") if asked.get(name) is True]
+    if len(wanted) != 1:
+        raise InvalidRequest('exactly one of "pause", "resume" and "now" is required')
+    if wanted == ["now"]:
+        _heal_now(node, done)
+    else:
+        carry_out(node, PauseHealing(wanted == ["pause"]), done, lambda _: done(healing_report(node)))
+
+
+def _heal_now(node: Node, done: OnAnswer) -> None:
+    view = node.view
+    down = [id for id, member in view.members.items() if member.tokens and not node.peers.up.get(id)]
+    found = plan(view, down, down, is_asked=True)
+    answer = {
+        "nodes": list(found.nodes),
+        "obstacles": {str(id): obstacle for id, obstacle in found.obstacles.items()},
+    }
+    if found.nodes:
+        carry_out(node, Heal(found.nodes, is_asked=True), done, lambda _: done(answer))
+    else:
+        done(answer)
+
+
+def rebalance(node: Node, done: OnAnswer) -> None:
+    """Give some members other tokens, if that makes the ring more even."""
+    members = tuple(node.view.members.values())
+    down = [member.id for member in members if member.tokens and not node.peers.up.get(member.id)]
+    if down:
+        raise InvalidRequest(
+            f"node {down[0]} is down: all must be up, since any may get ranges of others; start it, or remove it"
+        )
+    tokens = evened(members)
+    answer = {"nodes": list(tokens), "ratio": unevenness(members)}
+    if tokens or evenly_led(node.view) is not node.view:
+        carry_out(node, Rebalance(), done, lambda _: done(answer))
+    else:
+        done(answer)
+
+
+def recover_metadata(node: Node, *, confirmed: bool) -> dict[str, Any]:
+    """Abandon a majority of voters that is lost for good, and make this node the only voter.
+
+    Raises:
+        InvalidRequest: there is nothing to recover, the operator hasn't confirmed, or another node knows more.
+    """
+    view = node.view
+    lost = [voter for voter in view.voters if not node.peers.up.get(voter)]
+    if not confirmed:
+        raise InvalidRequest(
+            f"of the voters {list(view.voters)} these are down: {lost}. If they come back, start them and nothing"
+            " is lost. If they are lost for good, changes of schema and members that only they had are lost with"
+            f" them: what this node knows, up to epoch {view.epoch}, will count. They must never be started again"
+            " with their data. Confirm to go on"
+        )
+    node.metadata.recover_majority()
+    return {"epoch": node.metadata.epoch, "voters": list(node.metadata.voters)}
+
+
+def add_user(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Create a superuser, or make an existing role one with a new password.
+
+    Args:
+        asked: "name" and "password".
+    """
+    name, password = asked.get("name"), asked.get("password")
+    if not isinstance(name, str) or not isinstance(password, str) or not name or not password:
+        raise InvalidRequest('a user has a "name" and a "password"')
+    if former := node.members_without(RELEASE_2):
+        raise InvalidRequest(
+            f"some nodes run a version of OuroDB without users; upgrade {', '.join(former)} first"
+        )
+
+    def hashed(kept: str) -> None:
+        is_new = name not in node.view.access.roles
+        change: AccessChange = CreateRole(Role(name, is_superuser=True, can_login=True, password=kept))
+        if not is_new:
+            change = AlterRole(name, is_superuser=True, can_login=True, password=kept)
+        carry_out(node, ChangeAccess(change), done, lambda _: done({"name": name, "is_new": is_new}))
+
+    node.processor.logins.hash(password, hashed)
+
+
+def healing_report(node: Node) -> dict[str, Any]:
+    """Return, for each member that is down, when it will be healed or what prevents that."""
+    found = node.metadata.prospects()
+    return {
+        "is_paused": node.view.is_healing_paused,
+        "heal_after_s": node.config.heal_after,
+        "nodes": [
+            {
+                "node": prospect.node,
+                "down_s": prospect.down_ms // 1000,
+                "due_s": None if prospect.due_ms is None else -(-prospect.due_ms // 1000),
+                "is_under_way": prospect.is_under_way,
+                "obstacle": prospect.obstacle or None,
+                "text": _told(node, prospect),
+            }
+            for prospect in found
+        ],
+    }
+
+
+def _told(node: Node, prospect: Prospect) -> str:
+    """Describe a down member's prospect of healing in one sentence."""
+    member = node.view.members[prospect.node]
+    seconds = f"{prospect.down_ms // 1000:,}"
+    who = f"node {prospect.node} at {member.peer[0]} has been down for {seconds} s"
+    if prospect.is_under_way:
+        return f"{who}; its ranges are getting new replicas"
+    if prospect.obstacle:
+        how = f" ({RESUME})" if prospect.obstacle == PAUSED else ""
+        return f"{who}, and isn't healed: {prospect.obstacle}{how}"
+    if prospect.due_ms is None:
+        return f"{who}, and isn't healed: this node waits for ever (--heal-after 0); ouro heal --now"
+    if prospect.due_ms:
+        return f"{who}; its ranges get new replicas in {-(-prospect.due_ms // 1000):,} s"
+    if node.view.is_taken_for_dead(prospect.node):
+        return f"{who}; its ranges get new replicas now"
+    return f"{who}; its ranges get new replicas as soon as most voters take it for dead"
+
+
+def operations_report(node: Node) -> dict[str, Any]:
+    """Return the running move with its progress, the waiting moves, and the finished ones, newest first."""
+    moves = moves_report(node)
+    now_ms = node.ports.clock.wall_us() // 1000
+    ended = [operation for operation in node.view.operations if operation.is_over]
+    return {
+        "under_way": [
+            _under_way(operation, moves["move"], now_ms)
+            for operation in node.view.operations
+            if not operation.is_over and moves["move"] is not None
+        ],
+        "waiting": moves["wishes"],
+        "ended": [
+            {
+                **_named(operation),
+                "ended_ms": operation.ended_ms or None,
+                "is_done": operation.is_done,
+                "reason": operation.reason or None,
+                **_missing(operation if node.view.has_user_tables else None),
+                "rows": operation.rows,
+                "bytes": operation.bytes,
+            }
+            for operation in reversed(ended)
+        ],
+    }
+
+
+def _named(operation: Operation) -> dict[str, Any]:
+    return {
+        "id": operation.move,
+        "kind": operation.kind,
+        "nodes": list(operation.nodes),
+        "keyspace": operation.keyspace or None,
+        "began_ms": operation.began_ms or None,
+    }
+
+
+def _missing(operation: Operation | None) -> dict[str, Any]:
+    """Return the removed nodes that haven't handed over their writes, with a warning."""
+    missing = () if operation is None else operation.missing
+    if not missing:
+        return {"missing": [], "warning": None}
+    names, is_one = ", ".join(map(str, missing)), len(missing) == 1
+    return {
+        "missing": list(missing),
+        "warning": f"writes that only node{'' if is_one else 's'} {names} acknowledged may be lost: start"
+        f" {'it' if is_one else 'them'} with {'its' if is_one else 'their'} data once more, if there are any left, and"
+        " others get them",
+    }
+
+
+def _under_way(operation: Operation, move: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
+    copying = move["copying"].values()
+    ranges, ranges_done, rows, bytes_ = (
+        sum(one[name] for one in copying) for name in ("ranges", "ranges_done", "rows", "bytes")
+    )
+    seconds = max(0.0, (now_ms - operation.began_ms) / 1000) if operation.began_ms else None
+    is_copying = move["stage"] == "copying"
+    rate = bytes_ / seconds if seconds and is_copying else None
+    left_s = (
+        seconds * (ranges - ranges_done) / ranges_done if seconds and is_copying and ranges_done else None
+    )
+    return {
+        **_named(operation),
+        "stage": move["stage"],
+        "ranges": ranges,
+        "ranges_done": ranges_done,
+        "rows": rows,
+        "bytes": bytes_,
+        "seconds": seconds,
+        "bytes_per_s": rate,
+        "left_s": left_s,
+        "waits": next((one["waits"] for one in copying if one["waits"] and not one["is_over"]), None),
+    }
+
+
+def verify_views(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Check this node's view and index entries against its rows, and repair them.
+
+    Args:
+        asked: "keyspace" and "table" (a table, view or index), both optional; the default is everything.
+    """
+    schema = node.view.schema
+    keyspace, name = asked.get("keyspace"), asked.get("table")
+    if keyspace is not None and keyspace not in schema.keyspaces:
+        raise no_keyspace(keyspace, schema.keyspaces)
+    tables = [
+        table
+        for table in schema.stored_tables()
+        if table.indexed_by
+        and keyspace in (None, table.keyspace)
+        and (name in (None, table.name) or name in table.views or name in table.indexes)
+    ]
+    if name is not None and not tables:
+        raise InvalidRequest(f"there is no table {keyspace}.{name} with views or indexes")
+
+    def answer(drifts: list[Drift] | OuroError) -> None:
+        if isinstance(drifts, OuroError):
+            done(drifts)
+            return
+        found = [
+            {"table": f"{table.keyspace}.{table.name}", **asdict(drift)}
+            for table, drift in zip(tables, drifts, strict=True)
+        ]
+        done({"tables": found})
+
+    node.processor.index_builds.verify(tables, answer)

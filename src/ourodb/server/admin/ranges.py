@@ -1,0 +1,361 @@
+"""The admin API for the ranges of keyspaces with leaders: report them, change a leader, move a replica, split, merge.
+
+It serves ``ouro ranges``, ``lead``, ``move``, ``split`` and ``merge``, and returns plain data.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import SlicedWork
+from ourodb.cluster.gossip.state import UNEQUAL
+from ourodb.cluster.metadata.commands import LeadRange, SplitRange
+from ourodb.cluster.metadata.ranges import lingering, move_of_copy
+from ourodb.cluster.metadata.submissions import Applied
+from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.model import KEY, Keyspace
+from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
+from ourodb.errors import InvalidRequest, OuroError
+from ourodb.node.node import Node
+from ourodb.replication.consistency import quorum
+from ourodb.replication.ranges.placement.range_merge import Progress
+from ourodb.replication.ranges.placement.split_point import key_type, middle
+from ourodb.replication.ranges.replica.census import CopyState, States, take_census
+from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
+from ourodb.server.admin.locations import Locations, warnings_of_locations
+from ourodb.storage.tokens import bound_of, token_of
+
+TAKES_OVER_MS_MAX: Final = 8_000
+"""How long ``lead`` waits for the chosen replica to become the leader."""
+WATCH_MS: Final = 50
+
+
+def ranges_report(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Report the ranges of one keyspace with leaders, or of all.
+
+    Args:
+        asked: "keyspace", or the number of one "range", whose size is then not measured; both optional.
+    """
+    view, number = node.view, asked.get("range")
+    name = asked.get("keyspace")
+    if name is not None:
+        keyspace = view.schema.keyspaces.get(str(name))
+        if keyspace is None:
+            raise no_keyspace(name, view.schema.keyspaces)
+        if not keyspace.has_leaders:
+            raise InvalidRequest(f"keyspace {name} lies on the ring and has no leaders; see ouro ring {name}")
+    ranges = [
+        one for one in view.ranges.values() if name in (None, one.keyspace) and number in (None, one.id)
+    ]
+    ranges.sort(key=lambda one: (one.keyspace, one.start))
+    me = node.peers.me
+    others = sorted({holder for one in ranges for holder in one.holders} - {me})
+
+    def mine(states: Sequence[CopyState]) -> None:
+        def theirs(told: States) -> None:
+            done(_report(node, ranges, {**told, me: states}))
+
+        take_census(node.peers, others, theirs, are_measured=number is None)
+
+    node.range_store.states(mine, are_measured=number is None)
+
+
+def _report(node: Node, ranges: Sequence[Range], states: States) -> dict[str, Any]:
+    view, up = node.view, node.peers.up
+    by_range: dict[int, dict[NodeId, CopyState]] = {one.id: {} for one in ranges}
+    for holder, told in states.items():
+        for state in told or ():
+            if state.range in by_range:
+                by_range[state.range][holder] = state
+    locations = Locations(node)
+    return {
+        "ranges": [_range(node, one, by_range[one.id], locations) for one in ranges],
+        "keyspaces": {
+            name: {"by": "key" if _key_type(keyspace) else "hash", "key": _key_type(keyspace) or None}
+            for name, keyspace in sorted(view.schema.keyspaces.items())
+            if any(one.keyspace == name for one in ranges)
+        },
+        "nodes": {
+            str(id): {
+                "cql": f"{member.native[0]}:{member.native[1]}",
+                "data_center": member.data_center,
+                "up": bool(up.get(id)),
+                "has_answered": states.get(id) is not None if id in states else None,
+            }
+            for id, member in view.members.items()
+        },
+    }
+
+
+def _range(
+    node: Node, one: Range, states: Mapping[NodeId, CopyState], locations: Locations
+) -> dict[str, Any]:
+    keyspace = node.view.schema.keyspaces.get(one.keyspace)
+    leading = [state for holder, state in states.items() if state.leader == holder and holder in one.holders]
+    state = max(leading, key=lambda state: state.term, default=None)
+    # Without a leader's report, the fullest replica gives the range's size.
+    sized = [state] if state is not None else list(states.values())
+    begin, end = bounds_of(one, keyspace)
+    unequal = {node for each in states.values() for node in each.unequal}
+    return {
+        "id": one.id,
+        "keyspace": one.keyspace,
+        "from": begin,
+        "before": end,
+        "keys": max((each.keys for each in sized if each.keys is not None), default=None),
+        "bytes": max((each.bytes for each in sized if each.bytes is not None), default=None),
+        "requests_per_s": None if state is None else state.per_second,
+        "leader": None if state is None else state.leader,
+        "should_lead": one.final_replicas[0],
+        "location": locations.report(one, None if state is None else state.leader),
+        "moves_to": list(one.target_replicas) or None,
+        "merges_when_cold": one.is_automatic,
+        "is_sealed": bool(one.sealed),
+        "why_not_led": None if state is not None else _why_not_led(node, one, states),
+        "copies": [
+            {
+                "node": holder,
+                "is_up": bool(node.peers.up.get(holder)),
+                "applied": states[holder].applied if holder in states else None,
+                "behind": max(state.applied - states[holder].applied, 0)
+                if state is not None and holder in states
+                else None,
+                "differed": holder in unequal,
+            }
+            for holder in one.holders
+        ],
+    }
+
+
+def _why_not_led(node: Node, one: Range, states: Mapping[NodeId, CopyState]) -> str:
+    down = _down(node, one)
+    if len(one.nodes) - len(down) < quorum(len(one.nodes)):
+        return f"{_named(down)} down, and most replicas are needed"
+    silent = [holder for holder in one.nodes if holder not in states and holder not in down]
+    if silent:
+        return f"unknown: {_named(silent)} up, but hasn't answered"
+    return "its replicas are electing a leader"
+
+
+def warnings_of_ranges(node: Node) -> list[str]:
+    """Return warnings about ranges without a leader or in the wrong place, from this node's own knowledge."""
+    view = node.view
+    ranges = Counter(one.keyspace for one in view.ranges.values())
+    unled: Counter[tuple[str, tuple[NodeId, ...]]] = Counter()
+    for one in view.ranges.values():
+        down = _down(node, one)
+        # A copy that is still being made hears of its leader when it is whole.
+        replica = node.range_store.replicas.get(one.id) if node.peers.me in one.nodes else None
+        if len(one.nodes) - len(down) < quorum(len(one.nodes)):
+            unled[one.keyspace, down] += 1
+        elif replica is not None and not replica.leader:
+            unled[one.keyspace, ()] += 1
+    found = []
+    for (keyspace, down), count in unled.items():
+        why = (
+            f"{_named(down)} down, and most replicas are needed; nothing can be written there. If gone for good: ouro"
+            f" remove {' '.join(map(str, down))}"
+            if down
+            else "their replicas are electing one"
+        )
+        found.append(f"keyspace {keyspace}: {count} of {ranges[keyspace]} ranges without a leader: {why}")
+    found += [
+        f"range {number} takes no requests until the metadata log ends its merge: start most of the log's voters, or"
+        " mend the links to them"
+        for number in node.range_store.seals.overdue
+    ]
+    given_up = [id for id in lingering(view) if not node.peers.up.get(id)]
+    if given_up:
+        found.append(
+            f"{_named(tuple(given_up))} given up, but still needed for ranges with leaders: start what has its data, or"
+            f" go on with the replicas that are left (ouro remove {' '.join(map(str, given_up))} --force)"
+        )
+    return found + warnings_of_locations(node)
+
+
+def warnings_of_unequal_copies(node: Node) -> list[str]:
+    """Return warnings about replicas that any node's scrub found to differ in the last day."""
+    found: Counter[int] = Counter()
+    for id in node.view.members:
+        state = None if node.gossip is None else node.gossip.states.get(id)
+        for told in () if state is None else state.text(UNEQUAL).split():
+            holder, _, count = told.partition(":")
+            if holder.isdecimal() and count.isdecimal():
+                found[int(holder)] += int(count)
+    return [
+        f"node {holder} had other rows than most replicas of {_count(count)}, and fetches them anew: its disk may be"
+        " failing"
+        if holder
+        else f"the replicas of {_count(count)} have different rows, and no majority has the same (ouro ranges)"
+        for holder, count in sorted(found.items())
+    ]
+
+
+def _count(ranges: int) -> str:
+    return "1 range" if ranges == 1 else f"{ranges} ranges"
+
+
+def _down(node: Node, one: Range) -> tuple[NodeId, ...]:
+    return tuple(sorted(holder for holder in one.nodes if not node.peers.up.get(holder)))
+
+
+def _named(nodes: Sequence[NodeId]) -> str:
+    """Return "node 1 is" or "nodes 1 and 2 are"."""
+    if len(nodes) == 1:
+        return f"node {nodes[0]} is"
+    return f"nodes {', '.join(map(str, nodes[:-1]))} and {nodes[-1]} are"
+
+
+def _key_type(keyspace: Keyspace) -> str:
+    """Return the type of the column that orders the keyspace's rows; empty if it is sharded by hash."""
+    sharding = keyspace.sharding
+    return sharding.key if sharding is not None and sharding.by == KEY else ""
+
+
+def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | None]:
+    """Return a range's inclusive start and exclusive end as CQL tokens or keys; None for an open end."""
+    type_ = None if keyspace is None else key_type(keyspace)
+
+    def text(bound: bytes | None) -> str | None:
+        if not bound:
+            return None
+        return str(token_of(bound)) if type_ is None else type_.literal(type_.decode_ordered(bound, 0)[0])
+
+    return text(one.start), text(one.end)
+
+
+def lead(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Make another replica the leader of a range, and wait until it leads.
+
+    Args:
+        asked: "range" and "node", both by number.
+    """
+    number, heir = asked.get("range"), asked.get("node")
+    if type(number) is not int or type(heir) is not int:
+        raise InvalidRequest("'range' and 'node' are required, both by number")
+    view = node.view
+    if heir not in view.members:
+        raise InvalidRequest(f"there is no node {heir}; ouro status shows them")
+    if not node.peers.up.get(NodeId(heir)):
+        raise InvalidRequest(f"node {heir} is down, and can't lead")
+
+    def watch(_: Applied) -> None:
+        _watch(node, number, NodeId(heir), node.peers.now_ms() + TAKES_OVER_MS_MAX, done)
+
+    carry_out(node, LeadRange(number, heir), done, watch)
+
+
+def move(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Move a range's replica to another node; ``done`` is called when the move has started.
+
+    Args:
+        asked: "range", and the nodes "from" and "to", all by number.
+    """
+    number, giver, receiver = (asked.get(name) for name in ("range", "from", "to"))
+    if type(number) is not int or type(giver) is not int or type(receiver) is not int:
+        raise InvalidRequest("'range', 'from' and 'to' are required, all by number")
+    command = move_of_copy(node.view, number, giver, receiver)
+    if not node.peers.up.get(NodeId(receiver)):
+        raise InvalidRequest(f"node {receiver} is down, and can't get a replica")
+    found = node.view.ranges[number]
+    down = _down(node, found)
+    if len(found.nodes) - len(down) < quorum(len(found.nodes)):
+        raise InvalidRequest(
+            f"{_named(down)} down, and most replicas of range {number} have to agree on a move"
+        )
+    carry_out(node, command, done, lambda _: done({"range": number, "from": giver, "to": receiver}))
+
+
+def split(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Split a range in two; ``done`` gets the new range's number.
+
+    Args:
+        asked: "range", by number; "at", the new range's first token or key as text (default: the middle).
+    """
+    number, at = asked.get("range"), asked.get("at")
+    if type(number) is not int or not isinstance(at, str | None):
+        raise InvalidRequest("'range' is required, by number, and 'at' as text")
+    found = node.view.ranges.get(number)
+    if found is None:
+        raise InvalidRequest(f"there is no range {number}; ouro ranges shows them")
+    keyspace = node.view.schema.keyspaces[found.keyspace]
+
+    def cut(bound: bytes) -> None:
+        def tell(applied: Applied) -> None:
+            for one in applied.view.ranges.values():
+                if one.start == bound and number in (one.parent, one.id):
+                    done({"range": number, "new": one.id, "at": bounds_of(one, keyspace)[0]})
+                    return
+            done(InvalidRequest(f"range {number} was split, but the new range is merged or dropped already"))
+
+        carry_out(node, SplitRange(number, bound), done, tell)
+
+    def cut_in_the_middle() -> SlicedWork[None]:
+        bound, _ = yield from middle(node.ports.store, keyspace, found)
+        if bound is None:
+            done(InvalidRequest(f"range {number} has too few partitions; --at says where to split it anyway"))
+        else:
+            cut(bound)
+
+    if at is not None:
+        try:
+            cut(_bound_of(at, keyspace))
+        except (ValueError, InvalidRequest) as error:
+            raise InvalidRequest(f"the range can't be split at {at}: {error}") from error
+    elif node.peers.me in found.nodes:
+        node.replica.slicer.add(cut_in_the_middle(), lambda error: done(InvalidRequest(str(error))))
+    else:
+        holders = ", ".join(map(str, sorted(found.nodes)))
+        raise InvalidRequest(f"only the range's replicas know its middle: ask node {holders}, or say --at")
+
+
+def merge(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Merge a range into the one before it. Without "is_merged" it first moves to that one's nodes: ask again then.
+
+    Args:
+        asked: "range", by number.
+    """
+    number = asked.get("range")
+    if type(number) is not int:
+        raise InvalidRequest("'range' is required, by number")
+
+    def tell(result: Progress | OuroError) -> None:
+        done(result if isinstance(result, OuroError) else {"range": number, **result._asdict()})
+
+    node.range_store.merging.merge(number, tell)
+
+
+def _bound_of(text: str, keyspace: Keyspace) -> bytes:
+    """Raises ValueError or InvalidRequest if the text is no token, or no key of this keyspace."""
+    type_ = key_type(keyspace)
+    if type_ is None:
+        try:
+            token = int(text)
+        except ValueError:
+            raise ValueError("a token is a whole number") from None
+        if not TOKEN_MIN <= token <= TOKEN_MAX:
+            raise ValueError(f"tokens are from {TOKEN_MIN} to {TOKEN_MAX}")
+        bound = bound_of(token - 1)
+        if bound is None:
+            raise ValueError("nothing comes after it")
+        return bound
+    return type_.encode_ordered(type_.parse(text))
+
+
+def _watch(node: Node, number: int, heir: NodeId, until_ms: int, done: OnAnswer) -> None:
+    """Poll until ``heir`` leads the range or the deadline passes, then respond."""
+
+    def told(states: Sequence[CopyState]) -> None:
+        leads = any(state.range == number and state.leader == heir for state in states)
+        if leads or node.peers.now_ms() > until_ms:
+            done({"range": number, "node": heir, "leads": leads})
+        else:
+            node.ports.scheduler.after(WATCH_MS, lambda: _watch(node, number, heir, until_ms, done))
+
+    if heir == node.peers.me:
+        node.range_store.states(told, are_measured=False)
+    else:
+        take_census(node.peers, [heir], lambda states: told(states[heir] or ()))

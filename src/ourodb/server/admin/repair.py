@@ -1,0 +1,88 @@
+"""The admin API behind ``ouro repair``: starts a repair of the ring's replicas and reports its progress as
+plain data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
+from ourodb.cql.schema.tombstone_gc import is_compared
+from ourodb.errors import InvalidRequest
+from ourodb.node.node import Node
+from ourodb.replication.ring.repair.wishes import Progress
+from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
+
+
+def repair(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
+    """Start a repair on all nodes, and call ``done`` with its progress.
+
+    Args:
+        asked: "keyspace" and "table", both optional; the default is everything.
+    """
+    keyspaces = node.view.schema.keyspaces
+    name, table = asked.get("keyspace") or "", asked.get("table") or ""
+    keyspace = keyspaces.get(str(name))
+    if name and keyspace is None:
+        raise no_keyspace(name, keyspaces)
+    if keyspace is not None and keyspace.has_leaders:
+        raise InvalidRequest(
+            f"the replicas of keyspace {name} are kept equal by their leaders: ouro ranges {name}"
+        )
+    if table and (keyspace is None or table not in keyspace.tables):
+        raise no_table(name, table, keyspace.tables if keyspace else ())
+    if keyspace is not None and not is_compared(keyspace):
+        raise InvalidRequest(f"keyspace {name} has one replica of its rows: there is nothing to compare")
+    if former := node.members_without(RELEASE_3):
+        raise InvalidRequest(
+            f"some nodes run a version that can't compare replicas; upgrade {', '.join(former)} first"
+        )
+    node.repairs.want(str(name), str(table))
+    done(repairs_report(node))
+
+
+def repairs_report(node: Node) -> dict[str, Any]:
+    """Return the progress of the last requested repair, and when each node's replicas were last compared."""
+    states = {} if node.gossip is None else node.gossip.states
+    wish = node.repairs.progress.wish
+    nodes = {}
+    for id in node.view.members:
+        state = states.get(id, NodeState())
+        is_me = id == node.peers.me
+        told = node.repairs.progress if is_me else Progress.of_text(state.text(REPAIR))
+        is_known = told.wish == wish
+        nodes[str(id)] = {
+            "is_up": bool(node.peers.up.get(id)),
+            "has_begun": is_known and told.is_counted,
+            "ranges": told.ranges if is_known else 0,
+            "done": told.done if is_known else 0,
+            "waiting": told.waiting if is_known else 0,
+            "rows_mended": told.mended if is_known else 0,
+            "compared_s": (node.repairs.compared_s if is_me else state.number(COMPARED)) or None,
+            "missed_s": node.repairs.missed.since(id) or None,
+        }
+    return {
+        "asked_s": wish.since_s or None,
+        "keyspace": wish.keyspace or None,
+        "table": wish.table or None,
+        "nodes": nodes,
+        "waits": node.repairs.waits or None,
+        "obstacle": node.repairs.obstacle or None,
+    }
+
+
+def warnings_of_copies(node: Node) -> list[str]:
+    """Return warnings about nodes that have missed writes, and about what blocks repair."""
+    missed = node.repairs.missed
+    found = [
+        f"node {id} was away for longer than hints last. Until it has been repaired it lacks"
+        " what was written meanwhile: reads at ONE may miss rows, or show deleted ones"
+        for id in map(NodeId, node.view.members)
+        if missed.since(id)
+    ]
+    if node.repairs.obstacle:
+        found.append(f"replicas can't be compared: {node.repairs.obstacle}")
+    return found

@@ -1,0 +1,740 @@
+"""A node's process: gives ``node.Node`` real sockets, RocksDB, clocks and signals, and serves the admin API.
+
+``ouro serve`` calls ``run``. The daemon binds its ports first, so that a port in use is reported before anything else
+happens. It then opens the store, and the node recovers, founds a cluster or joins one. Once the node is a member, the
+daemon accepts clients and logs one line to say so. SIGTERM and SIGINT shut it down cleanly.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import os
+import shutil
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import IO, Any
+from uuid import UUID
+
+import structlog
+import uvloop
+
+from ourodb import NOT_COMPILED, __version__, is_compiled
+from ourodb.backup.calls import Calls
+from ourodb.backup.restore import Restoring
+from ourodb.backup.restores.routes import RestoreRoutes
+from ourodb.backup.snapshot import RESTORED
+from ourodb.backup.snapshot_routes import SnapshotRoutes
+from ourodb.backup.taking.routes import BackupRoutes
+from ourodb.backup.taking.schedule_routes import ScheduleRoutes
+from ourodb.base.contact import Contact, publish
+from ourodb.base.machine import memory_limit_bytes, raise_file_limit
+from ourodb.base.observe.log import configure_logging
+from ourodb.base.ports import Address, NodeId, Ports
+from ourodb.base.secret import make_secret, new_secret, read_secret, secret_of
+from ourodb.base.trust import Trust
+from ourodb.cluster.gossip.features import NEWEST
+from ourodb.cluster.identity import note_asked
+from ourodb.cluster.peer.faults import NoTls, PeerFault, Refused
+from ourodb.cluster.peer.handshake import PeerIdentity
+from ourodb.config import HOST_NAME, Config, expanded, host_and_port
+from ourodb.cql.auth.demands import demands, lacking, refusal
+from ourodb.cql.schema.virtual import ClientInfo
+from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError, YetToHandOver
+from ourodb.node.node import Node
+from ourodb.query.session.access.logins import password_of_nodes
+from ourodb.replication.entrance import REMOVED
+from ourodb.server.admin import vitals
+from ourodb.server.admin.answers import OnAnswer
+from ourodb.server.admin.changes import changes
+from ourodb.server.admin.metrics import exposition
+from ourodb.server.admin.operations import (
+    add_user,
+    heal,
+    healing_report,
+    operations_report,
+    rebalance,
+    recover_metadata,
+    verify_views,
+)
+from ourodb.server.admin.overview import Overview
+from ourodb.server.admin.ranges import lead, merge, move, ranges_report, split
+from ourodb.server.admin.repair import repair, repairs_report
+from ourodb.server.admin.status import (
+    gossip_report,
+    metadata_report,
+    moves_report,
+    ring_report,
+    status_report,
+)
+from ourodb.server.admin.system_views import Monitoring
+from ourodb.server.admin.tables import Tables
+from ourodb.server.admin.upgrade import finish_upgrade, upgrade_report
+from ourodb.server.net.acceptance import Acceptance
+from ourodb.server.net.admin import AdminServer, answered
+from ourodb.server.net.audit import AuditFile
+from ourodb.server.net.clients import ClientProtocol, ClientServer
+from ourodb.server.net.distance import Distance
+from ourodb.server.net.drain import part
+from ourodb.server.net.engine import JOINS, EngineProcess, own_address, within_memory
+from ourodb.server.net.functions import FunctionProcesses
+from ourodb.server.net.garbage import Garbage
+from ourodb.server.net.gate import READY, Gate
+from ourodb.server.net.hatch import Hatch
+from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes
+from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
+from ourodb.server.net.names import Resolver, family_of, resolved
+from ourodb.server.net.opening import wait_until_allowed
+from ourodb.server.net.peers import PeerTransport
+from ourodb.server.net.refusing_seeds import TurnedAway
+from ourodb.server.net.second_cluster import SecondClusterGuard
+from ourodb.server.net.tls import LOOK_SECONDS, Tls, tls_of
+from ourodb.server.net.worker_process import WorkerProcess
+from ourodb.server.net.worker_thread import WorkerThread
+from ourodb.storage.engine.rocks import RocksStore
+
+log = structlog.get_logger()
+
+SECRET = "secret"
+"""File in the data folder."""
+
+
+HEAR_OF_OTHERS_S = 1.0
+"""How long a starting node waits to hear from members that may be down."""
+
+HAND_OVER_S = 0.05
+"""How long a stopping node waits for another one to take over as leader of the metadata log."""
+
+AUTHENTICATOR = "org.apache.cassandra.auth.PasswordAuthenticator"
+"""The class name that tells drivers to send a user name and password."""
+
+FINISH_S = 1.0
+"""How long a stopping node waits until all replicas have the clients' writes, which may be acknowledged already."""
+LOOK_S = 0.01
+
+SWITCH_INTERVAL_S = 0.0005
+"""How soon the fsync thread gets the GIL back from a busy event loop."""
+
+
+class Daemon:
+    """A node with its sockets and its store.
+
+    Attributes:
+        cql_port, admin_port, peer_port: the ports it listens on.
+        restoring: restores snapshots into the cluster; exists once the node is a member, as the next two do.
+        calls: between the nodes, for backups and restores.
+        backups, schedule: this node's side of backups of the cluster, and of their schedule.
+        ended: fails with the reason when the node can't continue.
+    """
+
+    def __init__(self, config: Config, loop: asyncio.AbstractEventLoop) -> None:
+        """Bind the ports and open the store; no connection is accepted yet.
+
+        Raises:
+            ConfigurationProblem: a port is in use, or the configuration contradicts itself.
+            StoreError: the store can't be opened; the message is for the operator.
+        """
+        self.config = config
+        self.loop = loop
+        self.ended: asyncio.Future[None] = loop.create_future()
+        self.peer_port = config.peer_port
+        self.turned_away = TurnedAway(config.seeds)
+        self.passes = Passes(loop)
+        self.audit = AuditFile(config.data_path, self.passes.arm)
+        # Clients are answered after that, so a request is in the audit log before its client gets the response.
+        self.passes.add_flusher(self.audit.flush)
+        self.scheduler = LoopScheduler(loop)
+        self.clients = ClientServer(loop, self.passes, lambda *client: self.node.open_session(*client))
+        self.tls = self.clients.tls = tls_of(config)
+        if config.auth == "password":
+            self.clients.authenticator = AUTHENTICATOR
+        self.cql_port = self.clients.take_port(config.listen, config.cql_port)
+        self.admin = AdminServer(
+            {
+                ("GET", READY): lambda body: {"ready": True},
+                ("GET", "/status"): self._status,
+                ("POST", "/status"): self._status,
+                ("GET", "/ring"): lambda body: ring_report(self.node, body),
+                ("POST", "/ring"): lambda body: ring_report(self.node, body),
+                ("GET", "/ranges"): lambda body: answered(ranges_report, self.node, body),
+                ("POST", "/ranges"): lambda body: answered(ranges_report, self.node, body),
+                ("POST", "/lead"): lambda body: answered(lead, self.node, body),
+                ("POST", "/move"): lambda body: answered(move, self.node, body),
+                ("POST", "/split"): lambda body: answered(split, self.node, body),
+                ("POST", "/merge"): lambda body: answered(merge, self.node, body),
+                ("GET", "/tables"): lambda body: answered(self.tables.report, body),
+                ("POST", "/tables"): lambda body: answered(self.tables.report, body),
+                ("GET", "/overview"): lambda body: self.overview.report(body),
+                ("POST", "/overview"): lambda body: self.overview.report(body),
+                ("GET", "/gossip"): lambda body: gossip_report(self.node),
+                ("GET", "/metadata"): lambda body: metadata_report(self.node),
+                ("POST", "/metadata/recover"): lambda body: recover_metadata(
+                    self.node, confirmed=body.get("confirm") is True
+                ),
+                ("GET", "/moves"): lambda body: moves_report(self.node),
+                ("POST", "/decommission"): lambda body: self._send_away(body, is_dead=False),
+                ("POST", "/remove"): lambda body: self._send_away(body, is_dead=True),
+                ("GET", "/heal"): lambda body: healing_report(self.node),
+                ("POST", "/heal"): lambda body: answered(heal, self.node, body),
+                ("GET", "/upgrade"): lambda body: upgrade_report(self.node),
+                ("POST", "/upgrade"): lambda body: answered(finish_upgrade, self.node, body),
+                ("GET", "/repair"): lambda body: repairs_report(self.node),
+                ("POST", "/repair"): lambda body: answered(repair, self.node, body),
+                ("POST", "/user"): lambda body: answered(add_user, self.node, body),
+                ("POST", "/rebalance"): lambda body: answered(rebalance, self.node),
+                ("POST", "/views/verify"): lambda body: answered(verify_views, self.node, body),
+                ("GET", "/slow"): lambda body: {"statements": list(self.node.processor.journal.slow)[::-1]},
+                ("GET", "/operations"): lambda body: operations_report(self.node),
+                **({("POST", "/faults"): self._make_faults} if config.faults == "on" else {}),
+            },
+            lambda: exposition(
+                self.node, self.store, self.clients, self.transport, shutil.disk_usage(config.data_path)
+            ),
+            {
+                "/restore/keyspace": lambda body: answered(self.restoring.bring_keyspace, body),
+                "/restore/rows": lambda body: answered(self.restoring.write_rows, body),
+            },
+            config.admin_host_names,
+        )
+        self.admin.tls = self.tls
+        self.admin.streams["/changes"] = lambda *asked: changes(self.node, *asked)
+        self.engine = EngineProcess(
+            loop,
+            lambda: [
+                own_address(config.listen),
+                str(self.cql_port),
+                str(config.data_path / JOINS),
+                str(config.joins_mb),
+                str(config.joins_seconds),
+            ],
+            config.joins_seconds,
+        )
+        self.functions: FunctionProcesses | None = None
+        if config.functions == "on":
+            self.functions = FunctionProcesses(self.scheduler, config.functions_seconds, config.functions_mb)
+            self.functions.check()
+        self.admin_port = self.admin.take_port(config.listen, config.admin_port)
+        self.store = RocksStore(
+            config.data_path,
+            self.scheduler,
+            memtable_bytes=config.memtable_mb << 20,
+            cache_bytes=config.cache_mb << 20,
+            row_cache_bytes=config.row_cache_mb << 20,
+            sync_period_ms=config.sync_period_ms if config.durability == "periodic" else None,
+        )
+        self._is_leaving = False
+        """An operator has asked this node to leave."""
+        self._parting: asyncio.Future[None] | None = None
+        self._unwritten_secret: bytes | None = None
+        self._contact: IO[bytes] | None = None
+        self._watching: asyncio.Future[None] | None = None
+        # Results of the previous run, which no client can fetch any more.
+        shutil.rmtree(config.data_path / JOINS, ignore_errors=True)
+
+    async def start(self) -> None:
+        """Start the node, and return when it serves clients.
+
+        Raises:
+            ConfigurationProblem: the peer port is in use, or the cluster refuses this node.
+            StoreError: the store is damaged.
+        """
+        config = self.config
+        address = config.advertise or config.listen
+        random = SystemRandom()
+        # Only the address is known so far; the store has the node's identity.
+        identity = PeerIdentity(
+            UUID(int=0),
+            (address, config.peer_port),
+            config.cluster_name,
+            level=NEWEST,
+            machine=config.host_id,
+        )
+        secret = load_secret(config)
+        if secret is None:
+            secret = self._unwritten_secret = new_secret()
+        self.transport = PeerTransport(
+            self.loop,
+            self.passes,
+            random,
+            secret,
+            identity,
+            bind_address=None if ipaddress.ip_address(config.listen).is_unspecified else config.listen,
+        )
+        self.transport.tls = self.tls
+        self.peer_port = await self.transport.start(config.listen, config.peer_port)
+        peer: Address = (address, self.peer_port)
+        ports = Ports(
+            SystemClock(),
+            random,
+            self.scheduler,
+            self.store,
+            self.transport,
+            self.passes.arm,
+            WorkerThread(self.scheduler),
+            WorkerProcess(self.scheduler),
+            self.engine if config.joins == "on" else None,
+            self.functions,
+            resolve=Resolver(family_of(address)),
+        )
+        self.node = node = Node(config, ports, peer, (address, self.cql_port), secret)
+        restored = config.data_path / RESTORED
+        node.is_restored = restored.exists()
+        node.on_recollected = lambda: restored.unlink(missing_ok=True)
+        node.check_disk = self._check_disk
+        node.load_bytes = self.store.size_bytes
+        node.stored_keys = self.store.count_stored
+        node.client_infos = self._client_infos
+        self.overview = Overview(node, lambda: self.store.read_only)
+        self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
+        self.engine.password = password_of_nodes(secret)
+        trust = self.engine.trust
+        if self.tls is not None:
+            trust = self.engine.trust = Trust(
+                config.tls_ca or config.tls_cert, config.tls_cert, config.tls_key
+            )
+            self.engine.hatch = Hatch(self.loop, lambda: ClientProtocol(self.clients))
+            self._look_at_certificates(self.tls)
+            for warning in self.tls.warnings(is_alone=not config.join):
+                log.warning(warning)
+        self.admin.gate = Gate(node, secret, self.admin_port, asks_all=config.auth == "password")
+        member: asyncio.Future[None] = self.loop.create_future()
+
+        def joined(error: OuroError | None = None) -> None:
+            if member.done():
+                if error is not None:
+                    self._end(error)
+            elif error is None:
+                member.set_result(None)
+            else:
+                member.set_exception(error)
+
+        node.on_member = joined
+        node.on_refused = joined
+        node.on_cluster_known = self._know_cluster
+        node.on_leaving = self._part_from_clients
+        self.transport.identity = replace(identity, host_id=node.identity.host_id, address=peer)
+        node.slow_nodes.work = lambda: (time.thread_time_ns(), self.transport.bytes_out)
+        self.transport.receive = node.receive
+        if config.delay_ms:
+            self.transport.on_messages = Distance(self.loop, node, self.transport.deliver).on_messages
+        self.transport.admit = lambda peer, called: node.admit(peer.host_id, peer.address, called, peer.level)
+        self.transport.on_connected = node.peer_connected
+        self.transport.on_disconnected = node.peer_disconnected
+        self.transport.on_lane_lost = node.peer_lane_lost
+        self.transport.on_fault = self._on_peer_fault
+        self.guard = SecondClusterGuard(node)
+        self.transport.claim = self.guard.claim
+        self.passes.settle = node.settle
+        for warning in self._openness():
+            log.warning(warning, address=config.listen)
+        node.start()
+        if not member.done() and node.former is None:
+            log.info("joining", seeds=config.join)
+            self._tell_commands(trust)
+        await member
+        self._check_disk()
+        self.overview.begin()
+        self._tell_commands(trust)
+        acceptance = Acceptance(node, secret)
+        self._watching = asyncio.ensure_future(acceptance.watch(self._end))
+        node.processor.journal.write = self.audit.write
+        node.reads.monitor(Monitoring(node, self.store).rows)
+        self.restoring = Restoring(node, node.members_without)
+        self.calls = Calls(node.peers)
+        node.serve(self.calls.handlers())
+        self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address())
+        self.backups.add_to(self.admin)
+        self.schedule = ScheduleRoutes(node, self.calls, self._for_jobs())
+        self.schedule.add_to(self.admin)
+        self.restores = RestoreRoutes(node, self._admin_address(), self._for_jobs())
+        self.restores.add_to(self.admin)
+        SnapshotRoutes(node, self.store, self._secret_file()).add_to(self.admin)
+        # A node that has just started considers all others down.
+        await self._wait_for(lambda: all(node.peers.up.get(id) for id in node.view.members), HEAR_OF_OTHERS_S)
+        await acceptance.settled()
+        if not self.ended.done():
+            await wait_until_allowed(node, trust)
+        if self.ended.done():
+            # A node that was removed while it was down, or that the others refuse, must not serve clients.
+            self.ended.result()
+        with suppress(OuroError):
+            # On a full disk it is noted another time.
+            note_asked(self.store, demands(config))
+        await self.clients.start()
+        self.transport.on_caller_lost = self._on_caller_lost
+
+    async def _wait_for(self, condition: Callable[[], bool], seconds_max: float) -> None:
+        deadline_s = self.loop.time() + seconds_max
+        while self.loop.time() < deadline_s:
+            if condition():
+                return
+            await asyncio.sleep(LOOK_S)
+
+    async def stop(self) -> None:
+        """Finish the requests in flight, close the connections, and shut the store down."""
+        if self._watching is not None:
+            self._watching.cancel()
+        if hasattr(self, "node"):
+            if self.node.is_member:
+                # Their requests would keep the node waiting.
+                self.node.feeds.stop()
+            if self.node.is_member and len(self.node.view.members) > 1:
+                self.node.hand_over()
+                await asyncio.sleep(HAND_OVER_S)
+            await self._part_from_clients()
+            # The store is marked as stopped in order: no request may run after that.
+            await self._wait_for(lambda: not self.node.peers.clients_wait, FINISH_S)
+            self.node.stop()
+            if hasattr(self, "restoring"):
+                self.restoring.stop()
+                self.backups.stop()
+                self.schedule.stop()
+                self.restores.stop()
+            self.passes.arm()
+            await asyncio.sleep(0)
+        await self.clients.stop()
+        await self.engine.stop()
+        if self.functions is not None:
+            self.functions.stop()
+        await self.admin.stop()
+        if self._contact is not None:
+            self._contact.close()
+        if hasattr(self, "transport"):
+            await self.transport.stop()
+        self.store.close()
+
+    def _part_from_clients(self) -> asyncio.Future[None]:
+        """Start draining the client connections; later calls return the same future."""
+        if self._parting is None:
+            self._parting = asyncio.ensure_future(part(self.clients))
+        return self._parting
+
+    def _keep_secret(self, secret: bytes) -> None:
+        """Save the secret that this node generated because it was given none.
+
+        Raises:
+            ConfigurationProblem: the cluster has other members, and so another secret; or the file can't be written.
+        """
+        node, path = self.node, self.config.data_path / SECRET
+        others = [one.peer for one in node.view.members.values() if one.host_id != node.identity.host_id]
+        if others:
+            of_ring = self.config.data_path.parent / SECRET
+            where = (
+                f"@{of_ring}"
+                if of_ring.exists()
+                else f"@FILE. The first node has it in its data folder, as '{SECRET}'"
+            )
+            raise ConfigurationProblem(
+                f"the node in {self.config.data_path} has peers, such as {others[0][0]}:{others[0][1]}, and takes their"
+                f" secret: --secret {where}"
+            )
+        try:
+            make_secret(path, secret)
+        except OSError as error:
+            raise ConfigurationProblem(f"can't write the secret {path}: {error.strerror}") from error
+
+    def _know_cluster(self, cluster_id: UUID) -> None:
+        """Record the cluster's id before the node sends its first message. Raises as ``_keep_secret``."""
+        secret, self._unwritten_secret = self._unwritten_secret, None
+        if secret is not None:
+            self._keep_secret(secret)
+        self.transport.identity = replace(
+            self.transport.identity, host_id=self.node.identity.host_id, cluster_id=cluster_id
+        )
+
+    def _on_peer_fault(self, address: Address, fault: PeerFault) -> None:
+        if isinstance(fault, Refused) and REMOVED in str(fault):
+            # It was away when that was decided, so its own log can't tell.
+            self.node.was_removed(str(fault))
+            return
+        if (
+            not self.node.is_member
+            and self.node.former is None
+            and address in (seeds := self.node.seeds.addresses())
+        ):
+            self.turned_away.seeds = seeds
+            reason = self.turned_away.judge(address, fault, self.loop.time())
+            if reason is not None:
+                self.node.on_refused(reason)
+
+    def _on_caller_lost(self, source: str, fault: PeerFault) -> None:
+        reason = self.guard.judge(source, fault)
+        if reason is not None:
+            self._end(reason)
+
+    def _end(self, reason: OuroError) -> None:
+        """End the run: the cluster has removed or refused this node."""
+        if isinstance(reason, YetToHandOver):
+            reason.has_left = self._is_leaving or self._parting is not None
+        if not self.ended.done():
+            self.ended.set_exception(reason)
+
+    def _look_at_certificates(self, tls: Tls) -> None:
+        tls.look()
+        self.loop.call_later(LOOK_SECONDS, self._look_at_certificates, tls)
+
+    def _tls_warnings(self) -> list[str]:
+        """Return warnings about this node's certificate, and about members whose TLS handshake fails."""
+        members = self.node.view.members.values()
+        found = [] if self.tls is None else self.tls.warnings(is_alone=len(members) == 1)
+        faults = {link.address: link.fault for link in self.transport.links()}
+        return found + [
+            f"no connection to node {member.id}: {faults[member.peer]}"
+            for member in members
+            if isinstance(faults.get(member.peer), NoTls)
+        ]
+
+    def _openness(self) -> list[str]:
+        """Return warnings about missing passwords or TLS, unless the node listens on loopback."""
+        config = self.config
+        if ipaddress.ip_address(config.listen).is_loopback:
+            return []
+        found = []
+        if config.auth != "password":
+            found.append("any client that reaches this node can read and change everything (--auth password)")
+        if self.tls is None or not self.tls.is_required:
+            found.append("traffic of clients and nodes isn't encrypted (--tls-cert)")
+        return found
+
+    def _strays(self) -> list[str]:
+        """Return a warning if this node's security is weaker than other members', or it ignores existing users."""
+        node = self.node
+        lacked = lacking(demands(self.config), node.others_ask().values())
+        if lacked:
+            return [f"while the ring is being changed: {refusal(lacked)}"]
+        has_users = any(role.can_login for role in node.view.access.roles.values())
+        if has_users and self.config.auth == "off":
+            return ["there are users, but this node requires no login (--auth password)"]
+        return []
+
+    def _tell_commands(self, trust: Trust) -> None:
+        """Publish the contact file, through which local commands find the node by its data folder.
+
+        Args:
+            trust: the TLS files that a client on this machine needs.
+        """
+        config = self.config
+        if self.tls is None or not self.tls.is_required:
+            trust = Trust()
+        elif config.tls_clients != "certificate":
+            trust = Trust(trust.ca)
+        contact = Contact(
+            own_address(config.listen),
+            self.cql_port,
+            self.admin_port,
+            self.node.peers.me,
+            Trust(*(path and str(expanded(path).absolute()) for path in trust)),
+            self._secret_file(),
+        )
+        if self._contact is not None:
+            self._contact.close()
+        try:
+            self._contact = publish(config.data_path, contact)
+        except OSError as error:
+            log.warning("commands must name the admin port", port=self.admin_port, reason=str(error))
+
+    def _for_jobs(self) -> dict[str, str]:
+        """Return what a job needs to call this node's admin port: its address, and ``Credentials.key``."""
+        assert self.admin.gate is not None
+        host = own_address(self.config.listen)
+        return {
+            "admin": f"{f'[{host}]' if ':' in host else host}:{self.admin_port}",
+            "key": self.admin.gate.key,
+        }
+
+    def _secret_file(self) -> str:
+        """Return the absolute path of the secret's file; empty if the secret was given as text."""
+        said = self.config.secret or f"@{self.config.data_path / SECRET}"
+        return str(expanded(said[1:]).absolute()) if said.startswith("@") else ""
+
+    # What the node asks of its world
+
+    def _client_infos(self) -> list[ClientInfo]:
+        infos = []
+        for client in self.clients.clients():
+            session, cipher = client.session, client.cipher
+            options = session.connection.options
+            infos.append(
+                ClientInfo(
+                    session.peer[0],
+                    session.peer[1],
+                    session.peer[0],
+                    protocol_version=session.connection.version,
+                    driver_name=options.get("DRIVER_NAME"),
+                    driver_version=options.get("DRIVER_VERSION"),
+                    keyspace_name=session.keyspace,
+                    username="anonymous" if session.user is None else session.user.name,
+                    request_count=session.requests,
+                    client_options=options,
+                    ssl_enabled=cipher is not None,
+                    ssl_protocol=None if cipher is None else cipher[0],
+                    ssl_cipher_suite=None if cipher is None else cipher[1],
+                )
+            )
+        return infos
+
+    def _check_disk(self) -> None:
+        usage = shutil.disk_usage(self.config.data_path)
+        self.store.check_disk(usage.free, usage.total)
+        if self.node.is_member:
+            self.node.change_indexes.free_bytes = usage.free
+        vitals.tell(self.node, usage.free, resident_bytes())
+
+    # The admin API
+
+    def _status(self, body: Mapping[str, Any]) -> dict[str, Any]:
+        report = status_report(self.node, body, read_only=self.store.read_only)
+        return {
+            **report,
+            "warnings": [
+                *report["warnings"],
+                *self._tls_warnings(),
+                *self._openness(),
+                *self._strays(),
+                *self.guard.warnings(),
+            ],
+            "attention": self.overview.attention(),
+            "healing": healing_report(self.node),
+            "version": __version__,
+            "page": self._page(),
+            "data": str(self.config.data_path.resolve()),
+            "clients": self.clients.connections,
+            "read_only": self.store.read_only,
+        }
+
+    def _page(self) -> str:
+        """Return the URL of the admin page."""
+        scheme = "https" if self.tls is not None and self.tls.is_required else "http"
+        return f"{scheme}://{self._admin_address()}/"
+
+    def _admin_address(self) -> str:
+        """Return the HOST:PORT at which other machines reach the admin port; the host is the one that clients use."""
+        host = self.node.native[0]
+        return f"{f'[{host}]' if ':' in host else host}:{self.admin_port}"
+
+    async def _send_away(self, body: Mapping[str, Any], *, is_dead: bool) -> dict[str, Any]:
+        """Decommission or remove ``{"node": ID, "force": bool}`` or ``"nodes": [ID, ...]``; by default this node.
+
+        Responds once the metadata log has decided. ``awaits`` names other nodes that are down and block the removal;
+        ``losses`` says what keyspaces with leaders may have lost.
+        """
+        nodes = body.get("nodes", [body.get("node", int(self.node.peers.me))])
+        if not isinstance(nodes, list) or not nodes or any(type(node) is not int for node in nodes):
+            raise InvalidRequest("a node is named by its number; ouro status shows all")
+        nodes = list(dict.fromkeys(nodes))
+        is_forced = body.get("force") is True
+        self._is_leaving |= not is_dead and self.node.peers.me in nodes
+        awaited: list[NodeId] = []
+
+        def begin(done: OnAnswer) -> None:
+            def decided(outcome: object) -> None:
+                answer = {"node": nodes[0], "nodes": nodes, "awaits": awaited, "losses": outcome}
+                done(outcome if isinstance(outcome, OuroError) else answer)
+
+            awaited.extend(
+                self.node.send_away(*map(NodeId, nodes), is_dead=is_dead, is_forced=is_forced, done=decided)
+            )
+
+        return await answered(begin)
+
+    def _make_faults(self, body: Mapping[str, Any]) -> dict[str, Any]:
+        """Cut this node off from exactly ``{"cut": ["ADDRESS:PEER-PORT", ...]}``; for tests and demonstrations.
+
+        With ``"detours": true`` only the direct links break.
+        """
+        try:
+            self.transport.cut_off([host_and_port(str(text)) for text in body.get("cut", ())])
+        except ValueError as error:
+            raise InvalidRequest(f"'{error}' isn't ADDRESS:PEER-PORT") from None
+        self.node.detours.barred = frozenset(() if body.get("detours") else self.transport.cut)
+        return {"cut": [f"{host}:{port}" for host, port in self.transport.cut]}
+
+
+def load_secret(config: Config) -> bytes | None:
+    """Return the cluster's secret from the configuration or the data folder; None if there is none, as in a new
+    cluster.
+
+    Raises:
+        ConfigurationProblem: it can't be read, or a joining node has none.
+    """
+    if config.secret:
+        return secret_of(config.secret)
+    path = config.data_path / SECRET
+    if path.exists():
+        return read_secret(path)
+    if config.join:
+        raise ConfigurationProblem(
+            "joining a cluster takes its secret: --secret @FILE. The cluster's first node keeps it in its data folder,"
+            f" in the file '{SECRET}'"
+        )
+    return None
+
+
+def run(config: Config) -> int:
+    """Run a node until SIGTERM or SIGINT; returns the exit code.
+
+    Raises:
+        ConfigurationProblem, StoreError: it can't start as it was asked to.
+    """
+    configure_logging(config.log_level, config.log_format)
+    called = [host for host in (config.listen, config.advertise) if HOST_NAME.fullmatch(host)]
+    config = replace(
+        within_memory(config, memory_limit_bytes()),
+        listen=resolved(config.listen, "--listen"),
+        advertise=resolved(config.advertise, "--advertise") if config.advertise else "",
+        host_id=config.host_id or socket.gethostname(),
+        admin_host_name=",".join([*config.admin_host_names, *called]),
+    )
+    if ipaddress.ip_address(config.advertise or config.listen).is_unspecified:
+        raise ConfigurationProblem(
+            f"--listen {config.listen} is every address of this machine; say with --advertise at which of them others"
+            " reach it"
+        )
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    raise_file_limit()
+    keep_large_blocks_apart()
+    # A node trusts only --tls-ca. Importing aiohttp would load all of the system's authorities, twice, for its client.
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    return uvloop.run(_serve(config))
+
+
+async def _serve(config: Config) -> int:
+    loop = asyncio.get_running_loop()
+    stopped = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stopped.set)
+    daemon = Daemon(config, loop)
+    waiting = asyncio.ensure_future(stopped.wait())
+    try:
+        starting = asyncio.ensure_future(daemon.start())
+        await asyncio.wait((starting, waiting), return_when=asyncio.FIRST_COMPLETED)
+        if not starting.done():
+            starting.cancel()
+            return 0
+        starting.result()
+        compiler = daemon.node.processor.compiler
+        garbage = Garbage(daemon.scheduler, lambda: len(daemon.node.slicer) > 0, lambda: compiler.planned)
+        garbage.start()
+        daemon.passes.add_flusher(garbage.end_pass)
+        sys.stdout.write(
+            f"OuroDB {__version__} ready: CQL on {config.listen}:{daemon.cql_port},"
+            f" peers on {config.listen}:{daemon.peer_port}, admin on {config.listen}:{daemon.admin_port},"
+            f" data in {config.data_path.resolve()}\n"
+        )
+        sys.stdout.flush()
+        if daemon.node.identity.asked == "" and not is_compiled():
+            # The node has served no client before. Scripts may take the first line for the ready one.
+            log.info(NOT_COMPILED)
+        daemon.admin.start()
+        await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
+        if daemon.ended.done():
+            daemon.ended.result()
+    finally:
+        waiting.cancel()
+        await daemon.stop()
+    return 0

@@ -1,0 +1,210 @@
+"""Authenticates and authorizes requests to the admin port.
+
+A caller either logs in as a role (HTTP Basic), and needs the permissions in ``NEEDS``; or is an operator who can read
+the cluster's secret (``ourodb.base.secret``), and may do everything. The permission to operate the ring isn't full
+control: a request that could grant all rights needs a superuser or the secret, even where clients don't log in.
+
+The node's own jobs (``backup.jobs``) present a key that the node draws at its start, and hands them on their standard
+input. They need no TLS: their traffic never leaves the machine, and the node's certificate may not be one for clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import binascii
+import hmac
+import time
+from base64 import b64decode
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from ourodb.base.secret import is_proof, new_secret
+from ourodb.cql.auth.resources import ADMIN, CREATE, DATA, EXECUTE, MODIFY, SELECT
+from ourodb.errors import RequestError
+from ourodb.node.node import Node
+
+Needs = tuple[tuple[str, str], ...]
+"""The (permission, resource) pairs that a request needs, all of them."""
+
+NOTHING: Final[Needs] = ()
+LOOK: Final[Needs] = ((SELECT, ADMIN),)
+READ: Final[Needs] = ((SELECT, ADMIN), (SELECT, DATA))
+"""For clients' statements, which contain their values."""
+LOGIN: Final[Needs] = (("LOGIN", ""),)
+"""Any role that can log in; the route itself tests what the role may read."""
+OPERATE: Final[Needs] = ((EXECUTE, ADMIN),)
+RESTORE: Final[Needs] = ((EXECUTE, ADMIN), (CREATE, DATA), (MODIFY, DATA))
+"""Any row of any table can be written this way."""
+RULE: Final[Needs] = (("", ""),)
+"""A permission that can't be granted; only superusers have it."""
+
+READY: Final = "/ready"
+"""Reports only whether the node serves clients. It is open to all, since process supervisors have no password."""
+
+NEEDS: Final[Mapping[tuple[str, str], Needs]] = {
+    ("GET", READY): NOTHING,
+    **dict.fromkeys(
+        [
+            ("GET", "/"),
+            ("GET", "/page.css"),
+            ("GET", "/page.js"),
+            ("GET", "/metrics"),
+            ("GET", "/status"),
+            ("POST", "/status"),
+            ("GET", "/ring"),
+            ("POST", "/ring"),
+            ("GET", "/ranges"),
+            ("POST", "/ranges"),
+            ("GET", "/tables"),
+            ("POST", "/tables"),
+            ("GET", "/overview"),
+            ("POST", "/overview"),
+            ("GET", "/gossip"),
+            ("GET", "/metadata"),
+            ("GET", "/moves"),
+            ("GET", "/heal"),
+            ("GET", "/upgrade"),
+            ("GET", "/operations"),
+            ("GET", "/repair"),
+            ("GET", "/snapshots"),
+        ],
+        LOOK,
+    ),
+    ("GET", "/slow"): READ,
+    ("GET", "/changes"): LOGIN,
+    **dict.fromkeys(
+        [
+            ("POST", "/lead"),
+            ("POST", "/move"),
+            ("POST", "/split"),
+            ("POST", "/merge"),
+            ("POST", "/metadata/recover"),
+            ("POST", "/decommission"),
+            ("POST", "/remove"),
+            ("POST", "/heal"),
+            ("POST", "/upgrade"),
+            ("POST", "/rebalance"),
+            ("POST", "/repair"),
+            ("POST", "/views/verify"),
+            ("POST", "/snapshot"),
+            ("POST", "/snapshots/delete"),
+            ("POST", "/faults"),
+        ],
+        OPERATE,
+    ),
+    ("POST", "/restore/keyspace"): RESTORE,
+    ("POST", "/restore/rows"): RESTORE,
+    ("POST", "/user"): RULE,
+}
+"""By method and path. What isn't here takes a superuser."""
+
+
+OPERATOR: Final = "operator"
+"""The name in the audit log for a caller who knows the secret."""
+_NAMES: Final = {ADMIN: "ALL MBEANS", DATA: "ALL KEYSPACES"}
+
+
+class Refusal(NamedTuple):
+    """A refused request, with its HTTP status; 401 means that logging in may help."""
+
+    status: int
+    reason: str
+
+
+class Admitted(NamedTuple):
+    """An admitted caller.
+
+    Attributes:
+        name: the caller's role; "operator" for one who knows the secret; empty if no login was required.
+        changes: the request changes something, so it is audited.
+        sees_statements: the caller may read clients' statements.
+        role: whose permissions the caller has; empty: it has all.
+    """
+
+    name: str
+    changes: bool
+    sees_statements: bool
+    role: str = ""
+
+
+class Gate:
+    """The access check of one node's admin port.
+
+    Attributes:
+        key: admits this node's own jobs.
+    """
+
+    def __init__(self, node: Node, secret: bytes, port: int, *, asks_all: bool) -> None:
+        """
+        Args:
+            asks_all: CQL clients have to log in, and so do all callers here; else only those of ``RULE`` requests.
+        """
+        self._node = node
+        self._secret = secret
+        self._port = port
+        self._asks_all = asks_all
+        self.key = new_secret().decode()
+
+    def is_own_job(self, authorization: str) -> bool:
+        """Whether this header Authorization has the key of the node's jobs."""
+        return authorization.isascii() and hmac.compare_digest(authorization, f"Bearer {self.key}")
+
+    async def __call__(self, method: str, path: str, authorization: str, address: str) -> Admitted | Refusal:
+        """Admit or refuse a request.
+
+        Args:
+            authorization: the header; empty if there is none.
+            address: the caller's.
+        """
+        if self.is_own_job(authorization):
+            return Admitted(OPERATOR, changes=False, sees_statements=True)
+        needs = NEEDS.get(("GET" if method == "HEAD" else method, path), RULE)
+        changes = needs not in (NOTHING, LOOK, READ, LOGIN)
+        if not needs or not (self._asks_all or needs == RULE):
+            return Admitted("", changes, sees_statements=True)
+        name, refusal = await self._judge(needs, authorization, address)
+        if refusal is not None:
+            await self.note(name, address, f"{method} {path}", None, refusal.reason)
+            return refusal
+        # A role may be called as the operator is.
+        role = name if authorization.lower().startswith("basic") else ""
+        return Admitted(name, changes, not role or not self._lacked(role, READ), role)
+
+    async def note(
+        self, name: str, address: str, what: str, asked: Mapping[str, Any] | None, error: str | None
+    ) -> None:
+        """As ``Journal.operator``; returns once the entry is written, so that the response comes after it."""
+        self._node.processor.journal.operator(name, address, what, asked, error)
+        # The audit is written at the end of this pass of the loop.
+        await asyncio.sleep(0)
+
+    async def _judge(self, needs: Needs, authorization: str, address: str) -> tuple[str, Refusal | None]:
+        """Return the caller's name, if it is known, and the refusal, if there is one."""
+        kind, _, said = authorization.partition(" ")
+        if kind.lower() == "bearer" and is_proof(said.strip(), self._secret, self._port, time.time()):
+            return OPERATOR, None
+        if kind.lower() != "basic":
+            return "", Refusal(401, "this node asks who you are: log in with the name and password of a role")
+        try:
+            name, _, password = b64decode(said.strip(), validate=True).decode().partition(":")
+        except (binascii.Error, UnicodeDecodeError):
+            return "", Refusal(401, "the header Authorization can't be read")
+        processor = self._node.processor
+        answered: asyncio.Future[str | RequestError] = asyncio.get_running_loop().create_future()
+        processor.logins.check(name, password, address, answered.set_result)
+        outcome = await answered
+        if isinstance(outcome, RequestError):
+            return name, Refusal(401, str(outcome))
+        lacked = "" if needs == LOGIN else self._lacked(name, needs)
+        return name, Refusal(403, f"{name} {lacked}, which this request needs") if lacked else None
+
+    def _lacked(self, name: str, needs: Needs) -> str:
+        """What a role lacks; empty: nothing."""
+        access = self._node.view.access
+        for permission, resource in needs:
+            if not permission:
+                if not access.is_superuser(name):
+                    return "can't read the cluster's secret (--data FOLDER), and is no superuser"
+            elif not access.may(name, permission, resource):
+                return f"has no {permission} permission on {_NAMES[resource]}"
+        return ""

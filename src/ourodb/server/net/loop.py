@@ -1,0 +1,90 @@
+"""The ports of ``base/ports.py`` on a real event loop and the operating system's clock and randomness."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import time
+from collections.abc import Callable
+
+from ourodb.base.ports import Timer
+
+
+class SystemClock:
+    """The machine's clocks."""
+
+    __slots__ = ()
+
+    def wall_us(self) -> int:
+        return time.time_ns() // 1000
+
+    monotonic_ns = staticmethod(time.monotonic_ns)
+    """Asked often, so without a function of ours in between."""
+
+
+class SystemRandom:
+    """The operating system's generator."""
+
+    __slots__ = ()
+
+    def bytes(self, count: int) -> bytes:
+        return os.urandom(count)
+
+    def below(self, bound: int) -> int:
+        return secrets.randbelow(bound)
+
+
+class LoopScheduler:
+    """``Scheduler`` on an asyncio loop; other threads may call only ``from_thread``."""
+
+    __slots__ = ("_loop",)
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+
+    def soon(self, callback: Callable[[], None]) -> None:
+        self._loop.call_soon(callback)
+
+    def after(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
+        return self._loop.call_later(delay_ms / 1000, callback)
+
+    def from_thread(self, callback: Callable[[], None]) -> None:
+        """Run the callback on the loop; safe from any thread. Does nothing once the loop is closed."""
+        if not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(callback)
+
+
+class Passes:
+    """Ends a loop pass: after all input is handled, it settles the store and flushes each connection once.
+
+    A process has one. Code that has received input, or has output, arms it. ``settle`` runs before any flush, so
+    nothing is acknowledged that the store doesn't have. An idle node pays nothing for it.
+
+    Attributes:
+        settle: called first at the end of each pass.
+    """
+
+    __slots__ = ("_armed", "_flushers", "_loop", "settle")
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.settle: Callable[[], None] = lambda: None
+        self._loop = loop
+        self._flushers: list[Callable[[], None]] = []
+        self._armed = False
+
+    def add_flusher(self, flush: Callable[[], None]) -> None:
+        """Call ``flush`` at the end of each armed pass, after ``settle`` and the flushers that were added before."""
+        self._flushers.append(flush)
+
+    def arm(self) -> None:
+        """Schedule the end of this pass; a call from ``settle`` or a flusher schedules that of the next."""
+        if not self._armed:
+            self._armed = True
+            self._loop.call_soon(self._end)
+
+    def _end(self) -> None:
+        self._armed = False
+        self.settle()
+        for flush in self._flushers:
+            flush()

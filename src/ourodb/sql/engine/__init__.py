@@ -1,0 +1,1 @@
+"""Schedules queries, has DuckDB run them within bounded memory, and keeps their results for paging."""

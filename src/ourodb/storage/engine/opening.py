@@ -1,0 +1,212 @@
+"""Opens RocksDB: sets its options, checks its logs before the replay, and checks the result after it.
+
+The file ``SYNCED`` beside RocksDB's own records how far the log was on disk at the last acknowledged fsync.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from rocksdict import (
+    BlockBasedIndexType,
+    BlockBasedOptions,
+    Cache,
+    DBCompressionType,
+    DBRecoveryMode,
+    Options,
+    Rdict,
+)
+
+from ourodb.base import limits
+from ourodb.errors import StoreDamaged, StoreError, StoreInUse
+from ourodb.storage.engine import wal
+from ourodb.storage.engine.families import DATA, NAMES, PAST
+
+SYNCED: Final = "SYNCED"
+"""File beside RocksDB's own: the last sequence number that is known to be on disk (u64, big-endian)."""
+
+RECLAIM: Final = "RECLAIM"
+"""Another such file: the spans of keys whose space is still to be given back (``storage.engine.reclaimer``)."""
+
+COMPACTING_THREAD: Final = "rocksdb:low"
+"""The name of the engine's compaction threads in the operating system."""
+
+BLOOM_BITS: Final = 10
+BLOCK_BYTES: Final = 8 * 1024
+
+FULL_DISK: Final = "No space left"
+"""The text by which the engine's errors report a full disk."""
+
+
+def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
+    """The engine, with all of its families.
+
+    Raises:
+        StoreInUse, StoreDamaged, StoreError: it can't be opened; the message says what to do.
+    """
+    _check_logs(path)
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise StoreError(f"the data folder {path} can't be made: {error.strerror}") from error
+    # The usual cache has shards of half a MiB, and never keeps a larger block. One with a value of a few MiB would be
+    # decompressed again for each of the small rows in it. The shards of this one have 32 MiB and more.
+    cache = Cache.new_hyper_clock_cache(cache_bytes, 0)
+    main = _options(memtable_bytes, cache)
+    small = _options(limits.SMALL_FAMILY_MEMTABLE_BYTES, cache)
+    families = dict.fromkeys(NAMES, small) | {
+        NAMES[DATA]: main,
+        NAMES[PAST]: _options_of_past(memtable_bytes, cache),
+    }
+    try:
+        engine = Rdict(str(path), main, column_families=families)
+    except Exception as error:
+        text = str(error)
+        if "lock" in text.lower() and ("LOCK" in text or "Resource temporarily" in text):
+            raise StoreInUse(
+                f"the data folder {path} is in use by another node; stop it, or choose another folder with --data"
+            ) from error
+        if "Corruption" in text or "checksum" in text or "missing" in text.lower():
+            raise StoreDamaged(
+                f"the store in {path} is damaged and won't be served: {text}."
+                " Restore it from a snapshot with 'ouro restore'"
+            ) from error
+        if FULL_DISK in text:
+            raise StoreError(
+                f"the store in {path} can't be opened: its disk is full. Make room, and start the node again"
+            ) from error
+        raise StoreError(f"the store in {path} can't be opened: {text}") from error
+    _step_back()
+    return engine
+
+
+def destroy(path: Path) -> None:
+    """Delete the engine's files, and no others. Raises StoreError: they are in use, or can't be deleted."""
+    try:
+        Rdict.destroy(str(path))
+        (path / SYNCED).unlink(missing_ok=True)
+        (path / RECLAIM).unlink(missing_ok=True)
+    except Exception as error:
+        raise StoreError(f"the store in {path} can't be deleted: {error}") from error
+
+
+def _step_back() -> None:
+    """Lower the priority of the engine's compaction threads, so that requests get the processor first.
+
+    Flush threads keep their priority, since writes wait for them.
+    """
+    with suppress(OSError):
+        # Where there is no such folder, threads have no priorities of their own.
+        for task in Path("/proc/self/task").iterdir():
+            if (task / "comm").read_text().startswith(COMPACTING_THREAD):
+                os.setpriority(
+                    os.PRIO_PROCESS, int(task.name), min(os.nice(0) + limits.COMPACTION_NICENESS, 19)
+                )
+
+
+def options_of_rows(*, is_compressed: bool) -> Any:
+    """Return the options with which another process writes data files for DATA."""
+    options = _options(limits.MEMTABLE_BYTES, Cache(BLOCK_BYTES))
+    if not is_compressed:
+        options.set_compression_per_level([DBCompressionType.none()])
+    return options
+
+
+def _options_of_past(memtable_bytes: int, cache: Any) -> Any:
+    """Return the options for PAST, which is mostly written: small memtables, faster to insert into, share a file."""
+    parts = limits.PAST_MEMTABLES
+    options = _options(memtable_bytes // parts, cache, has_gets=False)
+    options.set_min_write_buffer_number_to_merge(parts)
+    options.set_max_write_buffer_number(parts * limits.MEMTABLES_MAX)
+    return options
+
+
+def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
+    """
+    Args:
+        has_gets: False if the family is only scanned, so that Bloom filters are useless.
+    """
+    options = Options(raw_mode=True)
+    options.create_if_missing(True)
+    options.create_missing_column_families(True)
+    options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
+    options.set_paranoid_checks(True)
+    options.set_write_buffer_size(memtable_bytes)
+    options.set_max_write_buffer_number(limits.MEMTABLES_MAX)
+    options.set_max_total_wal_size(limits.WAL_BYTES_MAX)
+    options.set_max_open_files(limits.OPEN_DATA_FILES_MAX)
+    options.set_max_background_jobs(2)
+    options.set_max_log_file_size(limits.ENGINE_LOG_BYTES_MAX)
+    options.set_max_manifest_file_size(limits.ENGINE_MANIFEST_BYTES_MAX)
+    options.set_keep_log_file_num(limits.ENGINE_LOGS_MAX)
+    options.set_stats_dump_period_sec(0)
+    options.set_stats_persist_period_sec(0)
+    options.set_arena_block_size(min(memtable_bytes // 8, limits.ARENA_BLOCK_BYTES))
+    # The few files of the first level are soon rewritten. The last entry holds for all further levels.
+    options.set_compression_per_level([DBCompressionType.none(), DBCompressionType.lz4()])
+    if has_gets:
+        options.set_memtable_prefix_bloom_ratio(0.02)
+        options.set_memtable_whole_key_filtering(True)
+    table = BlockBasedOptions()
+    table.set_block_cache(cache)
+    table.set_block_size(BLOCK_BYTES)
+    if has_gets:
+        table.set_bloom_filter(BLOOM_BITS, False)
+    table.set_format_version(5)
+    table.set_cache_index_and_filter_blocks(True)
+    table.set_pin_l0_filter_and_index_blocks_in_cache(True)
+    # In pieces: the filter of a large data file as a whole would push everything else out of the cache, or not fit.
+    table.set_index_type(BlockBasedIndexType.two_level_index_search())
+    table.set_partition_filters(has_gets)
+    table.set_metadata_block_size(BLOCK_BYTES)
+    table.set_pin_top_level_index_and_filter(True)
+    options.set_block_based_table_factory(table)
+    return options
+
+
+def _check_logs(path: Path) -> None:
+    """Check the logs for damage that RocksDB would miss, or not survive, in its replay: see ``storage.engine.wal``.
+
+    Raises:
+        StoreDamaged: the logs can't be trusted.
+    """
+    if not path.is_dir():
+        return
+    mark = path / SYNCED
+    synced = _sequence(mark.read_bytes()[:8]) if mark.exists() else 0
+    # An interrupted restore has logs or data files, an interrupted first start has none.
+    if not (path / "CURRENT").exists() and (synced or wal.logs_of(path) or any(path.glob("*.sst"))):
+        reason = f"{path / 'CURRENT'} is missing"
+    else:
+        reason = wal.check([wal.inspect(log_file) for log_file in wal.logs_of(path)], synced)
+    if reason:
+        raise StoreDamaged(
+            f"the store in {path} is damaged and won't be served: {reason}."
+            " Restore it from a snapshot with 'ouro restore'"
+        )
+
+
+def _sequence(known: bytes) -> int:
+    return int.from_bytes(known, "big") if len(known) == 8 else 0
+
+
+def open_synced(path: Path, engine: Any) -> int:
+    """Open ``SYNCED``, and check that the replay recovered everything that it records as durable."""
+    descriptor = os.open(path / SYNCED, os.O_RDWR | os.O_CREAT, 0o644)
+    promised, found = _sequence(os.pread(descriptor, 8, 0)), engine.latest_sequence_number()
+    if found < promised:
+        os.close(descriptor)
+        raise StoreDamaged(
+            f"the write-ahead log in {path} ends at change {found}, but {promised} were on disk:"
+            " acknowledged writes are lost, and the node won't serve without them. Restore it from a snapshot"
+            " with 'ouro restore'"
+        )
+    return descriptor
+
+
+def write_synced(descriptor: int, sequence: int) -> None:
+    """Record that all changes up to this sequence number are on disk."""
+    os.pwrite(descriptor, sequence.to_bytes(8, "big"), 0)

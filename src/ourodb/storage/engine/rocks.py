@@ -1,0 +1,887 @@
+"""``ports.Store`` on RocksDB, through the ``rocksdict`` wheel.
+
+The writes of one loop pass collect in an overlay, which reads check first. ``settle`` writes them as one batch, which
+halves the cost of a put. Acknowledgements wait for ``settle``, or under ``group`` durability for the next fsync. One
+flusher thread fsyncs the write-ahead log (that call releases the GIL), and all writes that arrive meanwhile
+share the next fsync.
+
+**Damage.** RocksDB is configured to cut a torn tail of its log and to refuse damage elsewhere. A flipped bit near the
+end of the log looks like a torn tail to it. So after each fsync the store records the sequence number in ``SYNCED``,
+and refuses a log that ends before that, since it has lost acknowledged writes. Blocks of data files carry checksums; a
+bad one is counted and logged, and fails only the reads that need it, with ``StoreDamaged``.
+
+**Full disk.** The owner's timer reports the free space to ``check_disk``. Below the limit the store is read-only:
+new rows get a retryable error, reads and what frees space continue (``storage.engine.reserve``), and it recovers when
+there is room. If the disk still fills up during a write, the engine refuses more until it has flushed its memtables,
+which it retries every few seconds. The store takes nothing until a probe write succeeds. It refuses fsyncs meanwhile,
+because the engine gives up for good if it has to sync a log with a cut-off write.
+
+**Cold reads.** While the data files are smaller than half of the machine's memory, they are assumed to be in the page
+cache and are read at once. Beyond that the store times its gets, since many still hit the page cache. Once they are
+slow, a key of DATA that isn't in the engine's memory returns LATER, and a thread reads it (``readers``); after some
+hundred gets the store tries a direct one again. A fetched value goes into the cache of records (``row_cache``), so the
+retried request finds it even if it is too large for the engine's cache, or if many other keys are fetched too. If
+a write needs more rows than that cache holds, those that have left it are read directly, from the page cache.
+
+An iterator holds the GIL, so no thread can scan for the loop. The store times its seeks instead, whatever its size, and
+says when they have taken their share of a pass (``is_held_up``).
+"""
+
+from __future__ import annotations
+
+import os
+import queue
+import threading
+import time
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from enum import Enum, auto
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final, NamedTuple, Protocol
+from weakref import WeakSet
+
+import structlog
+from rocksdict import Checkpoint, IngestExternalFileOptions, ReadOptions, WriteBatch, WriteOptions
+
+from ourodb.base import limits
+from ourodb.base.machine import memory_bytes
+from ourodb.base.ports import LATER, Later, Pairs, Scheduler, Space, Timer, Write
+from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
+from ourodb.storage.engine.families import (
+    DATA,
+    EXPIRY,
+    FIRST_FORMAT,
+    FORMAT,
+    FORMAT_KEY,
+    METADATA,
+    NAMES,
+    PAST,
+)
+from ourodb.storage.engine.memory import overlaid
+from ourodb.storage.engine.opening import FULL_DISK, open_engine, open_synced, write_synced
+from ourodb.storage.engine.pairs import forward
+from ourodb.storage.engine.readers import OnRead, Readers
+from ourodb.storage.engine.reclaimer import ALL, Reclaimer
+from ourodb.storage.engine.reserve import is_housekeeping, reserve_bytes, space_of
+from ourodb.storage.engine.row_cache import RowCache
+from ourodb.storage.read.frozen import FrozenEngine
+
+log = structlog.get_logger()
+
+
+TO_WRITE_OUT: Final = "rocksdb.mem-table-flush-pending"
+"""The property that says whether a family has a flush of memtables pending."""
+FLUSH_BEGINS_MS_MAX: Final = 10_000
+"""After an error of the disk a pending flush never begins."""
+ENDED: Final = "Shutdown in progress"
+"""The start of the engine's error after its background work was cancelled."""
+WRITING_OUT: Final = "rocksdb.num-running-flushes"
+"""The property that counts the running flushes of all families."""
+COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
+"""The engine's default for ``max_compaction_bytes``."""
+
+
+class Trouble(Enum):
+    """Why a store is read-only."""
+
+    NONE = auto()
+    LOW = auto()
+    """There is little room on the disk."""
+    FULL = auto()
+    """The disk filled up during a write."""
+    BROKEN = auto()
+    """The engine's state can't be trusted until it is opened anew."""
+
+
+class Ascending(Protocol):
+    """An ascending sequence of keys, which may be computed on demand."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, index: int, /) -> bytes: ...
+
+
+class DataFile(NamedTuple):
+    """A data file's first and last key, its size, and its number of keys, superseded ones included."""
+
+    first: bytes
+    last: bytes
+    bytes: int
+    keys: int
+
+
+class Compactions(NamedTuple):
+    """How many compactions are running, and how much data is still to be rewritten."""
+
+    running: int
+    pending_bytes: int
+
+
+class ThreadScheduler(Scheduler, Protocol):
+    """A loop that threads can reach."""
+
+    def from_thread(self, callback: Callable[[], None]) -> None:
+        """Run the callback on the loop; safe from any thread."""
+        ...
+
+
+class RocksBatch:
+    """Implements ``ports.Batch``: fills the engine's batch step by step, so that only its write is one piece."""
+
+    __slots__ = ("_batch", "_handles", "_store", "keys")
+
+    def __init__(self, store: RocksStore, handles: Sequence[Any]) -> None:
+        self._store = store
+        self._handles = handles
+        self._batch = WriteBatch(raw_mode=True)
+        self.keys: dict[tuple[int, bytes], None] = {}
+
+    def add(self, writes: Iterable[Write]) -> None:
+        put, delete, handles, keys = self._batch.put, self._batch.delete, self._handles, self.keys
+        for family, key, value in writes:
+            keys[family, key] = None
+            if value is None:
+                delete(key, handles[family])
+            else:
+                put(key, value, handles[family])
+
+    def write(self) -> None:
+        self._store.write_batch(self._batch, self.keys)
+
+
+class RocksStore:
+    """One node's store.
+
+    Attributes:
+        read_only, space: see ``ports.Store``.
+        damaged: reads that met damage, counted.
+        puts, syncs, laters: counted since it was opened.
+        always_cold: take the data files to be out of the page cache, however small they are; for tests.
+    """
+
+    __deletable__ = ("_db",)
+    """Tells mypyc that the attribute may be deleted."""
+
+    def __init__(
+        self,
+        path: Path,
+        scheduler: ThreadScheduler,
+        *,
+        memtable_bytes: int = limits.MEMTABLE_BYTES,
+        cache_bytes: int = limits.BLOCK_CACHE_BYTES,
+        row_cache_bytes: int = limits.FETCHED_BYTES_MAX,
+        sync_period_ms: int | None = None,
+    ) -> None:
+        """Open the store, or make it.
+
+        Args:
+            sync_period_ms: fsync this often while there is something to sync; None: only when asked.
+        Raises:
+            StoreInUse, StoreDamaged, StoreError: it can't be opened; the message says what to do.
+        """
+        self.path = path
+        self.read_only: str | None = None
+        self.space = Space.AMPLE
+        self._trouble = Trouble.NONE
+        self.damaged = 0
+        self.laters = 0
+        self.puts = 0
+        self.syncs = 0
+        self.always_cold = False
+        self._scheduler = scheduler
+        self._memtable_bytes = memtable_bytes
+        self._sync_period_ms = sync_period_ms
+        self._sync_timer: Timer | None = None
+        self._db = open_engine(path, memtable_bytes, cache_bytes)
+        columns = [self._db.get_column_family(name) for name in NAMES]
+        writes = WriteOptions()
+        writes.no_slowdown = True
+        self._write_options = writes
+        self._columns = columns
+        self._handles = [self._db.get_column_family_handle(name) for name in NAMES]
+        self._gets = [column.get for column in columns]
+        self._pending: list[dict[bytes, bytes | None]] = [{} for _ in NAMES]
+        self._dirty = False
+        self._batch_followers: list[Callable[[OuroError | None], None]] = []
+        self._may_be_cold = False
+        self._credit_ns = 0
+        """What direct gets of keys that may be cold have saved, and the next ones may spend."""
+        self.is_held_up = False
+        self._sought_ns = 0
+        """What the seeks of this pass have taken beyond the time of warm ones."""
+        self._wary_gets = 0
+        """So many more gets don't touch the disk."""
+        self._cache = RowCache(row_cache_bytes)
+        self._cached = self._cache.records
+        self._fetching: dict[bytes, object] = {}
+        """A mark for each key that a reader thread is fetching. A write removes it: what was read may be outdated."""
+        self._frozen: WeakSet[FrozenEngine] = WeakSet()
+        self._memory_bytes = memory_bytes()
+        try:
+            self._check_format()
+            self._synced_file = open_synced(path, self._db)
+        except BaseException:
+            self._let_go()
+            raise
+        self._waiting: list[Callable[[Exception | None], None]] = []
+        self._flush_wanted: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._flushing = False
+        self._closed = False
+        self._flusher = threading.Thread(target=self._flush_loop, name="ouro-flusher", daemon=True)
+        self._flusher.start()
+        self._readers: Readers | None = None
+        self._compaction_bytes = COMPACTION_BYTES
+        self._reclaimer = Reclaimer(path, columns, self._compact, self._release_logs, time.monotonic)
+        self._reclaimer.resume()
+
+    # Reading
+
+    def get(self, family: int, key: bytes) -> bytes | None | Later:
+        value: bytes | None | Later = self._pending[family].get(key, LATER)
+        if value is not LATER:
+            return value
+        if family != DATA:
+            return self._stored(family, key)
+        value = self._cached.get(key, LATER)
+        return self._uncached(key) if value is LATER else value
+
+    def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        values: list[bytes | None | Later] = []
+        for key in keys:
+            value = self.get(family, key)
+            values.append(value)
+            if isinstance(value, bytes):
+                bytes_max -= len(value)
+                if bytes_max < 0:
+                    break
+        return values
+
+    def _stored(self, family: int, key: bytes) -> bytes | None:
+        try:
+            value: bytes | None = self._gets[family](key)
+        except Exception as error:
+            raise self._told(error) from error
+        return value
+
+    def _uncached(self, key: bytes) -> bytes | None | Later:
+        """Ask the engine for a key of DATA, and offer its answer to the cache."""
+        value: bytes | None
+        try:
+            if not self._may_be_cold or self._cache.was_kept(key):
+                value = self._gets[DATA](key)
+            elif self._wary_gets == 0 and not self.always_cold:
+                started_ns = time.perf_counter_ns()
+                value = self._gets[DATA](key)
+                self._count_wait(time.perf_counter_ns() - started_ns)
+            else:
+                self._wary_gets = max(self._wary_gets - 1, 0)
+                may_exist, value = self._columns[DATA].key_may_exist(key, True)
+                if may_exist and not value:
+                    # The engine also returns an empty value if not even a data file's index is in memory.
+                    self.laters += 1
+                    return LATER
+                if not may_exist:
+                    value = None
+        except Exception as error:
+            raise self._told(error) from error
+        self._cache.offer(key, value)
+        return value
+
+    def _count_wait(self, waited_ns: int) -> None:
+        """Turn to the reader threads for a while if direct gets have lately cost the loop more than those would."""
+        credit_ns = self._credit_ns + limits.DIRECT_GET_NS - waited_ns
+        self._credit_ns = min(max(credit_ns, 0), limits.DIRECT_CREDIT_NS_MAX)
+        if credit_ns < 0:
+            self._wary_gets = limits.WARY_GETS
+
+    def fetch(self, family: int, key: bytes, done: OnRead) -> None:
+        assert family == DATA, "no other family answers LATER"
+        if self._readers is None:
+            self._readers = Readers(self._columns[DATA], self._scheduler.from_thread)
+        mark = self._fetching.setdefault(key, object())
+        self._readers.read(key, partial(self._fetched, key, mark, done))
+
+    def _fetched(self, key: bytes, mark: object, done: OnRead, result: bytes | None | Exception) -> None:
+        if self._fetching.get(key) is mark:
+            del self._fetching[key]
+            if not isinstance(result, Exception):
+                self._cache.keep(key, result)
+        done(self._told(result) if isinstance(result, Exception) else result)
+
+    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
+        is_written = self._try_to_write()
+        if reverse:
+            iterator = self._columns[family].iter()
+        else:
+            # Only an upper bound: the binding's setter of the lower one has set the upper one in some versions.
+            options = ReadOptions()
+            options.set_iterate_upper_bound(end)
+            iterator = self._columns[family].iter(options)
+        stored = self._pairs(iterator, start, end, reverse)
+        return stored if is_written else overlaid(stored, self._pending[family], start, end, reverse)
+
+    def scan_slice(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Pairs:
+        """A ``ports.ScanSlice``."""
+        if not self._try_to_write():
+            return self.scan(DATA, start, end, reverse=reverse)
+        found = self._cache.slices.find(start, end, reverse, wanted)
+        if found is not None:
+            cached, low, high = found
+            # The engine's iterator is made now, to see the same moment; it seeks only if the reader gets that far.
+            return chain(cached, self.scan(DATA, low, high, reverse=reverse)) if low < high else cached
+        stored = self.scan(DATA, start, end, reverse=reverse)
+        if start >= end or not self._cache.slices.admits():
+            return stored
+        # A few more than are wanted, since some may be dead.
+        most, room = min(wanted + wanted // 8, limits.ROWS_PER_STEP), limits.CACHED_SLICE_BYTES_MAX
+        pairs: list[tuple[bytes, bytes]] = []
+        for key, record in stored:
+            pairs.append((key, record))
+            room -= len(key) + len(record)
+            if room < 0 or len(pairs) >= most:
+                if room < 0 or len(pairs) < wanted:
+                    return chain(pairs, stored)
+                start, end = (key, end) if reverse else (start, key + b"\x00")
+                break
+        self._cache.keep_slice(start, end, pairs[::-1] if reverse else pairs)
+        return chain(pairs, stored)
+
+    def frozen(self) -> FrozenEngine:
+        families = (DATA, METADATA)
+        waiting = {} if self._try_to_write() else {family: dict(self._pending[family]) for family in families}
+        iterators = {family: self._columns[family].iter() for family in families}
+        frozen = FrozenEngine(iterators, waiting, self._pairs)
+        self._frozen.add(frozen)
+        return frozen
+
+    def _try_to_write(self) -> bool:
+        """Return whether the engine has all writes. If it stalls, they are read from the overlay until ``settle``."""
+        try:
+            if self._dirty:
+                self._write_pending()
+        except Overloaded:
+            return False
+        return True
+
+    def _pairs(self, iterator: Any, start: bytes, end: bytes, reverse: bool) -> Pairs:
+        if reverse:
+            return self._backward(iterator, start, end)
+        return forward(iterator, start, end, self._seek, self._check_status)
+
+    def _seek(self, iterator: Any, key: bytes, reverse: bool = False) -> None:
+        started_ns: int = time.perf_counter_ns()
+        (iterator.seek_for_prev if reverse else iterator.seek)(key)
+        self._sought_ns += max(time.perf_counter_ns() - started_ns - limits.DIRECT_GET_NS, 0)
+        self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
+
+    def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        key_of, value_of, step = iterator.key, iterator.value, iterator.prev
+        self._seek(iterator, end, True)
+        if key_of() == end:
+            step()
+        while (key := key_of()) is not None and key >= start:
+            yield key, value_of()
+            step()
+        self._check_status(iterator, end)
+
+    def _check_status(self, iterator: Any, end: bytes) -> None:
+        """Raise if an iterator ended because of damage.
+
+        Args:
+            end: its bound, which has to live until here: the engine has only a pointer into these bytes.
+        """
+        try:
+            iterator.status()
+        except Exception as error:
+            raise self._told(error) from error
+
+    # Writing
+
+    def apply(self, writes: Iterable[Write]) -> None:
+        if self.read_only is not None:
+            writes = list(writes)
+            if not is_housekeeping(writes):
+                raise self._refusal()
+        self.apply_from_reserve(writes)
+
+    def apply_from_reserve(self, writes: Iterable[Write]) -> None:
+        if self.read_only is not None and self.space is Space.NONE:
+            raise self._refusal()
+        pending = self._pending
+        for family, key, value in writes:
+            pending[family][key] = value
+        if not self._dirty:
+            self._dirty = True
+            self._sync_soon()
+
+    def _sync_soon(self) -> None:
+        if self._sync_period_ms is not None and self._sync_timer is None:
+            self._sync_timer = self._scheduler.after(self._sync_period_ms, self._sync_on_time)
+
+    def batch(self) -> RocksBatch:
+        return RocksBatch(self, self._handles)
+
+    def write_batch(self, batch: WriteBatch, keys: Mapping[tuple[int, bytes], None]) -> None:
+        """Write what was gathered over several passes; for ``RocksBatch``."""
+        if self.read_only is not None:
+            raise self._refusal()
+        if self._dirty:
+            self._write_pending()
+        try:
+            self._db.write(batch, self._write_options)
+        except Exception as error:
+            raise self._told(error) from error
+        for family, key in keys:
+            if family == DATA:
+                self._cache.forget(key)
+                self._cache.slices.forget(key)
+                self._fetching.pop(key, None)
+        self.puts += len(keys)
+        self._sync_soon()
+
+    def load(self, keys: list[bytes], records: list[bytes], others: list[Write]) -> None:
+        """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""
+        batch = WriteBatch(raw_mode=True)
+        batch.set_default_column_family(self._handles[DATA])
+        deque(map(batch.__setitem__, keys, records), maxlen=0)
+        for family, key, value in others:
+            batch.put(key, value, self._handles[family])
+        self.write_batch(batch, {})
+        self.puts += len(keys) + len(others)
+
+    def ingest(self, path: Path) -> bool:
+        """Move a data file into DATA, whole and durably. Nothing may have read its table yet, so no cache has it.
+
+        Returns False, and changes nothing, if the engine refuses: the file is unreadable, or stored keys or a running
+        compaction lie within its bounds. It would need a sequence number then, and ``storage.engine.wal`` takes a
+        number without a record for a lost write.
+        """
+        if self.read_only is not None:
+            raise self._refusal()
+        if self._dirty:
+            self._write_pending()
+        options = IngestExternalFileOptions()
+        options.set_move_files(True)
+        options.set_snapshot_consistency(False)
+        options.set_allow_global_seqno(False)
+        options.set_allow_blocking_flush(False)
+        try:
+            self._columns[DATA].ingest_external_file([str(path)], options)
+        except Exception as error:
+            if FULL_DISK in str(error):
+                raise self._told(error) from error
+            log.info("the engine hasn't taken a file of restored rows", reason=str(error))
+            return False
+        return True
+
+    @property
+    def is_compacting(self) -> bool:
+        return bool(self._db.property_int_value("rocksdb.num-running-compactions"))
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether bulk writes should wait for flushes and compactions, so that those of clients find room."""
+        for family, size in ((DATA, self._memtable_bytes), (EXPIRY, limits.SMALL_FAMILY_MEMTABLE_BYTES)):
+            column = self._columns[family]
+            number = column.property_int_value
+            is_last = number("rocksdb.num-immutable-mem-table") >= limits.MEMTABLES_MAX - 1
+            if (
+                (is_last and number("rocksdb.cur-size-active-mem-table") > size // 2)
+                or int(column.property_value("rocksdb.num-files-at-level0")) >= limits.LOAD_LEVEL0_FILES_MAX
+                or number("rocksdb.estimate-pending-compaction-bytes") > limits.LOAD_PENDING_BYTES_MAX
+            ):
+                return True
+        return False
+
+    def delete_range(self, family: int, start: bytes, end: bytes) -> None:
+        changed = self._pending[family]
+        for key in [key for key in changed if start <= key < end]:
+            del changed[key]
+        if family == DATA:
+            self._cache.clear()
+            self._fetching.clear()
+        try:
+            self._columns[family].delete_range(start, end)
+        except Exception as error:
+            raise self._told(error) from error
+        self.make_room(family, start, end)
+
+    def make_room(self, family: int, start: bytes, end: bytes) -> None:
+        self._reclaimer.report((family, start, end), ALL)
+
+    def note_garbage(self, family: int, start: bytes, end: bytes, dead_bytes: int) -> None:
+        self._reclaimer.report((family, start, end), dead_bytes)
+
+    def _compact(self, family: int, start: bytes, end: bytes) -> bool:
+        """Compact a span, on the reclaimer's thread. The binding drops the engine's status, so count its errors."""
+        if self._is_halted():
+            return False
+        most = COMPACTION_BYTES if self.read_only is None else limits.FULL_DISK_COMPACTION_BYTES_MAX
+        self._limit_compactions(most)
+        errors = self._db.property_int_value("rocksdb.background-errors")
+        self._let_flush_begin()
+        self._columns[family].compact_range(start, end)
+        has_failed = self._db.property_int_value("rocksdb.background-errors") != errors
+        return not (has_failed or self._is_halted())
+
+    def _limit_compactions(self, input_bytes: int) -> None:
+        if input_bytes != self._compaction_bytes:
+            self._columns[DATA].set_options({"max_compaction_bytes": str(input_bytes)})
+            self._compaction_bytes = input_bytes
+
+    def _is_halted(self) -> bool:
+        return self._closed or self.space is Space.NONE
+
+    def _release_logs(self) -> None:
+        """Flush all families, on the reclaimer's thread: a write-ahead log stays while any memtable needs it."""
+        if self._is_halted() or self.is_behind:
+            return
+        for waited_ms, _ in enumerate(self.write_out()):
+            if self._is_halted() or waited_ms > FLUSH_BEGINS_MS_MAX:
+                return
+            time.sleep(0.001)
+
+    def _let_flush_begin(self) -> None:
+        """Wait until no flush of PAST is queued; call it before the engine is asked to flush and to wait for that.
+
+        The queued flush would take the request for its own, and leave out the newest memtable. This family flushes
+        several at once, so the caller would wait until as many more are full.
+        """
+        past = self._columns[PAST]
+        for _ in range(FLUSH_BEGINS_MS_MAX):
+            if self._closed or not past.property_int_value(TO_WRITE_OUT):
+                return
+            time.sleep(0.001)
+
+    def settle(self) -> None:
+        self._sought_ns, self.is_held_up = 0, False
+        if not self._dirty:
+            return
+        try:
+            self._write_pending()
+        except OuroError as error:
+            # The writers are told now that it failed, so it must not be written later.
+            self._end_batch(error)
+            raise
+
+    def follow_batches(self, ended: Callable[[OuroError | None], None]) -> None:
+        self._batch_followers.append(ended)
+
+    def _write_pending(self) -> None:
+        """Write the overlay to the engine. If that fails, the overlay stays for ``settle``.
+
+        Within a loop pass use this, not ``settle``: the writers learn their outcome at the end of the pass.
+        """
+        batch = WriteBatch(raw_mode=True)
+        for family, changed in enumerate(self._pending):
+            if not changed:
+                continue
+            batch.set_default_column_family(self._handles[family])
+            for key, value in changed.items():
+                if value is None:
+                    del batch[key]
+                else:
+                    batch[key] = value
+            self.puts += len(changed)
+        try:
+            self._db.write(batch, self._write_options)
+        except Exception as error:
+            if FULL_DISK in str(error):
+                # Set before the flusher thread can sync the log.
+                self._trouble = Trouble.FULL
+            raise self._told(error) from error
+        written = self._pending[DATA]
+        self._cache.follow(written)
+        if self._fetching:
+            for key in written:
+                self._fetching.pop(key, None)
+        self._end_batch(None)
+
+    def _end_batch(self, error: OuroError | None) -> None:
+        """Clear the overlay, and tell the followers whether it was written or lost."""
+        for family, changed in enumerate(self._pending):
+            if changed:
+                self._pending[family] = {}
+        self._dirty = False
+        for ended in self._batch_followers:
+            ended(error)
+
+    def sync(self, done: Callable[[Exception | None], None]) -> None:
+        try:
+            self.settle()
+        except OuroError as error:
+            done(error)
+            return
+        if self._trouble is Trouble.FULL:
+            done(self._refusal())
+            return
+        self._waiting.append(done)
+        self._flush_on()
+
+    def sync_now(self) -> None:
+        self.settle()
+        try:
+            self._flush()
+        except Exception as error:
+            raise self._told(error) from error
+
+    def _flush_on(self) -> None:
+        """Start an fsync for the waiting callbacks, unless one is running."""
+        if self._waiting and not self._flushing and not self._closed:
+            self._flushing = True
+            self._flush_wanted.put(True)
+
+    def _sync_on_time(self) -> None:
+        self._sync_timer = None
+        self.sync(lambda error: None)
+
+    def _flush_loop(self) -> None:
+        """The flusher thread."""
+        while self._flush_wanted.get():
+            # What is appended to ``_waiting`` after this line was settled after it, and waits for the next round.
+            waiting, self._waiting = self._waiting, []
+            failure: Exception | None = None
+            if self._trouble is Trouble.FULL:
+                failure = self._refusal()
+            else:
+                try:
+                    self._flush()
+                except Exception as error:
+                    failure = self._told(error)
+            self._scheduler.from_thread(lambda w=waiting, f=failure: self._flushed(w, f))  # type: ignore[misc]
+
+    def _flush(self) -> None:
+        sequence = self._db.latest_sequence_number()
+        self._db.flush_wal(True)
+        write_synced(self._synced_file, sequence)
+
+    def _flushed(self, waiting: list[Callable[[Exception | None], None]], failure: Exception | None) -> None:
+        """Finish an fsync on the loop, and run its callbacks."""
+        self._flushing = False
+        self.syncs += 1
+        if failure is not None and not isinstance(failure, StoreReadOnly):
+            # After a failed fsync the state of the disk is unknown.
+            self._give_up(f"the write-ahead log can't be synced: {failure}")
+        self._flush_on()
+        for done in waiting:
+            done(failure)
+
+    # Upkeep
+
+    def check_disk(self, free_bytes: int, total_bytes: int) -> None:
+        """Turn read-only, or writable again, by the free disk space. Called every few seconds."""
+        space = space_of(free_bytes, total_bytes, self.space)
+        if self._trouble is Trouble.BROKEN or (
+            self._trouble is Trouble.FULL and (space is Space.CRITICAL or not self._has_recovered())
+        ):
+            space = Space.NONE
+        elif space is not Space.AMPLE and self._trouble is not Trouble.LOW:
+            needed = reserve_bytes(total_bytes) * 5 // 4
+            reason = f"only {free_bytes >> 20} MiB are free on its disk, {needed >> 20} are needed; make room"
+            self._refuse_writes(Trouble.LOW, reason)
+        elif space is Space.AMPLE and self._trouble is not Trouble.NONE:
+            self._trouble = Trouble.NONE
+            self.read_only = None
+            log.warning("store writable again", free_mib=free_bytes >> 20)
+        self.space = space
+        self._reclaimer.is_urgent = space is not Space.AMPLE
+        files = self._columns[DATA].property_int_value("rocksdb.total-sst-files-size") or 0
+        self._may_be_cold = self.always_cold or files > self._memory_bytes // 2
+
+    def _has_recovered(self) -> bool:
+        """Whether the engine takes writes again after its disk was full."""
+        batch = WriteBatch(raw_mode=True)
+        try:
+            batch.put(FORMAT_KEY, self._columns[METADATA].get(FORMAT_KEY), self._handles[METADATA])
+            self._db.write(batch, self._write_options)
+        except Exception as error:
+            if not isinstance(self._told(error), Overloaded):
+                self._give_up(f"its disk was full, and the storage engine can't go on: {error}")
+            return False
+        return True
+
+    def size_bytes(self) -> int:
+        """Rows in data files and in memory, as the engine counts them."""
+        data = self._columns[DATA]
+        files: int = data.property_int_value("rocksdb.total-sst-files-size") or 0
+        memory: int = data.property_int_value("rocksdb.cur-size-all-mem-tables") or 0
+        return files + memory
+
+    def compactions(self) -> Compactions:
+        """Return the state of compaction over all families."""
+        running = self._columns[DATA].property_int_value("rocksdb.num-running-compactions") or 0
+        name = "rocksdb.estimate-pending-compaction-bytes"
+        return Compactions(running, sum(column.property_int_value(name) or 0 for column in self._columns))
+
+    def files(self) -> list[DataFile]:
+        """All data files; may be called on any thread."""
+        return [
+            DataFile(file["start_key"], file["end_key"], file["size"], file["num_entries"])
+            for file in self._db.live_files()
+        ]
+
+    def in_memory(self) -> DataFile:
+        """The rows that aren't in data files yet, as if they were in one."""
+        data = self._columns[DATA]
+        size: int = data.property_int_value("rocksdb.cur-size-all-mem-tables") or 0
+        entries = [
+            data.property_int_value(f"rocksdb.num-entries-{which}-mem-table{plural}") or 0
+            for which, plural in (("active", ""), ("imm", "s"))
+        ]
+        return DataFile(bytes(4), b"\xff" * 4, size, sum(entries))
+
+    def count_stored(self, start: bytes, end: bytes, bounds: Ascending = ()) -> int:
+        """Estimate the number of keys in [start, end) in the data files; a file that overlaps partly counts in part.
+
+        Args:
+            bounds: ascending keys with similar numbers of keys between them; without them the estimate is very rough.
+
+        The engine doesn't report a file's family, but only rows have keys that begin with a table's number.
+        """
+        count = 0
+        for file in self._db.live_files():
+            first, last, entries = file["start_key"], file["end_key"], file["num_entries"]
+            if first < end and last >= start:
+                parts = 1 if first >= start and last < end else 2
+                if parts > 1:
+                    parts = max(parts, 1 + bisect_right(bounds, last) - bisect_right(bounds, first))
+                count += entries // parts
+        return count
+
+    def write_out(self) -> Iterator[None]:
+        """Flush the memtables to data files; step this every few milliseconds until it ends. A ``checkpoint`` right
+        after it has little left to write.
+
+        Raises:
+            OuroError: the flush failed.
+        """
+        try:
+            for column in self._columns:
+                while self._is_writing_out:
+                    # A flush would block until the running one has ended.
+                    yield
+                column.flush(False)
+            while self._is_writing_out:
+                yield
+        except Exception as error:
+            raise self._told(error) from error
+
+    @property
+    def _is_writing_out(self) -> bool:
+        return bool(
+            self._db.property_int_value(WRITING_OUT)
+            or any(column.property_int_value(TO_WRITE_OUT) for column in self._columns)
+        )
+
+    def checkpoint(self, path: Path) -> None:
+        """Create a checkpoint of the store in a new folder; files are linked, not copied.
+
+        The engine first flushes its memtables, and blocks the process meanwhile: see ``write_out``.
+
+        Raises:
+            OuroError: it can't be made.
+        """
+        if self._trouble is Trouble.FULL:
+            raise self._refusal()
+        if self._dirty:
+            self._write_pending()
+        try:
+            self._db.flush_wal(True)
+            self._let_flush_begin()
+            Checkpoint(self._db).create_checkpoint(str(path))
+        except Exception as error:
+            raise self._told(error) from error
+
+    def close(self) -> None:
+        """Write and fsync the pending writes, and release the folder."""
+        if self._closed:
+            return
+        self._closed = True
+        if self._sync_timer is not None:
+            self._sync_timer.cancel()
+        self._flush_wanted.put(False)
+        self._flusher.join()
+        if self._readers is not None:
+            self._readers.close()
+        failure: Exception | None = None
+        try:
+            self.settle()
+            if self._trouble is Trouble.FULL:
+                raise self._refusal()
+            self._flush()
+        except Exception as error:
+            failure = self._told(error)
+            log.error("the store's last writes failed", reason=str(failure))
+        waiting, self._waiting = self._waiting, []
+        for done in waiting:
+            done(failure)
+        os.close(self._synced_file)
+        self._reclaimer.close()
+        self._let_go()
+
+    def _let_go(self) -> None:
+        """Close the engine, which keeps the folder locked as long as anything refers to one of its families."""
+        for frozen in list(self._frozen):
+            frozen.let_go()
+        self._columns.clear()
+        self._handles.clear()
+        self._gets.clear()
+        self._cache.clear()
+        try:
+            self._db.close()
+        except Exception as error:
+            # What was synced is on disk. An engine whose log couldn't be written says so once more; one that was told
+            # to end its work in the background says that it didn't write out the rows in memory.
+            if not str(error).startswith(ENDED):
+                log.error("the store couldn't be closed in order", reason=str(error))
+        del self._db
+
+    # Errors and formats
+
+    def _refusal(self) -> StoreReadOnly:
+        return StoreReadOnly(f"this node is read-only: {self.read_only}")
+
+    def _refuse_writes(self, trouble: Trouble, reason: str) -> None:
+        """Make the store read-only until there is room, or until it is reopened."""
+        self._trouble = trouble
+        if trouble is not Trouble.LOW:
+            self.space = Space.NONE
+        if self.read_only != reason:
+            self.read_only = reason
+            log.error("store read-only", reason=reason)
+
+    def _give_up(self, reason: str) -> None:
+        """Make the store read-only until it is reopened, since the engine's state can't be trusted."""
+        if self._trouble is not Trouble.BROKEN:
+            self._refuse_writes(Trouble.BROKEN, f"{reason}; restart the node")
+
+    def _told(self, error: Exception) -> OuroError:
+        """Translate an exception of the engine."""
+        if isinstance(error, OuroError):
+            return error
+        text = str(error)
+        if "Corruption" in text or "checksum" in text:
+            self.damaged += 1
+            log.error("damage on disk", reason=text, path=str(self.path))
+            return StoreDamaged(f"damaged data on disk: {text}; restore this node from a snapshot")
+        if FULL_DISK in text:
+            if self._trouble is not Trouble.BROKEN:
+                self._refuse_writes(Trouble.FULL, "its disk was full in the midst of a write; make room")
+            return self._refusal()
+        if "Incomplete" in text or "stall" in text.lower():
+            return Overloaded("the store can't take writes this fast; try again")
+        return StoreError(f"the storage engine failed: {text}")
+
+    def _check_format(self) -> None:
+        column = self._columns[METADATA]
+        found = column.get(FORMAT_KEY)
+        if found is None:
+            column.put(FORMAT_KEY, str(FIRST_FORMAT).encode())
+        elif not found.isdigit() or int(found) > FORMAT:
+            raise StoreError(
+                f"{self.path} has the store format {found.decode('ascii', 'replace')}, this version of OuroDB reads"
+                f" up to {FORMAT}; start it with the version that wrote it, or a newer one"
+            )

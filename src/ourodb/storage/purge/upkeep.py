@@ -1,0 +1,134 @@
+"""The store's background work: the purge, and the check of free disk space.
+
+Both run in small slices on the node's loop. The purge checks its index once a minute. While it finds work, it does one
+slice every few milliseconds, so that requests hardly notice.
+
+The index knows only the hour in which data dies. So that space comes back sooner, the purge also visits the partitions
+of the current hour *early*, within a budget, since it may find nothing yet. On a full disk it visits them all, and runs
+every few seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final, Protocol
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Scheduler, Space, Timer
+from ourodb.errors import OuroError
+from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.purge.purge import purge, report_garbage
+from ourodb.storage.read.row import Pause
+from ourodb.storage.rows import Rows
+
+log = structlog.get_logger()
+
+PURGE_EVERY_MS: Final = 60_000
+PURGE_SLICE_GAP_MS: Final = 5
+PURGE_HELD_MS: Final = 100
+PURGE_FULL_EVERY_MS: Final = 6_000
+DISK_EVERY_MS: Final = 2_000
+
+
+class CheckedClock(Protocol):
+    """A clock that knows whether it was compared with those of other nodes."""
+
+    @property
+    def is_checked(self) -> bool: ...
+
+    def wall_us(self) -> int: ...
+
+
+class Upkeep:
+    """Runs the timers of the purge and of the disk check.
+
+    Attributes:
+        purge_slices: done since the start.
+        is_purge_held: the purge does nothing, not even the next slice of a visit (``backup.taking.copies``).
+    """
+
+    def __init__(
+        self,
+        rows: Rows,
+        store_bytes: Callable[[], int],
+        check_disk: Callable[[], None],
+        scheduler: Scheduler,
+        clock: CheckedClock,
+    ) -> None:
+        """
+        Args:
+            store_bytes: returns the size of the stored rows.
+            check_disk: looks at the free space and tells the store.
+        """
+        self.purge_slices = 0
+        self.is_purge_held = False
+        self._rows = rows
+        self._store_bytes = store_bytes
+        self._slices_max = 0
+        """No early visit begins once ``purge_slices`` has reached this."""
+        self._idle_ms = 0
+        self._check_disk = check_disk
+        self._scheduler = scheduler
+        self._clock = clock
+        self._running: Iterator[Pause] | None = None
+        self._timers: dict[str, Timer] = {}
+
+    def start(self) -> None:
+        self._watch_disk()
+        self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
+
+    def stop(self) -> None:
+        for timer in self._timers.values():
+            timer.cancel()
+        self._timers.clear()
+
+    def _watch_disk(self) -> None:
+        self._check_disk()
+        self._idle_ms = self._idle_ms + DISK_EVERY_MS if self._running is None else 0
+        if self._is_short_of_space() and self._idle_ms >= PURGE_FULL_EVERY_MS:
+            self._timers["purge"].cancel()
+            self._begin_purge()
+        self._timers["disk"] = self._scheduler.after(DISK_EVERY_MS, self._watch_disk)
+
+    def _is_short_of_space(self) -> bool:
+        return Space.NONE < self._rows.store.space < Space.AMPLE
+
+    def _may_go_ahead(self) -> bool:
+        return self.purge_slices < self._slices_max or self._is_short_of_space()
+
+    def _begin_purge(self) -> None:
+        self._idle_ms = 0
+        if not self._clock.is_checked:
+            # An unchecked clock may be days ahead, and a purge can't be undone.
+            self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
+            return
+        # A long visit is paid off in the next minutes, within an hour at most.
+        budget = limits.PURGE_EARLY_SLICES
+        owed = min(max(self.purge_slices - self._slices_max, 0), budget * HOUR_S * 1000 // PURGE_EVERY_MS)
+        self._slices_max = self.purge_slices - owed + budget
+        now_s = self._clock.wall_us() // MICROS
+        is_early = self._is_short_of_space() or self._store_bytes() >= limits.PURGE_EARLY_STORE_BYTES_MIN
+        due_by_s = now_s + HOUR_S if is_early else 0
+        self._running = purge(self._rows, now_s, due_by_s=due_by_s, may_go_ahead=self._may_go_ahead)
+        self._purge_on()
+
+    def _purge_on(self) -> None:
+        assert self._running is not None
+        if self.is_purge_held:
+            self._timers["purge"] = self._scheduler.after(PURGE_HELD_MS, self._purge_on)
+            return
+        try:
+            more = next(self._running, None) is not None
+        except (OuroError, ValueError, IndexError) as error:
+            # The latter come of keys that can't be read, and may be readable the next time.
+            log.error("purge stopped", reason=str(error))
+            more = False
+        if more:
+            self.purge_slices += 1
+            self._timers["purge"] = self._scheduler.after(PURGE_SLICE_GAP_MS, self._purge_on)
+        else:
+            self._running = None
+            report_garbage(self._rows)
+            self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)

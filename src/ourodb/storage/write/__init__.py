@@ -1,0 +1,1 @@
+"""Merges mutations into the stored records (``apply``), and keeps the values that they replace (``past``)."""

@@ -1,0 +1,158 @@
+"""Reads at ONE by a node that has no copy of the range: the nearest one that has answers.
+
+If this fails, a data centre far from the leaders reads no faster at ONE, and nothing at all when it is cut off.
+"""
+
+from __future__ import annotations
+
+import pytest
+from tests.replication.ranges.client.test_read_batches import Noting
+
+from ourodb.cluster.peer.messages import HEADER_BYTES, Verb
+from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import Unavailable
+from ourodb.node.node import Node
+from ourodb.query.coordinator.fetches import AnyFetch
+from ourodb.replication.ranges.client.staleness import STALE_MS_MAX
+from ourodb.replication.ranges.read_messages import NEAREST, decode_question
+from ourodb.replication.replica.reads import RowCommand
+from ourodb.sim.faults.paths import between
+from ourodb.sim.machine import Machine
+from ourodb.sim.ouro import build_node, tables
+from ourodb.sim.run import SimStage
+from ourodb.sim.workloads.stage import KEYSPACE, Script, insist
+from ourodb.sim.world import World
+from ourodb.storage.records.keys import TableKeys
+
+pytestmark = pytest.mark.slow
+
+WHOLE = (1 << 31).to_bytes(4, "big")
+"""The last four bytes of the value."""
+
+
+class Spread:
+    """Five nodes, three of which have a copy of the one row."""
+
+    def __init__(self) -> None:
+        self.world = World(1)
+        self.machines = list(self.world.add_machines(5, build_node))
+        self.world.start(self.machines)
+        self.world.carry_out(self._set_up(), 20)
+        self.world.run_for(2)
+        assert self.world.run_until(self.are_settled, 30)
+        (self.table,) = tables(self.world)
+        self.position = TableKeys(self.table).position([b"\x00\x00\x00\x07"])
+        route = self.node(self.machines[0]).coordinator.route_of(KEYSPACE, self.position)
+        assert route.range is not None
+        self.range = route.range
+        holders = [machine for machine in self.machines if self.group(machine)]
+        self.asked = next(machine for machine in self.machines if machine not in holders)
+        self.leader = next(machine for machine in holders if self.group(machine).leads)
+        self.near = next(machine for machine in holders if machine is not self.leader)
+        # Who hasn't asked for rows of this range for so long can't know yet what he has shown of it.
+        self.found(self.read(), 1)
+        self.world.run_for(STALE_MS_MAX / 1000 + 1)
+
+    def _set_up(self) -> Script[None]:
+        replication = "{'class': 'SimpleStrategy', 'replication_factor': 3}"
+        for statement in (
+            f"CREATE KEYSPACE {KEYSPACE} WITH replication = {replication} AND consistency = 'global'",
+            f"CREATE TABLE {KEYSPACE}.t (k int PRIMARY KEY, v int)",
+            f"INSERT INTO {KEYSPACE}.t (k, v) VALUES (7, {-(1 << 31)})",
+        ):
+            yield from insist(SimStage(self.world), statement, (), is_prepared=False)
+
+    def are_settled(self) -> bool:
+        """No range is on its way."""
+        return not any(one.target_replicas for one in self.node(self.machines[0]).view.ranges.values())
+
+    def node(self, machine: Machine) -> Node:
+        return machine.program.node
+
+    def group(self, machine: Machine):
+        return self.node(machine).range_store.replicas.get(self.range.id)
+
+    def read(self, level: Consistency = Consistency.ONE, at: Machine | None = None) -> AnyFetch:
+        node = self.node(at or self.asked)
+        command = RowCommand(node.rows.of(self.table), self.position, b"", 0)
+        return node.coordinator.fetch(command, node.coordinator.route_of(KEYSPACE, self.position), level)
+
+    def found(self, fetch: AnyFetch, seconds: float) -> bytes:
+        """The end of the value that a read finds in time."""
+        assert self.world.run_until(lambda: fetch.is_done, seconds)
+        assert fetch.chunk is not None
+        ((_, record),) = fetch.chunk.partitions[0].writes
+        return record[-4:]
+
+
+@pytest.mark.parametrize("verb", [Verb.RANGE_READ, Verb.READ_NEAR], ids=["now", "during an upgrade"])
+def test_the_nearest_copy_answers(verb: Verb) -> None:
+    spread = Spread()
+    node = spread.node(spread.asked)
+    node.coordinator.peers.has_release_3 = verb == Verb.RANGE_READ
+    links = node.peers.links
+    for each in list(links):
+        links[each] = Noting(links[each])
+    node.coordinator.reachability_changed()
+    assert spread.found(spread.read(), 0.1) == WHOLE
+    ((nearest, message),) = [
+        (each, message)
+        for each, link in links.items()
+        for message in link.messages
+        if spread.position in message
+    ]
+    assert nearest in spread.range.nodes
+    assert message[0] == verb
+    assert verb == Verb.READ_NEAR or decode_question(message[HEADER_BYTES:]).source == NEAREST
+
+
+@pytest.mark.parametrize("is_heard", [True, False], ids=["dies", "is silent"])
+def test_the_leader_answers_if_it_does_not(is_heard: bool) -> None:
+    spread = Spread()
+    paths = between([spread.machines.index(spread.asked)], [spread.machines.index(spread.near)])
+    links = spread.node(spread.asked).peers.links
+    near = spread.node(spread.near).peers.me
+    # Whoever else has a copy is out of the way.
+    for machine in spread.machines:
+        if spread.group(machine) and machine not in (spread.near, spread.leader):
+            spread.node(spread.asked).peers.up[spread.node(machine).peers.me] = False
+    spread.node(spread.asked).peers.up[spread.node(spread.leader).peers.me] = True
+    links[near] = Noting(links[near])
+    spread.node(spread.asked).coordinator.range_client.heard(
+        spread.range, spread.node(spread.leader).peers.me
+    )
+    fetch = spread.read()
+    if is_heard:
+        spread.near.kill()
+    else:
+        spread.world.network.cut(paths)
+    assert spread.found(fetch, 2) == WHOLE
+
+
+def test_the_smaller_side_of_a_broken_network_reads_on() -> None:
+    spread = Spread()
+    # Somebody there knew the rows before.
+    spread.found(spread.read(at=spread.near), 1)
+    here = [spread.machines.index(each) for each in (spread.asked, spread.near)]
+    there = [number for number in range(5) if number not in here]
+    spread.world.network.cut(between(here, there))
+    spread.world.run_for(10)
+    assert spread.found(spread.read(), 0.1) == WHOLE
+    with pytest.raises(Unavailable):
+        spread.read(Consistency.QUORUM)
+
+
+def test_the_one_replica_that_is_left_answers_though_it_led() -> None:
+    """The node that asks takes it for the leader still, which it would ask above ONE, and only with a majority."""
+    spread = Spread()
+    assert spread.found(spread.read(Consistency.QUORUM), 1) == WHOLE
+    for machine in spread.machines:
+        if machine is not spread.leader and spread.group(machine):
+            machine.kill()
+    spread.world.run_for(10)
+    range_client = spread.node(spread.asked).coordinator.range_client
+    assert range_client.leader_of(spread.range) in (0, spread.node(spread.leader).peers.me)
+    range_client.heard(spread.range, spread.node(spread.leader).peers.me)
+    assert spread.found(spread.read(), 0.1) == WHOLE
+    with pytest.raises(Unavailable):
+        spread.read(Consistency.QUORUM)

@@ -1,0 +1,106 @@
+"""Nodes come and go, and with them the copies of keyspaces with leaders, while payments go on.
+
+If this fails, rows that were acknowledged are lost when machines are exchanged, or a node can never be given back.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from cassandra.cluster import Session
+from cassandra.concurrent import execute_concurrent_with_args
+from tests.harness.moving import MOVE_SECONDS_MAX, number_of
+from tests.harness.nodes import NodeProcess
+from tests.harness.ring import SIMPLE_3, Ring, connect, eventually
+from tests.replication.ranges.test_killed_leader import CLIENTS, Payer
+
+pytestmark = pytest.mark.slow
+
+ROWS = 2_000
+PAID_SECONDS_MAX = 120.0
+PAUSE_SECONDS = 0.06
+"""Between two payments of a client."""
+
+
+def ranges(node: NodeProcess) -> list[dict[str, Any]]:
+    found: list[dict[str, Any]] = node.admin("ranges", {})["ranges"]
+    return found
+
+
+def states_of(node: NodeProcess) -> list[str]:
+    """Of all members."""
+    return [str(member["state"]) for member in node.admin("status")["members"]]
+
+
+def is_settled(node: NodeProcess, holders: set[int], copies: int = 3) -> bool:
+    """Whether all ranges are led, and have so many copies, spread over all of these nodes."""
+    found = ranges(node)
+    places = [{copy["node"] for copy in one["copies"]} for one in found]
+    return (
+        all(one["leader"] and one["moves_to"] is None for one in found)
+        and all(len(place) == copies and place <= holders for place in places)
+        and set.union(*places) == holders
+    )
+
+
+def open_bank(session: Session, accounts: int) -> list[Payer]:
+    """So many accounts, and clients who are about to pay into the first ones."""
+    session.execute(f"CREATE KEYSPACE bank WITH replication = {{{SIMPLE_3}}} AND consistency = 'global'")
+    session.execute("CREATE TABLE bank.accounts (id int PRIMARY KEY, balance int)")
+    insert = session.prepare("INSERT INTO bank.accounts (id, balance) VALUES (?, 0)")
+    execute_concurrent_with_args(session, insert, [(account,) for account in range(accounts)])
+    until = time.monotonic() + PAID_SECONDS_MAX
+    return [Payer(session, account, until, PAUSE_SECONDS) for account in range(CLIENTS)]
+
+
+@pytest.mark.thorough
+def test_copies_go_where_the_nodes_are(make_ring: Callable[..., Ring]) -> None:
+    """A fourth node joins, a dead one is removed, copies become fewer, and one more node leaves."""
+    ring = make_ring(4)
+    fourth = ring.nodes.pop()
+    ring.start()
+    try:
+        session = connect(ring.nodes)
+        payers = open_bank(session, ROWS)
+        for payer in payers:
+            payer.start()
+        try:
+            fourth.start()
+            eventually(
+                lambda: is_settled(fourth, {1, 2, 3, 4}), "the fourth node has copies", MOVE_SECONDS_MAX
+            )
+            dead = ring.nodes.pop(0)
+            number = number_of(ring, dead)
+            dead.kill()
+            eventually(lambda: "DOWN" in states_of(fourth), "it is down")
+            eventually(
+                lambda: fourth.admin("status")["leader"] not in (None, 0, number), "somebody else decides"
+            )
+            fourth.admin("remove", {"node": number})
+            eventually(lambda: len(states_of(fourth)) == 3, "who died is gone", MOVE_SECONDS_MAX)
+            assert all({copy["node"] for copy in one["copies"]} == {2, 3, 4} for one in ranges(fourth))
+            eventually(lambda: is_settled(fourth, {2, 3, 4}), "all are led")
+            eventually(lambda: sum(payer.paid for payer in payers) > 100, "payments were made")
+        finally:
+            for payer in payers:
+                payer.stop()
+            for payer in payers:
+                payer.join()
+        assert [problem for payer in payers for problem in payer.problems] == []
+        fewer = SIMPLE_3.replace("3", "2")
+        session.execute(f"ALTER KEYSPACE bank WITH replication = {{{fewer}}}")
+        eventually(
+            lambda: is_settled(fourth, {2, 3, 4}, copies=2),
+            "there are two copies of each range",
+            MOVE_SECONDS_MAX,
+        )
+        leaver = ring.nodes.pop(0)
+        fourth.admin("decommission", {"node": number_of(ring, leaver)})
+        eventually(lambda: len(states_of(fourth)) == 2, "who leaves is gone", MOVE_SECONDS_MAX)
+        leaver.kill()
+        assert {row.id for row in session.execute("SELECT id FROM bank.accounts")} == set(range(ROWS))
+    finally:
+        fourth.kill()

@@ -1,0 +1,145 @@
+"""A real Prometheus scrapes a ring, draws the dashboard and watches the alerts that come with the manual.
+
+If this fails, somebody's dashboard is empty, or a node dies and nobody is called.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from cassandra import ConsistencyLevel, Unavailable
+from cassandra.cluster import NoHostAvailable, Session
+from cassandra.query import BatchStatement, SimpleStatement
+from tests.harness.ring import eventually
+from tests.server.admin.prometheus import Prometheus, need_prometheus
+
+from ourodb.testing import cluster
+
+pytestmark = pytest.mark.slow
+
+MONITORING = Path(__file__).parents[3] / "docs" / "monitoring"
+DASHBOARD = json.loads((MONITORING / "dashboard.json").read_text(encoding="utf-8"))
+ALERTS = MONITORING / "alerts.yml"
+
+VARIABLES = {"$__rate_interval": "30s", "$job": "ouro", "$instance": ".*", "$quantile": "0.99"}
+FORMER_NAMES = ("ouro_loop_late_ms", "ouro_range_commit_ms")
+"""Promised, though promtool would rather have seconds."""
+
+
+def queries_of_dashboard() -> Iterator[tuple[str, str]]:
+    """Each with the title of its panel."""
+    for panel in DASHBOARD["panels"]:
+        for target in panel.get("targets", ()):
+            text = target["expr"]
+            for name, value in VARIABLES.items():
+                text = text.replace(name, value)
+            yield panel["title"], text
+
+
+def use(session: Session) -> None:
+    """Requests of most kinds."""
+    session.execute("CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY, sum int)")
+    write = session.prepare("INSERT INTO orders (id, sum) VALUES (?, ?)")
+    read = session.prepare("SELECT sum FROM orders WHERE id = ?")
+    for number in range(100):
+        session.execute(write, (number, number))
+        session.execute(read, (number,))
+    session.execute("UPDATE orders SET sum = 0 WHERE id = 1 IF sum = 1")
+    session.execute(
+        SimpleStatement("SELECT * FROM orders WHERE id = 1", consistency_level=ConsistencyLevel.SERIAL)
+    )
+    list(session.execute("SELECT * FROM orders"))
+    batch = BatchStatement()
+    batch.add(write, (1, 1))
+    batch.add(write, (2, 2))
+    session.execute(batch)
+
+
+def test_dashboard_and_alerts_of_a_ring(tmp_path: Path) -> None:
+    need_prometheus()
+    checked = subprocess.run(["promtool", "check", "rules", ALERTS], capture_output=True, text=True)
+    assert checked.returncode == 0, checked.stderr
+    # Nobody waits for minutes here.
+    rules = re.sub(r"for: \w+", "for: 1s", ALERTS.read_text(encoding="utf-8"))
+    with (
+        cluster(nodes=3) as ring,
+        Prometheus(tmp_path / "prometheus", [node.admin for node in ring.nodes], rules) as prometheus,
+    ):
+        eventually(lambda: len(prometheus.scrapes()) == 3, "all nodes are scraped")
+        session = ring.connect()
+        session.execute(
+            "CREATE KEYSPACE shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
+        )
+        session.set_keyspace("shop")
+        # A rate takes two values, and a table has the first once it is used.
+        for _ in range(2):
+            use(session)
+            prometheus.wait_for_scrapes(2)
+
+        for title, query in queries_of_dashboard():
+            assert prometheus.query(query), f"{title} is empty: {query}"
+
+        with urllib.request.urlopen(f"http://{ring.nodes[0].admin}/metrics") as answer:
+            told = answer.read()
+        checked = subprocess.run(["promtool", "check", "metrics"], input=told, capture_output=True)
+        complaints = checked.stderr.decode().splitlines()
+        assert all(line.startswith(FORMER_NAMES) for line in complaints), complaints
+
+        names = set(prometheus.ask("label/__name__/values"))
+        for group in prometheus.ask("rules")["groups"]:
+            for rule in group["rules"]:
+                assert rule["health"] == "ok", f"{rule['name']}: {rule.get('lastError')}"
+                unknown = set(re.findall(r"\bouro_\w+", rule["query"])) - names
+                assert not unknown, f"{rule['name']} asks for what no node tells: {unknown}"
+        fired = [alert["alertname"] for alert in prometheus.firing()]
+        assert not set(fired) & {"OuroNodeDown", "OuroAllDown", "OuroLinkBroken", "OuroUnavailable"}, fired
+        eventually(lambda: len(prometheus.query("ouro_voters_up == 3")) == 3, "all nodes vote")
+
+        gone = ring.nodes[2]
+        gone.kill()
+        everywhere = SimpleStatement("INSERT INTO orders (id, sum) VALUES (1, 1)")
+        everywhere.consistency_level = ConsistencyLevel.ALL
+        down = eventually(
+            lambda: [one for one in prometheus.firing() if one["alertname"] == "OuroNodeDown"], "the alert"
+        )
+        assert [one["address"] for one in down] == [gone.peer]
+        with pytest.raises((Unavailable, NoHostAvailable)):
+            ring.connect("shop", node=0).execute(everywhere)
+        eventually(
+            lambda: [one for one in prometheus.firing() if one["alertname"] == "OuroUnavailable"], "the alert"
+        )
+
+        def voters_lack_a_majority() -> bool:
+            return any(one["alertname"] == "OuroVotersWithoutMajority" for one in prometheus.firing())
+
+        assert not voters_lack_a_majority()
+        ring.nodes[1].kill()
+        eventually(voters_lack_a_majority, "the alert")
+
+
+@pytest.mark.parametrize(
+    ("alert", "series"),
+    [
+        ("OuroLinkBypassed", 'ouro_link_broken{member="2",peer="3"}'),
+        ("OuroNodeSlow", 'ouro_member_slow{member="2",cause="disk"}'),
+    ],
+)
+def test_an_alert_fires_while_its_fault_lasts(alert: str, series: str, tmp_path: Path) -> None:
+    need_prometheus()
+    firing = f'count(ALERTS{{alertname="{alert}",alertstate="firing",member="2"}}) or vector(0)'
+    checks = [
+        {"expr": firing, "eval_time": f"{minute}m", "exp_samples": [{"labels": "{}", "value": count}]}
+        for minute, count in enumerate([0, 0, 1, 0])
+    ]
+    inputs = [{"series": series, "values": "0 1 1 stale"}]
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": checks}
+    path = tmp_path / "test.yml"
+    path.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": [test]}), encoding="utf-8")
+    checked = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
+    assert checked.returncode == 0, checked.stdout + checked.stderr
