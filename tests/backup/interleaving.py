@@ -19,7 +19,7 @@ import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
 from ourodb.backup.manifest import Backup, Copy, Cut, File
-from ourodb.backup.targets import checksums, pruning, publishing, upload
+from ourodb.backup.targets import checksums, publication, retention, upload
 from ourodb.backup.targets.target import OBJECTS, RUNS, Target, in_order, manifest_path, number_of, run_path
 from ourodb.backup.targets.transfers import Meter
 from ourodb.cluster.metadata.backups import Backups, begun
@@ -156,7 +156,7 @@ class World:
         target = self.new_target(process)
         run = self.index = self.index + 1
         self.log = begun(self.log, BeginBackup(target.address, self.now_us), run)
-        name = publishing.begin(target, f"{self.chance.getrandbits(32):08x}")
+        name = publication.begin(target, f"{self.chance.getrandbits(32):08x}")
         self.runs[name] = run
         copy = self.folder / name
         copy.mkdir()
@@ -175,17 +175,17 @@ class World:
                 target, name, upload.stock_of(target), files, lambda one: [had[one.name]], Meter()
             )
             backup = Backup(name, "", self.now_us, Cut(UUID(int=1), 0, b"", (Copy(1, (), "", tuple(files)),)))
-            publishing.publish(target, backup, "", ask)
+            publication.publish(target, backup, "", ask)
         except OuroError as error:
             if self.is_current(run):
                 raise AssertionError(f"a run that counts has failed: {error}") from error
-            publishing.abandon(target, name)
+            publication.abandon(target, name)
         else:
             self.published[name] = backup
             self.prune(process)
 
     def prune(self, process: Process) -> None:
-        pruning.prune(self.new_target(process), 3600, lambda: self.now_us)
+        retention.prune(self.new_target(process), 3600, lambda: self.now_us)
 
     def turn(self, number: int) -> None:
         chance = self.chance

@@ -10,7 +10,7 @@ import pytest
 from tests.cluster.metadata.test_history import begun
 
 from ourodb.backup.manifest import Span
-from ourodb.backup.taking.choosing import Uncovered, choose
+from ourodb.backup.taking.replica_selection import Uncovered, choose
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import JOIN, Move, Stage, ring_after

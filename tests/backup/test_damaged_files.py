@@ -15,7 +15,7 @@ from ourodb.backup.contents.files import describe, needed
 from ourodb.backup.manifest import Span, encode_backup
 from ourodb.backup.targets.target import Target, manifest_path, mark_of, schema_path
 from ourodb.backup.targets.transfers import Meter
-from ourodb.backup.targets.verifying import verify
+from ourodb.backup.targets.verification import verify
 from ourodb.testing import cluster
 
 pytestmark = pytest.mark.slow

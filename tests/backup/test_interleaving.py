@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.backup.interleaving import interleave
 
-from ourodb.backup.targets import checksums, pruning, publishing
+from ourodb.backup.targets import checksums, publication, retention
 
 SEEDS = 200
 
@@ -28,18 +28,20 @@ def a_file_is_known_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def a_prune_deletes_what_a_newer_run_has_uploaded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pruning, "_is_settled", lambda path, survey: True)
+    monkeypatch.setattr(retention, "_is_settled", lambda path, survey: True)
 
 
 def a_run_that_was_ended_writes_its_manifest(monkeypatch: pytest.MonkeyPatch) -> None:
-    check = publishing._check
-    monkeypatch.setattr(publishing, "_check", lambda target, backup, ask: check(target, backup, lambda: True))
+    check = publication._check
+    monkeypatch.setattr(
+        publication, "_check", lambda target, backup, ask: check(target, backup, lambda: True)
+    )
 
 
 def a_run_checks_only_before_its_manifest(monkeypatch: pytest.MonkeyPatch) -> None:
-    check = publishing._check
+    check = publication._check
     monkeypatch.setattr(
-        publishing,
+        publication,
         "_check",
         lambda target, backup, ask: backup.name in target.names() or check(target, backup, ask),
     )

@@ -17,7 +17,7 @@ from tests.cluster.metadata.changes import keyspace, table
 from tests.cluster.metadata.test_history import begun, changed
 
 from ourodb.backup.manifest import Backup, Copy, File, encode_backup
-from ourodb.backup.targets.pruning import prune
+from ourodb.backup.targets.retention import prune
 from ourodb.backup.targets.target import Target, manifest_path
 from ourodb.cli.restore.asked import Asked
 from ourodb.cli.restore.finding import find, parse_moment

@@ -14,7 +14,7 @@ from tests.sim.planted.hunt import hunt
 from ourodb.backup.restores.pieces import Piece
 from ourodb.backup.restores.restoring import Restorer
 from ourodb.base import limits
-from ourodb.cluster.metadata import restoring
+from ourodb.cluster.metadata import restore_rules
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.ouro import inspect
 from ourodb.sim.run import Plan, run
@@ -79,7 +79,7 @@ def a_restore_under_live_tombstones(patch: pytest.MonkeyPatch) -> None:
         take(self, piece, taken, ingest)
 
     patch.setattr(Restorer, "take", into_the_live_table)
-    patch.setattr(restoring, "installed", lambda schema, *arguments: schema)
+    patch.setattr(restore_rules, "installed", lambda schema, *arguments: schema)
 
 
 def a_late_piece_that_overwrites(patch: pytest.MonkeyPatch) -> None:

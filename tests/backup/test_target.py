@@ -21,12 +21,12 @@ from xxhash import xxh3_128_hexdigest
 
 from ourodb.backup import manifest
 from ourodb.backup.manifest import Backup, Copy, Cut, File
-from ourodb.backup.targets import publishing, transfers, upload
+from ourodb.backup.targets import publication, transfers, upload
 from ourodb.backup.targets.checksums import with_checksums
-from ourodb.backup.targets.pruning import prune, prune_at_once
+from ourodb.backup.targets.retention import prune, prune_at_once
 from ourodb.backup.targets.target import OBJECTS, Target, TargetError, manifest_path
 from ourodb.backup.targets.transfers import Meter, in_parallel
-from ourodb.backup.targets.verifying import verify
+from ourodb.backup.targets.verification import verify
 from ourodb.cli.backup.amounts import bytes_a_second, seconds
 from ourodb.cli.backup.job import Progress
 from ourodb.cli.backup.reports import Pace
@@ -51,10 +51,10 @@ def content_of(file: File) -> list[bytes]:
 
 
 def back_up(place: Target, *contents: bytes, at_us: int = 1, source: upload.Source = content_of) -> Backup:
-    name = publishing.begin(place, "ab")
+    name = publication.begin(place, "ab")
     files = upload.upload(place, name, upload.stock_of(place), files_of(contents), source, Meter())
     backup = Backup(name, "", at_us, Cut(CLUSTER, at_us, b"", (Copy(1, (), "", tuple(files)),)))
-    publishing.publish(place, backup, "", lambda: True)
+    publication.publish(place, backup, "", lambda: True)
     return backup
 
 
@@ -159,7 +159,7 @@ def test_a_run_does_not_publish_what_verify_has_marked_meanwhile(place: Target) 
         verify(place, Meter())
         return content_of(file)
 
-    with pytest.raises(publishing.Incomplete):
+    with pytest.raises(publication.Incomplete):
         back_up(place, b"cold", b"new", source=source)
 
 
@@ -223,16 +223,16 @@ def test_a_full_target_says_how_to_make_room(place: Target, monkeypatch: pytest.
 
 
 def test_a_node_notices_that_the_address_leads_it_elsewhere(place: Target, tmp_path: Path) -> None:
-    name = publishing.begin(place, "ab")
-    publishing.check_sees_run(place, name)
+    name = publication.begin(place, "ab")
+    publication.check_sees_run(place, name)
     with pytest.raises(TargetError, match="All nodes must reach the same place"):
-        publishing.check_sees_run(Target(f"file://{tmp_path}/its-own"), name)
+        publication.check_sees_run(Target(f"file://{tmp_path}/its-own"), name)
 
 
 def test_a_target_belongs_to_one_cluster(place: Target) -> None:
     back_up(place, b"a")
     with pytest.raises(TargetError, match="another cluster"):
-        publishing.check_owner(place, UUID(int=2))
+        publication.check_owner(place, UUID(int=2))
 
 
 def test_no_path_leads_out_of_a_target(place: Target) -> None:

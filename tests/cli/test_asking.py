@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from ourodb.cli import admin, leaving, metadata, operations
+from ourodb.cli import admin, metadata, operations, removal
 from ourodb.cli.application import application
 
 pytestmark = pytest.mark.slow
@@ -91,9 +91,9 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
 
     for module in (admin, metadata):
         monkeypatch.setattr(module, "call", call)
-    for module in (admin, leaving):
+    for module in (admin, removal):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(leaving, "IDLE_SECONDS_MAX", 0.2)
+    monkeypatch.setattr(removal, "IDLE_SECONDS_MAX", 0.2)
     monkeypatch.setattr(admin, "SILENCE_SECONDS_MAX", 0.2)
 
 
@@ -122,7 +122,7 @@ QUIET = {"/metadata": {"leader": 0, "nodes": {}}}
 @pytest.mark.parametrize(
     "change",
     [
-        lambda addresses: leaving.leave(addresses, [3], is_dead=False, wait=False, as_json=True),
+        lambda addresses: removal.leave(addresses, [3], is_dead=False, wait=False, as_json=True),
         recover,
     ],
 )
@@ -140,7 +140,7 @@ def test_what_changes_something_is_asked_of_one_node_alone(
 def test_who_is_to_leave_must_be_named_where_there_are_several(make_node: Callable[[Say], FakeNode]) -> None:
     one, two = make_node(partial(slow, QUIET)), make_node(partial(slow, QUIET))
     with pytest.raises(admin.AdminError, match="which node is to leave"):
-        leaving.leave([one.address, two.address], [], is_dead=False, wait=False, as_json=True)
+        removal.leave([one.address, two.address], [], is_dead=False, wait=False, as_json=True)
     assert not one.seen
     assert not two.seen
 
@@ -184,7 +184,7 @@ def test_who_stops_answering_says_nothing_about_another(make_node: Callable[[Say
     threading.Timer(0.1, node._server.shutdown).start()
     threading.Timer(0.2, node._server.server_close).start()
     with pytest.raises(admin.AdminError, match="whether node 3 has left can't be told"):
-        leaving.leave([node.address], [3], is_dead=False, wait=True, as_json=True)
+        removal.leave([node.address], [3], is_dead=False, wait=True, as_json=True)
 
 
 @pytest.mark.usefixtures("impatient")
@@ -196,7 +196,7 @@ def test_who_was_asked_to_leave_and_answers_no_more_has_left(
     node = make_node(ring.say)
     threading.Timer(0.1, node._server.shutdown).start()
     threading.Timer(0.2, node._server.server_close).start()
-    assert leaving.leave([node.address], [], is_dead=False, wait=True, as_json=True) == 0
+    assert removal.leave([node.address], [], is_dead=False, wait=True, as_json=True) == 0
     assert json.loads(capsys.readouterr().out) == {"node": 3, "is_gone": True}
 
 
@@ -209,7 +209,7 @@ def test_who_stays_is_said_to_stay(
 ) -> None:
     """Undone, or never decided on: nobody waits for ever."""
     node = make_node(Ring(*movements).say)
-    assert leaving.leave([node.address], [3], is_dead=False, wait=True, as_json=False) == 1
+    assert removal.leave([node.address], [3], is_dead=False, wait=True, as_json=False) == 1
     assert "node 3 stays" in capsys.readouterr().out
 
 

@@ -22,9 +22,9 @@ from ourodb import __version__
 from ourodb.cli import admin, logs
 from ourodb.cli.application import application, run
 from ourodb.cli.arguments import _arranged, with_port
-from ourodb.cli.folding import folded
 from ourodb.cli.local import layout
 from ourodb.cli.nodetool import INSTEAD
+from ourodb.cli.output import folded
 
 pytestmark = pytest.mark.slow
 

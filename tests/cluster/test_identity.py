@@ -15,8 +15,8 @@ from tests.storage.stores import store_of
 from ourodb.cluster.identity import KEY, load_identity, mark_clean_stop, renew_counter_incarnation
 from ourodb.storage.engine.families import METADATA, TABLE_USE
 from ourodb.storage.engine.memory import MemoryStore
-from ourodb.storage.engine.opening import SYNCED
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.engine.rocks_setup import SYNCED
 from ourodb.storage.records.counter import increment, merge_shards, total
 
 

@@ -29,7 +29,7 @@ from tests.harness.ring import eventually, loopback_hosts
 
 from ourodb.cli.admin import call
 from ourodb.cli.bench.client import Client
-from ourodb.cli.rejoining import EMPTYING, finish_emptying
+from ourodb.cli.rejoin import EMPTYING, finish_emptying
 
 pytestmark = pytest.mark.slow
 

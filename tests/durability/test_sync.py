@@ -23,8 +23,8 @@ from tests.durability.folders import HandScheduler, logs, open_store
 
 from ourodb.errors import Overloaded, StoreDamaged
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.engine.opening import SYNCED
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.engine.rocks_setup import SYNCED
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.replication.peers import Peers
-from ourodb.replication.ring.streaming.handing_over import HandingOver
+from ourodb.replication.ring.streaming.row_forwarder import HandingOver
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from ourodb.sql.engine.engine import Engine, Task
 from ourodb.sql.fetch.arrow import Relation
 from ourodb.sql.fetch.catalog import Table
 from ourodb.sql.fetch.cells import Cells
-from ourodb.sql.fetch.fetching import Fetched
+from ourodb.sql.fetch.fetcher import Fetched
 
 Rows = Sequence[Sequence[str | bytes | None]]
 

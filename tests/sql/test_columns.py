@@ -23,7 +23,7 @@ from ourodb.sql.fetch.batches import Batch, Condition
 from ourodb.sql.fetch.catalog import Table
 from ourodb.sql.fetch.cells import Cells
 from ourodb.sql.fetch.client import Page
-from ourodb.sql.translate.reading import read
+from ourodb.sql.translate.compiler import read
 
 
 def test_pages_keep_their_cells(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,7 +19,7 @@ from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, ReadFailure
 from ourodb.query.sql_messages import Ask, NotUnderstood, Question
 from ourodb.sql.engine.engine import Engine, Task
-from ourodb.sql.fetch import fetching
+from ourodb.sql.fetch import fetcher
 from ourodb.sql.fetch.batches import Batch
 from ourodb.sql.fetch.client import NodeClient
 
@@ -67,13 +67,13 @@ def watched(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> Iterator[Watched
     found, send = Watched(engine), NodeClient._send
 
     def noting(client: NodeClient, stream: int, prepared: Any, parameters: Any) -> None:
-        if parameters.paging_state is None and parameters.page_size == fetching.PAGE_ROWS:
+        if parameters.paging_state is None and parameters.page_size == fetcher.PAGE_ROWS:
             found.sent += [text for text, each in client._prepared.items() if each is prepared]
         send(client, stream, prepared, parameters)
 
     monkeypatch.setattr(NodeClient, "_send", noting)
-    monkeypatch.setattr(fetching, "PAGE_ROWS", 70)
-    monkeypatch.setattr(fetching, "PAGE_CELLS", 0)
+    monkeypatch.setattr(fetcher, "PAGE_ROWS", 70)
+    monkeypatch.setattr(fetcher, "PAGE_CELLS", 0)
     yield found
     engine._connections.renew()
 
@@ -168,7 +168,7 @@ def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(
 def test_many_keys_are_found_in_a_scan_if_the_table_is_small(
     watched: Watched, monkeypatch: pytest.MonkeyPatch, keys: int, requests: int
 ) -> None:
-    monkeypatch.setattr(fetching, "TRIED_ROWS_MIN", 50)
+    monkeypatch.setattr(fetcher, "TRIED_ROWS_MIN", 50)
     text = f"SELECT count(v) FROM t WHERE k IN {tuple(range(keys))} AND c IN (0, 2)"
     assert watched.number(text) == 2 * keys
     assert len(watched.sent) == requests
@@ -189,7 +189,7 @@ def test_no_scan_replaces_a_read_through_paxos(
     """Neither a scan that the other source has left, nor a new one."""
     assert watched.number("SELECT count(*) FROM t a JOIN t b ON b.k = a.up", level) == 3 * ROWS
     assert sum("k = ?" in each for each in watched.sent) == 10
-    monkeypatch.setattr(fetching, "TRIED_ROWS_MIN", 50)
+    monkeypatch.setattr(fetcher, "TRIED_ROWS_MIN", 50)
     assert watched.number(f"SELECT count(v) FROM t WHERE k IN {tuple(range(40))}", level) == 3 * 40
     assert sum("k = ?" in each for each in watched.sent) == 40
 
@@ -223,8 +223,8 @@ def test_large_rows_after_small_ones_cost_no_memory(
     """The sample misses them, so they all come, but only those that meet the condition are kept."""
     with closing(Client((node.host, node.port), timeout_s=60)) as client:
         client.query("CREATE TABLE scans.growing (k int, c int, v decimal, big text, PRIMARY KEY (k, c))")
-        for n in range(2 * fetching.SAMPLE_ROWS):
-            big = "x" * (2_000 if n >= fetching.SAMPLE_ROWS else 1)
+        for n in range(2 * fetcher.SAMPLE_ROWS):
+            big = "x" * (2_000 if n >= fetcher.SAMPLE_ROWS else 1)
             client.query(f"INSERT INTO scans.growing (k, c, v, big) VALUES (0, {n}, {n % 50}, '{big}')")
     monkeypatch.setattr(watched.engine, "_catalog", (-1, {}))
     monkeypatch.setattr(watched.engine, "_fetched_max", 7_000)

@@ -24,7 +24,7 @@ from ourodb.errors import InvalidRequest, RequestError
 from ourodb.query.sql_messages import Ask, Question
 from ourodb.sql.engine.engine import Engine, Task
 from ourodb.sql.fetch.client import NodeClient
-from ourodb.sql.fetch.fetching import AT_NODES
+from ourodb.sql.fetch.fetcher import AT_NODES
 
 pytestmark = pytest.mark.slow
 

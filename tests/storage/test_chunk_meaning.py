@@ -17,8 +17,8 @@ from tests.storage.chunks import read_range, read_slices
 from tests.storage.tables import GC_GRACE_S, PLAIN, WIDE
 from tests.storage.test_chunk import contents, merged, room, world
 
+from ourodb.storage.read.canonical_form import Dropped, digest, dropped_from, lacking
 from ourodb.storage.read.chunk import Chunk, cut, rows_of
-from ourodb.storage.read.meaning import Dropped, digest, dropped_from, lacking
 from ourodb.storage.records.keys import ALL_ROWS
 from ourodb.storage.records.mutation import Mutation, MutationBuilder
 from ourodb.storage.records.record import is_plain

@@ -15,12 +15,12 @@ from tests.storage.chunks import read_range
 from tests.storage.tables import GC_GRACE_S, table
 from tests.storage.test_purge import NOW, Scene
 
-from ourodb.backup.adapting import Adapter
+from ourodb.backup.row_adapter import Adapter
 from ourodb.cql.schema.model import DroppedColumn, Table
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.types.collection import MapType
 from ourodb.cql.types.native import INT
-from ourodb.storage.read.meaning import digest, dropped_from
+from ourodb.storage.read.canonical_form import digest, dropped_from
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.rows import TableRows
 

@@ -11,7 +11,7 @@ from tests.storage.tables import PLAIN
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.purge.compared import Compared
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 POSITIONS = [bytes([first, second]) for first in range(6) for second in range(2)]
 POSITION = st.sampled_from(POSITIONS)

@@ -14,8 +14,8 @@ from tests.storage.tables import COUNTERS, GC_GRACE_S
 
 from ourodb.cql.types.native import INT
 from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.read.canonical_form import digest
 from ourodb.storage.read.chunk import Chunk
-from ourodb.storage.read.meaning import digest
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.records.counter import SHARD_BYTES, increment, merge_shards, total
 from ourodb.storage.records.keys import ALL_ROWS

@@ -12,8 +12,8 @@ from tests.durability.folders import HandScheduler
 
 from ourodb.errors import Overloaded
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.engine.opening import BLOCK_BYTES
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.engine.rocks_setup import BLOCK_BYTES
 
 KEYS = 1_000_000
 AT_ONCE = 20_000

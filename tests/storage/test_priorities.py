@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.durability.folders import open_store
 
 from ourodb.base.limits import COMPACTION_NICENESS
-from ourodb.storage.engine.opening import COMPACTING_THREAD
+from ourodb.storage.engine.rocks_setup import COMPACTING_THREAD
 
 
 def test_compactions_step_back_and_nobody_else(tmp_path: Path) -> None:

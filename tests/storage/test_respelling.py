@@ -15,8 +15,8 @@ from tests.storage.tables import GC_GRACE_S, table
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.types import type_of_paths
 from ourodb.cql.types import INT, TEXT, MapType, SetType, TupleType, UserType
+from ourodb.node.compat.release_1.key_migration import RestoredKeys
 from ourodb.node.compat.release_1.old_keys import respell
-from ourodb.node.compat.release_1.respelling import RestoredKeys
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.purge.purge import purge

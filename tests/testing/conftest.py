@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from ourodb.testing import nursery, ring
+from ourodb.testing import process_owner, ring
 
 
 @pytest.fixture(autouse=True, scope="session")
 def real_nursery() -> Iterator[None]:
     """Ends with the folder, as the plugin's ring does."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ring, "NURSERY", nursery.NURSERY)
+        patch.setattr(ring, "NURSERY", process_owner.NURSERY)
         yield

@@ -15,10 +15,10 @@ import msgspec
 from ourodb.base.ports import BULK, Link, NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import InvalidRequest, OuroError, Overloaded
-from ourodb.replication.asking import Heard, ask
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
+from ourodb.replication.single_request import Heard, ask
 
 T = TypeVar("T")
 

@@ -7,8 +7,8 @@ path at the requested consistency level, so hints, timeouts and refusals work as
 what couldn't be read back (``backup.arrival``).
 
 A keyspace with leaders needs new ranges, so the node recreates it from CQL statements. In the same way it adds what is
-missing to an existing keyspace that is to receive another one's rows (``backup.fitting``). The response then carries
-the keyspace's definition, and the sender converts the rows to its tables.
+missing to an existing keyspace that is to receive another one's rows (``backup.schema_match``). The response then
+carries the keyspace's definition, and the sender converts the rows to its tables.
 
 Rows keep their timestamps, so a batch may arrive twice or late without harm. An error says whether a retry makes sense.
 The node bounds the mutations in flight and the bytes per loop pass, so that it keeps serving clients and peers.
@@ -32,8 +32,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from ourodb.backup.arrival import arriving
-from ourodb.backup.fitting import check_fits, dropped_columns, missing_from
 from ourodb.backup.locations import located
+from ourodb.backup.schema_match import check_fits, dropped_columns, missing_from
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
@@ -62,7 +62,7 @@ from ourodb.errors import (
     Unavailable,
     WriteFailure,
 )
-from ourodb.node.compat.release_1.respelling import RestoredKeys
+from ourodb.node.compat.release_1.key_migration import RestoredKeys
 from ourodb.node.compat.release_3.local_shards import CounterMerge
 from ourodb.query.analysis.ddl import analyse_ddl
 from ourodb.query.analysis.ddl_keyspaces import create_keyspace

@@ -9,7 +9,7 @@ Small work needs no slices: ``finish`` runs the same generator to its end at onc
 so once they have held up a pass (``Store.is_held_up``), the next ones are *put off*, and share slices.
 
 The work itself must check for what can change between two slices, such as the schema or a range's replicas. A read
-checks that its rows weren't deleted as a range meanwhile (``storage.write.clearing.Cleared``).
+checks that its rows weren't deleted as a range meanwhile (``storage.write.range_deletion.Cleared``).
 """
 
 from __future__ import annotations

@@ -26,15 +26,15 @@ from ourodb.cli.backup.commands import backup_job, backup_probe, backup_schedule
 from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.credentials import current
 from ourodb.cli.exporting import export
-from ourodb.cli.folding import folding, refuse, set_encoding_errors
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
-from ourodb.cli.healing import heal
+from ourodb.cli.heal import heal
 from ourodb.cli.importing import import_
-from ourodb.cli.leaving import decommission, remove
 from ourodb.cli.metadata import metadata, recover
 from ourodb.cli.operations import operations, rebalance
+from ourodb.cli.output import folding, refuse, set_encoding_errors
 from ourodb.cli.ranges import lead, merge, move, ranges, split
+from ourodb.cli.removal import decommission, remove
 from ourodb.cli.repair import repair
 from ourodb.cli.restore.command import restore
 from ourodb.cli.ring import ring

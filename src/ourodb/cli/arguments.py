@@ -16,9 +16,9 @@ import typer
 from typer.core import TyperGroup
 
 from ourodb.cli.admin import AdminError
-from ourodb.cli.folding import refuse
 from ourodb.cli.local import layout
 from ourodb.cli.nodetool import INSTEAD
+from ourodb.cli.output import refuse
 from ourodb.config import expanded
 
 ADMIN_PORT: Final = 7070

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from ourodb.base.secret import replace_file
 from ourodb.cli.credentials import CA
-from ourodb.cli.folding import refuse
 from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES, PUBLIC, Signed, issue, new_authority
+from ourodb.cli.output import refuse
 from ourodb.config import expanded
 from ourodb.errors import ConfigurationProblem
 

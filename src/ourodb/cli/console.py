@@ -16,7 +16,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 from rich.text import Text
 
-from ourodb.cli.folding import Folding, folded, say_json, width
+from ourodb.cli.output import Folding, folded, say_json, width
 
 PIPED_WIDTH = 1 << 16
 """The width of output that isn't a terminal, so that its rows are never cut or wrapped."""

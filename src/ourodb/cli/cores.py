@@ -27,15 +27,15 @@ from typing import Final
 from ourodb import NOT_COMPILED, __version__
 from ourodb.base.contact import is_running
 from ourodb.base.trust import Trust
-from ourodb.cli.comeback import program
 from ourodb.cli.credentials import Credentials
-from ourodb.cli.folding import say
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED, how_it_ended, offspring_command
 from ourodb.cli.local.residents import residents
 from ourodb.cli.local.ring import LocalRing
+from ourodb.cli.output import say
+from ourodb.cli.rejoin_command import program
 from ourodb.config import CORES_VARIABLE, Config
 from ourodb.server.net.names import resolved
 

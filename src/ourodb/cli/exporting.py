@@ -14,7 +14,7 @@ import typer
 
 from ourodb.cli.arguments import HERE, AsJson, Data
 from ourodb.cli.credentials import current
-from ourodb.cli.folding import refuse, say, say_json
+from ourodb.cli.output import refuse, say, say_json
 from ourodb.config import expanded
 from ourodb.errors import OuroError
 

@@ -15,7 +15,7 @@ from typing import Final
 from rich.text import Text
 
 from ourodb.cli.console import Bar, console, fitted, news, sentence
-from ourodb.cli.folding import say, say_json, width
+from ourodb.cli.output import say, say_json, width
 from ourodb.cli.shell.output import harmless
 from ourodb.connectors.importing.job import Compared, Outcome
 

@@ -19,7 +19,7 @@ import typer
 
 from ourodb.cli.arguments import HERE, AsJson, Data
 from ourodb.cli.credentials import current, read_password
-from ourodb.cli.folding import refuse, say, say_json
+from ourodb.cli.output import refuse, say, say_json
 from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import OuroError
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ourodb.connectors.importing.addresses import Address
     from ourodb.connectors.importing.cluster import Access
     from ourodb.connectors.importing.plan import Plan
-    from ourodb.connectors.importing.planning import Planned, Wishes
+    from ourodb.connectors.importing.planner import Planned, Wishes
 
 SOURCE_PASSWORD: Final = f"{ENVIRONMENT_PREFIX}SOURCE_PASSWORD"
 
@@ -118,25 +118,25 @@ def import_(
     saved: Path | None = None
     try:
         with needing_libraries():
-            from ourodb.connectors.importing import addresses, planning
+            from ourodb.connectors.importing import addresses, planner
             from ourodb.connectors.importing.files import pipes
 
-            if len(source) == 1 and source[0].lower().endswith(planning.SUFFIX):
+            if len(source) == 1 and source[0].lower().endswith(planner.SUFFIX):
                 _refuse_wishes(source[0], plan=plan, keyspace=keyspace, table=table, into=into, option=option)
                 path = expanded(source[0])
                 if not report:
-                    checked, left_out = planning.checked(path, password)
+                    checked, left_out = planner.checked(path, password)
                     _mention(path, left_out)
                     return carry_out(path, checked, mode or "copy", password)
-                planned = planning.read(path, password, queries_path)
+                planned = planner.read(path, password, queries_path)
             else:
                 in_keyspace, into = _table(into, _name(keyspace))
                 plan_path, options = _plan_path(plan), _options(option or [])
                 if len(source) == 1 and pipes.is_pipe(source[0]):
                     saved = pipes.save(source[0])
-                    source, plan_path = [str(saved)], plan_path or saved.with_suffix(planning.SUFFIX)
+                    source, plan_path = [str(saved)], plan_path or saved.with_suffix(planner.SUFFIX)
                 address = addresses.parse(_one_text(source), password)
-                wishes = planning.Wishes(plan_path, in_keyspace, table or (), options, into)
+                wishes = planner.Wishes(plan_path, in_keyspace, table or (), options, into)
                 needs_cluster = into or (mode and address.kind == "files")
                 planned = _make(address, wishes, queries_path, access() if needs_cluster else None)
                 password = address.password
@@ -158,7 +158,7 @@ def import_(
 
 
 def _make(address: "Address", wishes: "Wishes", queries: Path | None, access: "Access | None") -> "Planned":
-    from ourodb.connectors.importing import planning, run
+    from ourodb.connectors.importing import planner, run
     from ourodb.connectors.importing.cluster import Cluster
 
     if wishes.into and address.kind != "files":
@@ -172,8 +172,8 @@ def _make(address: "Address", wishes: "Wishes", queries: Path | None, access: "A
                 if wishes.into:
                     raise
             else:
-                return planning.make(address, wishes, queries, cluster)
-    return planning.make(address, wishes, queries)
+                return planner.make(address, wishes, queries, cluster)
+    return planner.make(address, wishes, queries)
 
 
 def _mode(**flags: bool) -> Mode | None:

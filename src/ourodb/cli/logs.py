@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.cli.admin import tell_which
-from ourodb.cli.folding import refuse, say
 from ourodb.cli.local.layout import DEFAULT_FOLDER, LayoutError
 from ourodb.cli.local.numbers import chosen, numbers_of
 from ourodb.cli.local.ring import LocalRing, shown
+from ourodb.cli.output import refuse, say
 from ourodb.cli.shell.output import harmless
 
 LOOK_EVERY_S: Final = 0.2

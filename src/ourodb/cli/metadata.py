@@ -11,7 +11,7 @@ from rich.text import Text
 from ourodb.cli.admin import AdminError, ask, call, candidates, first_up
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import plain_table, print_report, sentence, up_or_down
-from ourodb.cli.folding import say_result
+from ourodb.cli.output import say_result
 
 
 def metadata(context: typer.Context, admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:

@@ -11,8 +11,8 @@ from rich.text import Text
 from ourodb.cli.admin import POLL_SECONDS, ask, ask_patiently, candidates, change
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar, fitted, news, print_report, size
-from ourodb.cli.folding import say_result
 from ourodb.cli.move_bar import MoveBar
+from ourodb.cli.output import say_result
 
 COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "how it stands")
 

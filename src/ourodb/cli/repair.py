@@ -16,7 +16,7 @@ from ourodb.cli.admin import (
 )
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
-from ourodb.cli.folding import nodes_are, say_result
+from ourodb.cli.output import nodes_are, say_result
 
 
 def repair(

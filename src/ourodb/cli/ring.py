@@ -16,7 +16,7 @@ from rich.text import Text
 from ourodb.cli.admin import AdminError, ask, candidates
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import console, fitted, news, plain_table, room_for, sentence, up_or_down
-from ourodb.cli.folding import nodes_are, say_json, width
+from ourodb.cli.output import nodes_are, say_json, width
 
 TOKENS: Final = 1 << 64
 TOKEN_MIN: Final = -(1 << 63)

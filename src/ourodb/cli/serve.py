@@ -17,11 +17,11 @@ from contextlib import redirect_stderr, redirect_stdout
 from importlib import import_module
 from typing import NoReturn
 
-from ourodb.cli import rejoining
+from ourodb.cli import rejoin
 from ourodb.cli.core_count import counted
-from ourodb.cli.folding import folding, say
 from ourodb.cli.local.layout import LayoutError, holds_store, is_there
 from ourodb.cli.local.process import CANT_START, WAS_REMOVED
+from ourodb.cli.output import folding, say
 from ourodb.config import OPTIONS, Config, load
 from ourodb.errors import (
     AddressOfDeadMember,
@@ -88,7 +88,7 @@ def serve(arguments: Sequence[str]) -> int:
             _load_log()
             return _run(config, arguments)
     except AddressOfDeadMember as problem:
-        from ourodb.cli.comeback import advice
+        from ourodb.cli.rejoin_command import advice
 
         say(f"ouro serve: {advice(problem, arguments, config)}", sys.stderr)
         return CANT_START
@@ -109,9 +109,9 @@ def _run(config: Config, arguments: Sequence[str]) -> int:
 
     # The collection at the end of the node's start needn't scan the modules.
     gc.freeze()
-    rejoining.finish_emptying(config.data_path)
+    rejoin.finish_emptying(config.data_path)
     rejoins = config.rejoin != "off" and bool(config.join)
-    if second := rejoining.leave_second_cluster(config.data_path, rejoins=rejoins):
+    if second := rejoin.leave_second_cluster(config.data_path, rejoins=rejoins):
         say(f"ouro serve: this node had founded a second cluster, whose files stay in {second}", sys.stderr)
     try:
         return run(config)
@@ -120,11 +120,11 @@ def _run(config: Config, arguments: Sequence[str]) -> int:
         _start_anew(str(problem), [*arguments, "--rejoin=later"] if stays_out else arguments)
     except HandedOver as end:
         if config.rejoin == "later":
-            rejoining.wait_until_stopped()
+            rejoin.wait_until_stopped()
         if not rejoins:
             raise
-        kept = "" if end.is_copied else f"; what it had stays in {rejoining.keep(config.data_path)}"
-        rejoining.empty(config.data_path)
+        kept = "" if end.is_copied else f"; what it had stays in {rejoin.keep(config.data_path)}"
+        rejoin.empty(config.data_path)
         _start_anew(
             f"this node was removed from its cluster, and joins afresh with an empty store{kept}", arguments
         )

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ourodb.cli.folding import say_json
+from ourodb.cli.output import say_json
 from ourodb.errors import StoreError
 
 

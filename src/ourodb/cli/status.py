@@ -12,7 +12,7 @@ from rich.text import Text
 from ourodb.cli.admin import ask, candidates, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
-from ourodb.cli.folding import INDENT, nodes_are
+from ourodb.cli.output import INDENT, nodes_are
 
 MOVEMENTS: Final = {
     "join": "joining",

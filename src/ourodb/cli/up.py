@@ -30,7 +30,6 @@ from ourodb.base.contact import is_running
 from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.credentials import CA, current
-from ourodb.cli.folding import refuse, say, say_json, say_result
 from ourodb.cli.local import layout
 from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
@@ -38,6 +37,7 @@ from ourodb.cli.local.numbers import chosen, numbers_of
 from ourodb.cli.local.process import WAS_REMOVED, how_it_ended
 from ourodb.cli.local.residents import residents
 from ourodb.cli.local.ring import LocalRing, data_option, how_to_start, shown
+from ourodb.cli.output import refuse, say, say_json, say_result
 from ourodb.cli.serve import parser
 from ourodb.config import Config, expanded, load
 from ourodb.errors import ConfigurationProblem

@@ -6,7 +6,7 @@ import typer
 
 from ourodb.cli.admin import candidates, change
 from ourodb.cli.arguments import Admin, AsJson, Data
-from ourodb.cli.folding import say_result
+from ourodb.cli.output import say_result
 
 
 def upgrade(

@@ -10,8 +10,8 @@ import typer
 from ourodb.cli.admin import ask, candidates
 from ourodb.cli.arguments import Admin, AsJson
 from ourodb.cli.credentials import ask_password, current, read_password
-from ourodb.cli.folding import refuse, say_result
 from ourodb.cli.local.ring import data_option
+from ourodb.cli.output import refuse, say_result
 
 
 def add(

@@ -8,7 +8,7 @@ import typer
 
 from ourodb.cli.admin import AdminError, call_all, candidates
 from ourodb.cli.arguments import Admin, AsJson, Data
-from ourodb.cli.folding import say, say_json
+from ourodb.cli.output import say, say_json
 
 VERIFY_SECONDS_MAX = 24 * 3600
 

@@ -39,7 +39,7 @@ from ourodb.cluster.gossip.skew import Skews
 from ourodb.cluster.gossip.state import ASKS, COPYING, HANDS_OVER, HINTS, RESTORED
 from ourodb.cluster.identity import Removed, load_identity, mark_clean_stop, renew_counter_incarnation
 from ourodb.cluster.metadata.commands import NewMember, NodeCopied
-from ourodb.cluster.metadata.joining import new_member
+from ourodb.cluster.metadata.join import new_member
 from ourodb.cluster.metadata.metadata import VERBS as METADATA_VERBS
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.upgrade import Upgrade
@@ -83,12 +83,13 @@ from ourodb.query.session.rate import RequestRate
 from ourodb.query.session.reads import Reads
 from ourodb.query.session.transactions import TransactionStatements
 from ourodb.query.session.virtual_tables import VirtualTables
+from ourodb.replication.address_book import ChangeOfAddress, Search, Whereabouts
 from ourodb.replication.change_server import ChangeServer
 from ourodb.replication.detours import Detours
-from ourodb.replication.entrance import Entrance
 from ourodb.replication.latency import Latencies
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
+from ourodb.replication.peer_admission import Entrance
 from ourodb.replication.peers import Peers
 from ourodb.replication.pings import Pings
 from ourodb.replication.ranges import removal
@@ -121,12 +122,11 @@ from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.paxos.context import PaxosContext
 from ourodb.replication.ring.repair.repairs import Repairs
 from ourodb.replication.ring.shards import Shards
-from ourodb.replication.ring.streaming.cleaning import Cleaning
-from ourodb.replication.ring.streaming.copying import Copying
+from ourodb.replication.ring.streaming.cleanup import Cleaning
+from ourodb.replication.ring.streaming.receiver import Copying
 from ourodb.replication.ring.streaming.salvage import Salvage, noted
 from ourodb.replication.ring.streaming.source import StreamSource
 from ourodb.replication.timestamps import Timestamps
-from ourodb.replication.whereabouts import ChangeOfAddress, Search, Whereabouts
 from ourodb.storage.changes.node_indexes import ChangeIndexes
 from ourodb.storage.purge.leftovers import drop_leftovers
 from ourodb.storage.purge.upkeep import Upkeep

@@ -8,8 +8,8 @@ writes the local rows.
 
 - ``timestamps`` is the hybrid logical clock; ``pings`` measures the other nodes' clocks.
 - ``latency`` orders replicas by speed, ``congestion`` detects overload, and ``pace`` slows background work.
-- ``entrance`` decides which peers are accepted, and ``whereabouts`` tracks their addresses.
+- ``peer_admission`` decides which peers are accepted, and ``address_book`` tracks their addresses.
 - ``detours`` carries messages around a broken link; ``hold_down`` keeps a link or a node from flapping.
-- ``asking`` sends one request to one node.
+- ``single_request`` sends one request to one node.
 - ``witness`` records the responses for a trace.
 """

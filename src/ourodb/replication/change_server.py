@@ -9,11 +9,11 @@ from ourodb.base import limits
 from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
-from ourodb.replication.asking import Heard, ask
 from ourodb.replication.change_messages import Changes, ChangesRead, decode_changes, decode_changes_read
 from ourodb.replication.messages import encode, encode_failure
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
+from ourodb.replication.single_request import Heard, ask
 from ourodb.storage.changes.node_indexes import ChangeIndexes
 from ourodb.storage.changes.table_index import ChangeIndex
 

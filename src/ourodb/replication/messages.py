@@ -15,8 +15,8 @@ import msgspec
 from ourodb.base.limits import CHUNK_BYTES_MAX
 from ourodb.errors import OuroError, Overloaded, RequestError, StoreReadOnly
 from ourodb.query.analysis.functions.subtotals import Subtotal
-from ourodb.storage.indexes.finding import Probe, Runs
 from ourodb.storage.indexes.nearest import Nearest
+from ourodb.storage.indexes.search import Probe, Runs
 from ourodb.storage.read.tombstones import TooManyTombstones
 from ourodb.storage.records.keys import Slice
 from ourodb.storage.write.apply import UnknownIncarnation
@@ -167,7 +167,7 @@ class RangeRead(msgspec.Struct, array_like=True):
     bytes_max: int = CHUNK_BYTES_MAX
     at_us: int = 0
     probes: Sequence[Probe] = ()
-    """Return only the names of the rows that these index probes match (``storage.indexes.finding``)."""
+    """Return only the names of the rows that these index probes match (``storage.indexes.search``)."""
     runs: Runs | None = None
     """The same for rows of a materialized view."""
     nearest: Nearest | None = None

@@ -27,9 +27,9 @@ from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.replication import asking
-from ourodb.replication.asking import Heard, Silence
+from ourodb.replication import single_request
 from ourodb.replication.peers import Peers, RequestClass
+from ourodb.replication.single_request import Heard, Silence
 from ourodb.replication.window import Reservation, Window, Windows
 
 GROWTH: Final = 16
@@ -247,7 +247,7 @@ class Pipeline:
         self._requests.append(request)
         body = _encode(structs.replace(self._question, turn=turn))
         heard = partial(self._heard, request, body)
-        if not asking.ask(peers, RequestClass.STREAM, self._node, self._shared.verb, body, heard):
+        if not single_request.ask(peers, RequestClass.STREAM, self._node, self._shared.verb, body, heard):
             self._depth = 0
             peers.later(partial(heard, "it can't be reached"))
         self._queue()

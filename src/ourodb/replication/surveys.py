@@ -14,10 +14,10 @@ from ourodb.base import limits
 from ourodb.base.ports import Link, NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.asking import Heard, ask
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.replica.writes import Writes
+from ourodb.replication.single_request import Heard, ask
 from ourodb.storage.read.chunk import Room, beyond, reading_range, reading_slices
 from ourodb.storage.records.keys import Slice, next_position
 

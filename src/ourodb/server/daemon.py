@@ -48,7 +48,7 @@ from ourodb.cql.schema.virtual import ClientInfo
 from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError, YetToHandOver
 from ourodb.node.node import Node
 from ourodb.query.session.access.logins import password_of_nodes
-from ourodb.replication.entrance import REMOVED
+from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
 from ourodb.server.admin.answers import OnAnswer
 from ourodb.server.admin.changes import changes
@@ -89,10 +89,10 @@ from ourodb.server.net.hatch import Hatch
 from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
 from ourodb.server.net.names import Resolver, family_of, resolved
-from ourodb.server.net.opening import wait_until_allowed
 from ourodb.server.net.peers import PeerTransport
-from ourodb.server.net.refusing_seeds import TurnedAway
 from ourodb.server.net.second_cluster import SecondClusterGuard
+from ourodb.server.net.security_gate import wait_until_allowed
+from ourodb.server.net.seed_refusals import TurnedAway
 from ourodb.server.net.tls import LOOK_SECONDS, Tls, tls_of
 from ourodb.server.net.worker_process import WorkerProcess
 from ourodb.server.net.worker_thread import WorkerThread

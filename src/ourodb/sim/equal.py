@@ -12,7 +12,7 @@ from ourodb.errors import OuroError
 from ourodb.node.node import Node
 from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.indexes.verifying import Drift
+from ourodb.storage.indexes.verifier import Drift
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.record import RANGE_FORMAT, decode_range
 

@@ -24,7 +24,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError, YetToHandOver
 from ourodb.node.node import Node
 from ourodb.replication.consistency import replicas
-from ourodb.replication.entrance import REMOVED
+from ourodb.replication.peer_admission import REMOVED
 from ourodb.replication.ring.former_member import HANDED_OVER
 from ourodb.server.admin.operations import rebalance
 from ourodb.server.admin.ranges import lead, merge, split
@@ -38,8 +38,8 @@ from ourodb.sim.program import Program
 from ourodb.sim.tasks import S
 from ourodb.sim.workloads.stage import KEYSPACE, SPARE, Script, Stage, read_all
 from ourodb.sim.world import World
+from ourodb.storage.read.canonical_form import digest, dropped_from
 from ourodb.storage.read.chunk import Room, reading_range
-from ourodb.storage.read.meaning import digest, dropped_from
 from ourodb.storage.records.keys import ALL_ROWS
 
 CLUSTER_NAME: Final = "simulated"

@@ -18,7 +18,7 @@ from typing import Final
 from ourodb.base.ports import MICROS
 from ourodb.cql.wire.codes import Consistency
 from ourodb.node.node import Node
-from ourodb.replication.ring.repair.wishes import Wish
+from ourodb.replication.ring.repair.requests import Wish
 from ourodb.sim import ouro
 from ourodb.sim.client import CqlClient
 from ourodb.sim.machine import Machine

@@ -5,10 +5,10 @@ ourodb.sql``; ``query.session.sql`` decides, ``server.net.engine`` starts it). T
 (``query.sql_messages``). The process is an ordinary client of the ring (``fetch.client``, ``fetch.connections``), and
 runs a query in four steps:
 
-1. ``translate.reading`` parses the text (``translate.parsing``), allows only functions without side effects
+1. ``translate.compiler`` parses the text (``translate.parser``), allows only functions without side effects
    (``translate.checks``), and finds the columns and conditions that each table needs (``translate.needs``). DuckDB
    never sees the client's text: the tree is written out anew, with the values as parameters.
-2. ``fetch.fetching`` reads the tables, by key where every CQL encoding of a value is known (``fetch.keys``). It may
+2. ``fetch.fetcher`` reads the tables, by key where every CQL encoding of a value is known (``fetch.keys``). It may
    read more rows than needed, never fewer, because DuckDB applies the whole query to them; that keeps it simple. The
    one exception is LIMIT: it reads a part first, and more if the result isn't full (``translate.limit``).
    ``fetch.batches`` cuts the pages into two buffers a column (``fetch.cells``), and drops the rows that fail a

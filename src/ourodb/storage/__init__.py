@@ -31,13 +31,13 @@ which is commutative, associative and idempotent (``write.apply``, ``records.mer
 RocksDB as one batch (``engine.rocks``). A read gathers the records of a slice and resolves deletions and expiry at a
 given ``now`` (``read.scan``, ``read.resolve``), or hands runs of plain rows to the reader's copier (``read.runs``);
 ``rows`` is the entry point for both. Replicas exchange unresolved records in chunks (``read.chunk``), and compare them
-by digest (``read.meaning``).
+by digest (``read.canonical_form``).
 
 Expired and deleted data is removed by ``purge.purge``, which follows an index by hour (``purge.expiry``). Keyspaces
 with leaders keep old values for reads as of a time (``write.past``). A table ``WITH cdc = true`` names its writes and
 expiries in an index of changes (``changes.entries``, ``changes.table_index``, ``changes.node_indexes``).
 
 RocksDB caches blocks, and the filters and indexes of data files in pieces of that size, so a key costs a few blocks
-however large its file is. Its compactions run at a lower priority than requests (``engine.opening``). Records that
+however large its file is. Its compactions run at a lower priority than requests (``engine.rocks_setup``). Records that
 were read by key, and short slices, are cached in front of it (``engine.row_cache``, ``engine.slice_cache``).
 """

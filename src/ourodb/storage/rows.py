@@ -59,7 +59,7 @@ from ourodb.storage.records.keys import (
     TableKeys,
 )
 from ourodb.storage.records.mutation import Mutation
-from ourodb.storage.records.ranges import Fragment, RangeCursor, covering, overlapping
+from ourodb.storage.records.range_tombstones import Fragment, RangeCursor, covering, overlapping
 from ourodb.storage.records.record import (
     ANY_PARTS,
     HEADER_STATIC,
@@ -68,9 +68,9 @@ from ourodb.storage.records.record import (
     decode_row,
 )
 from ourodb.storage.write.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain
-from ourodb.storage.write.clearing import Clearing
 from ourodb.storage.write.gather import Gathering
 from ourodb.storage.write.past import Past, apart_where_ranges_meet
+from ourodb.storage.write.range_deletion import Clearing
 
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")

@@ -22,8 +22,8 @@ from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.local.authority import NODE, make_authority
 from ourodb.cli.local.layout import NodePlan
 from ourodb.cli.local.process import WAS_REMOVED, clean_environment, last_lines
-from ourodb.testing.nursery import NURSERY
 from ourodb.testing.places import free_network, new_folder
+from ourodb.testing.process_owner import NURSERY
 
 if TYPE_CHECKING:
     from cassandra.cluster import Session

@@ -20,7 +20,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
 from ourodb.cql.wire.codes import TABLETS_PAYLOAD
 from ourodb.cql.wire.primitives import write_bytes_map
-from ourodb.query.coordinator.signposts import tablet_of
+from ourodb.query.coordinator.leader_hints import tablet_of
 from ourodb.storage.tokens import bound_of
 
 pytestmark = pytest.mark.slow

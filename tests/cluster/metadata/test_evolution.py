@@ -48,7 +48,7 @@ from ourodb.cluster.metadata.commands import (
     summary,
 )
 from ourodb.cluster.metadata.evolution import Outcome, apply, schema_events
-from ourodb.cluster.metadata.moving import awaited_for
+from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.refusals import decode_refusal, encode_refusal
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView, node_info

@@ -31,7 +31,7 @@ from ourodb.cluster.metadata.commands import (
     SplitRange,
 )
 from ourodb.cluster.metadata.healing import plan
-from ourodb.cluster.metadata.placing import Placing
+from ourodb.cluster.metadata.range_placement import Placing
 from ourodb.cluster.metadata.ranges import undecided_ranges, wanted_places
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView

@@ -9,7 +9,7 @@ from tests.connectors.importing.test_postgresql_in_use import ATTACH, DROP_KEY, 
 from tests.harness.postgres import Postgres
 
 from ourodb.base import limits
-from ourodb.connectors.importing import addresses, planning, switching
+from ourodb.connectors.importing import addresses, planner, switchover
 from ourodb.connectors.importing.problems import ImportProblem
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]
@@ -25,8 +25,8 @@ class Move(Import):
     """Of the table t, by the plan that is proposed for it."""
 
     def __init__(self, folder, node, address, password=""):
-        wishes = planning.Wishes(folder / "shop.toml", new_name(), ["t"], {})
-        super().__init__(folder, [node], planning.make(addresses.parse(address, password), wishes, None).plan)
+        wishes = planner.Wishes(folder / "shop.toml", new_name(), ["t"], {})
+        super().__init__(folder, [node], planner.make(addresses.parse(address, password), wishes, None).plan)
 
     def follow_briefly(self, **options):
         def end(text, _):
@@ -40,15 +40,15 @@ class Move(Import):
 
 
 def after_the_comparison(monkeypatch, write):
-    compare = switching.compare
+    compare = switchover.compare
 
     def once(*arguments):
-        monkeypatch.setattr(switching, "compare", compare)
+        monkeypatch.setattr(switchover, "compare", compare)
         found = compare(*arguments)
         write()
         return found
 
-    monkeypatch.setattr(switching, "compare", once)
+    monkeypatch.setattr(switchover, "compare", once)
 
 
 @pytest.mark.parametrize(
@@ -130,11 +130,11 @@ def test_a_run_that_refuses_its_plan_still_frees_the_sources_writes(tmp_path, no
     move = Move(tmp_path, node, postgres.url(name, name), "pw")
     move.follow_briefly(password="pw")
     gc.collect()  # It ends the thread that guards the publication.
-    planning.checked(move.path, "pw")
+    planner.checked(move.path, "pw")
     [(slot,)] = postgres.run(name, "SELECT pubname FROM pg_publication WHERE pubupdate")
     postgres.run(name, DROP_KEY)
     with pytest.raises(ImportProblem, match="source_key"):
-        planning.checked(move.path, "pw")
+        planner.checked(move.path, "pw")
     assert postgres.run(name, UPDATE)
     postgres.run(name, f"SELECT pg_drop_replication_slot('{slot}')")
 

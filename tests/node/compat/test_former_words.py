@@ -7,7 +7,7 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb.cql.wire.client_messages import Rows
 from ourodb.storage.engine.families import DATA, METADATA
-from ourodb.storage.indexes.building import BUILT, is_built
+from ourodb.storage.indexes.builder import BUILT, is_built
 
 INDEX = (
     "CREATE CUSTOM INDEX words ON ks.t (v) USING 'org.apache.cassandra.index.sasi.SASIIndex' WITH OPTIONS = "

@@ -12,7 +12,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.replication.ring.read_permits import Permit
 from ourodb.replication.routes import KeyspaceRoutes
 from ourodb.storage.records.mutation import MutationBuilder
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 ROWS = 400
 

@@ -26,7 +26,7 @@ from ourodb.query.coordinator.found import NAMES_FIRST
 from ourodb.query.coordinator.named import NamedRows
 from ourodb.query.coordinator.views import ViewRows
 from ourodb.storage.engine.families import METADATA
-from ourodb.storage.indexes.building import BUILT
+from ourodb.storage.indexes.builder import BUILT
 from ourodb.storage.read.frozen import FIRST_READING, Readings
 from ourodb.storage.read.row import LiveRow, Pause
 from ourodb.storage.read.tombstones import TombstoneWatch

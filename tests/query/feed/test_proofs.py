@@ -22,7 +22,7 @@ from ourodb.sim.disk import Disk
 from ourodb.storage.changes.names import PARTITION_DELETED, Change, Cursor
 from ourodb.storage.purge.expiry import HOUR_S
 from ourodb.storage.purge.purge import purge
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 pytestmark = pytest.mark.slow
 

@@ -12,8 +12,8 @@ from tests.query.feed.follower import LEADERS, Follower, put, ring_with
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
+from ourodb.query.feed.empty_spans import Vacant
 from ourodb.query.feed.position import decode_position, encode_position
-from ourodb.query.feed.vacant import Vacant
 from ourodb.storage.records.keys import ALL_ROWS
 
 pytestmark = pytest.mark.slow

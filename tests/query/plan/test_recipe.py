@@ -34,7 +34,7 @@ from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters, dec
 from ourodb.errors import RequestError
 from ourodb.query.analysis.bound import Context
 from ourodb.query.analysis.modifications import analyse_modification
-from ourodb.query.plan import recipes
+from ourodb.query.plan import recipe_builder as recipes
 from ourodb.query.plan.modification import Changes, ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.select import SelectPlan

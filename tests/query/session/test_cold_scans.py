@@ -21,7 +21,7 @@ from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import ALL_ROWS
 from ourodb.storage.write.apply import UnknownIncarnation
-from ourodb.storage.write.clearing import Cleared, Clearing
+from ourodb.storage.write.range_deletion import Cleared, Clearing
 
 pytestmark = pytest.mark.slow
 

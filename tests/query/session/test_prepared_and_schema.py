@@ -16,7 +16,7 @@ from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.native import INT, TEXT
 from ourodb.cql.wire.client_messages import Rows
 from ourodb.errors import InvalidRequest, Unprepared
-from ourodb.query.session.preparing import Preparing
+from ourodb.query.session.preparation import Preparing
 from ourodb.query.session.statement_ids import fits, statement_id, stem_of
 from ourodb.query.session.statements import PreparedStatements
 

@@ -14,9 +14,9 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb.cluster.identity import note_former_peers
 from ourodb.errors import Unprepared
+from ourodb.query.session.pause_detector import ENDLESS
 from ourodb.query.session.statement_ids import STEM_BYTES
 from ourodb.query.session.statements import PreparedStatements
-from ourodb.query.session.vigil import ENDLESS
 from ourodb.sim.network import Latency
 
 TEXT = "INSERT INTO ks.t (k, s) VALUES (1, ?)"

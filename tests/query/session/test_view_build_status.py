@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 from tests.harness.virtual_ring import Ring
 
-from ourodb.storage.indexes.building import IndexBuilds
+from ourodb.storage.indexes.builder import IndexBuilds
 
 VIEW = "CREATE MATERIALIZED VIEW ks.{} AS SELECT * FROM ks.t WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)"
 

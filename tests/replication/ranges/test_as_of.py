@@ -11,7 +11,7 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
-from ourodb.storage.indexes import finding
+from ourodb.storage.indexes import search
 
 REPLICATION = "replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
 
@@ -186,8 +186,8 @@ def test_a_new_index_is_used_at_once(monkeypatch: pytest.MonkeyPatch, kind: str)
     """Queries over many partitions are as of the last change, which may be long before."""
     scans: list[str] = []
     for name in "_scanning", "_made":
-        scan = getattr(finding, name)
-        monkeypatch.setattr(finding, name, lambda *rest, scan=scan: (scans.append(""), scan(*rest))[1])
+        scan = getattr(search, name)
+        monkeypatch.setattr(search, name, lambda *rest, scan=scan: (scans.append(""), scan(*rest))[1])
     ring = Ring(1)
     alone = REPLICATION.replace("3", "1")
     ring.done(0, f"CREATE KEYSPACE bank WITH {alone} AND consistency = 'global'")

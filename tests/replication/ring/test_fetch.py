@@ -31,8 +31,8 @@ from ourodb.replication.replica.reads import (
     RowCommand,
     SlicesCommand,
 )
+from ourodb.storage.read.canonical_form import DIGEST_BYTES, lacking
 from ourodb.storage.read.chunk import Chunk, live_row, merge_partitions
-from ourodb.storage.read.meaning import DIGEST_BYTES, lacking
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.records.keys import ALL_ROWS, HEADER_BYTE, RANGE_TOMBSTONE_BYTE
 from ourodb.storage.records.mutation import Mutation, MutationBuilder

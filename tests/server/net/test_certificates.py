@@ -26,7 +26,7 @@ from ourodb.errors import ConfigurationProblem
 from ourodb.server.net import peer_links
 from ourodb.server.net.callers import Proof
 from ourodb.server.net.certificates import WILL_PROVE
-from ourodb.server.net.refusing_seeds import TLS_TRIES, TurnedAway
+from ourodb.server.net.seed_refusals import TLS_TRIES, TurnedAway
 from ourodb.server.net.tls import UNUSED, Tls
 
 pytestmark = pytest.mark.slow

@@ -29,8 +29,8 @@ from ourodb.query.session.admission import Admission
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.dispatch import ServedSession
 from ourodb.query.session.events import Listeners
+from ourodb.query.session.pause_detector import Vigil
 from ourodb.query.session.session import Session
-from ourodb.query.session.vigil import Vigil
 from ourodb.replication.congestion import Congestion
 from ourodb.server.net.clients import ClientProtocol, ClientServer
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock

@@ -9,7 +9,7 @@ from tests.backup.cut_workloads import Absences, Outages, Refetches, Transfers
 from tests.sim.planted.away import where_all_ends_by_itself
 from tests.sim.planted.hunt import hunt
 
-from ourodb.backup.taking import choosing, copies
+from ourodb.backup.taking import copies, replica_selection
 from ourodb.backup.taking.copies import Copies
 from ourodb.base import limits
 from ourodb.replication.ranges.replica.replica import RangeReplica
@@ -34,7 +34,7 @@ def counts_without_the_past(patch: pytest.MonkeyPatch) -> None:
 
 
 def takes_half_of_all_data_centers(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(choosing, "_groups", lambda replicas: [("all", replicas.nodes)])
+    patch.setattr(replica_selection, "_groups", lambda replicas: [("all", replicas.nodes)])
 
 
 def purges_between_copies(patch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from tests.sim.planted.circumstances import with_one_that_hears_late
 from tests.sim.planted.hunt import Mistake, hunt
 
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
-from ourodb.query.coordinator.spreading import Spreading
+from ourodb.query.coordinator.schema_barrier import Spreading
 from ourodb.replication.replica.fence import Fence
 
 

@@ -18,7 +18,7 @@ from ourodb.query.coordinator import found
 from ourodb.query.coordinator.fetches import AnyFetch, Fetches
 from ourodb.query.coordinator.found import Span
 from ourodb.replication.replica.reads import RangeCommand
-from ourodb.storage.indexes.building import IndexBuilds
+from ourodb.storage.indexes.builder import IndexBuilds
 from ourodb.storage.indexes.entries import TableIndexes
 
 

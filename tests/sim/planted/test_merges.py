@@ -11,7 +11,7 @@ from tests.replication.ranges.placement import test_merges as schedules
 from tests.sim.planted.hunt import hunt
 
 from ourodb.cql.schema.model import GLOBAL
-from ourodb.replication.ranges.replica import absorption, opening, replica
+from ourodb.replication.ranges.replica import absorption, replica, startup
 from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.seals import Seals
@@ -66,7 +66,7 @@ def test_a_replica_that_absorbs_incomplete_rows_is_found(monkeypatch: pytest.Mon
 
 def test_a_log_that_keeps_entries_from_before_the_split_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RangeReplica, "compact", lambda *_: True)
-    for module in (opening, replica):
+    for module in (startup, replica):
         monkeypatch.setattr(module, "pending_merge", lambda *_: None)
     with pytest.raises(AssertionError) as found:
         schedules.test_a_restart_brings_no_row_back_from_before_the_split(monkeypatch)

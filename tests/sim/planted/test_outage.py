@@ -9,8 +9,8 @@ import pytest
 from tests.sim.planted.hunt import hunt_in_sweep
 
 from ourodb.base.time_slices import SlicedWork
-from ourodb.replication.ring.repair import comparing
-from ourodb.replication.ring.repair.comparing import Comparing, _Ours, _Theirs
+from ourodb.replication.ring.repair import comparison
+from ourodb.replication.ring.repair.comparison import Comparing, _Ours, _Theirs
 from ourodb.storage.read.differences import to_give
 
 
@@ -25,7 +25,7 @@ def repair_that_stops_after_two_rounds(patch: pytest.MonkeyPatch) -> None:
                 yield from self._giving(theirs.node, ours.records(lacking))
         return False
 
-    patch.setattr(comparing, "_compared_age_s", lambda use, uncompared_s: use.purged_after_s)
+    patch.setattr(comparison, "_compared_age_s", lambda use, uncompared_s: use.purged_after_s)
     patch.setattr(Comparing, "_gathering", twice)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ourodb.cluster.metadata import placing
+from ourodb.cluster.metadata import range_placement
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.sites import Sites
 from ourodb.cql.schema.model import GLOBAL, Rule
@@ -15,7 +15,7 @@ from ourodb.sim.run import Plan, run
 pytestmark = pytest.mark.thorough
 
 MISTAKES = {
-    "reaches across the border": (placing, "missing_borders", lambda view: {}),
+    "reaches across the border": (range_placement, "missing_borders", lambda view: {}),
     "should have them in": (
         ClusterView,
         "rule_of",

@@ -27,9 +27,9 @@ from ourodb.replication.ring.hints import Hint, _Delivery
 from ourodb.replication.ring.paxos import acceptor, proposer
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.paxos.ballots import NO_BALLOT
-from ourodb.replication.ring.repair import comparing
+from ourodb.replication.ring.repair import comparison
 from ourodb.replication.ring.repair.answers import Answers
-from ourodb.replication.ring.repair.comparing import Comparing
+from ourodb.replication.ring.repair.comparison import Comparing
 from ourodb.replication.ring.repair.messages import Finish, Part, Question
 from ourodb.replication.ring.repair.repairs import Repairs
 from ourodb.sim import ouro
@@ -340,7 +340,7 @@ def digests_of_purged_tombstones(patch: pytest.MonkeyPatch) -> None:
 
 def old_stores_are_merged(patch: pytest.MonkeyPatch) -> None:
     """A store that was restored gives the others rows whose deletions they have purged."""
-    patch.setattr(comparing, "_check_none_is_from_the_past", lambda known, forgotten_s: None)
+    patch.setattr(comparison, "_check_none_is_from_the_past", lambda known, forgotten_s: None)
 
 
 def compared_while_rows_move(patch: pytest.MonkeyPatch) -> None:

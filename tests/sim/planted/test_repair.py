@@ -14,8 +14,8 @@ from tests.sim.planted.hunt import Mistake, hunt
 from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.config import Config
-from ourodb.replication.ring.repair import comparing
-from ourodb.replication.ring.repair.comparing import Comparing, Unit
+from ourodb.replication.ring.repair import comparison
+from ourodb.replication.ring.repair.comparison import Comparing, Unit
 from ourodb.sim import ouro
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
@@ -66,7 +66,7 @@ def ranges_that_count_as_resting(patch: pytest.MonkeyPatch) -> None:
     def comparing_nothing(self: Comparing, unit: Unit, moved: int, *, reads_all: bool) -> SlicedWork[None]:
         return compare(self, unit, moved, reads_all=False)
 
-    patch.setattr(comparing, "_are_resting", lambda known, now_s: True)
+    patch.setattr(comparison, "_are_resting", lambda known, now_s: True)
     patch.setattr(Comparing, "comparing", comparing_nothing)
 
 

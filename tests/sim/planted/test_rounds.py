@@ -9,7 +9,7 @@ import pytest
 from tests.replication.ring.repair.test_crossings import TABLE, live, write
 from tests.replication.ring.repair.test_repair import Ring
 
-from ourodb.replication.ring.repair import comparing
+from ourodb.replication.ring.repair import comparison
 
 
 def compare_what_one_node_has() -> None:
@@ -24,12 +24,12 @@ def compare_what_one_node_has() -> None:
 def test_one_round_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The replica that is asked first doesn't get what only the last one has."""
     compare_what_one_node_has()
-    gather = comparing.Comparing._gathering
+    gather = comparison.Comparing._gathering
 
     def once(self, ours, others):
         yield from gather(self, ours, others)
         return False
 
-    monkeypatch.setattr(comparing.Comparing, "_gathering", once)
+    monkeypatch.setattr(comparison.Comparing, "_gathering", once)
     with pytest.raises(AssertionError, match="replicas differ"):
         compare_what_one_node_has()

@@ -2,7 +2,7 @@
 
 Records travel in *chunks*, short lists in order of key, so that most steps cost no call for each record. Replicas
 mostly agree, and equal chunks need no merge. What comes out is what one store could hold: each key once, and range
-tombstones as fragments that don't overlap (``storage.records.ranges``).
+tombstones as fragments that don't overlap (``storage.records.range_tombstones``).
 
 Nothing here touches a file: it works on any store.
 """
@@ -22,7 +22,7 @@ from ourodb.storage.engine.pairs import take
 from ourodb.storage.records.keys import Slice, TableKeys
 from ourodb.storage.records.merge import merge
 from ourodb.storage.records.mutation import KeyedRecord
-from ourodb.storage.records.ranges import Fragment, add
+from ourodb.storage.records.range_tombstones import Fragment, add
 from ourodb.storage.records.record import RANGE_FORMAT, decode_range, encode_range
 from ourodb.storage.write.past import Past, PastStore
 

@@ -1,4 +1,4 @@
-"""Restores tables from a backup into a running cluster; the rules are in ``cluster.metadata.restoring``.
+"""Restores tables from a backup into a running cluster; the rules are in ``cluster.metadata.restore_rules``.
 
 A *loader* runs beside each node, or for it on the operator's machine. It turns the rows that the node holds into
 ``pieces`` (``loading``), and large ones into data files that the engine ingests (``piece_files``). ``restoring`` is the

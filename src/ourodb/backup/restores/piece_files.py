@@ -23,7 +23,7 @@ from ourodb.backup.restores.pieces import FILE_NAME
 from ourodb.backup.write_behind import WriteBehind
 from ourodb.base import limits
 from ourodb.errors import InvalidRequest, Overloaded, StoreError
-from ourodb.storage.engine.opening import options_of_rows
+from ourodb.storage.engine.rocks_setup import options_of_rows
 
 FOLDER: Final = f"{SCRATCH}pieces"
 """In the folder of a node's jobs."""

@@ -19,8 +19,8 @@ from ourodb.cluster.metadata.commands import (
     encode_proposal,
 )
 from ourodb.cluster.metadata.evolution import carry_out
+from ourodb.cluster.metadata.restore_rules import CANCEL
 from ourodb.cluster.metadata.restores import Restore, Source
-from ourodb.cluster.metadata.restoring import CANCEL
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cql.auth.changes import RestoreRoles
 from ourodb.cql.schema import cql_text

@@ -1,9 +1,9 @@
 """One node's side of a restore from a backup: takes the pieces of its rows, and tells the metadata log.
 
-``cluster.metadata.restoring`` has the rules of the log, and ``replication.replica.loaded`` the notes of what is loaded.
-A *loader* asks a node for its ``work``, reads the backup, and sends it pieces (``backup.restores.pieces``). A piece
-replaces keys, so it is written only while its table is reserved and its span isn't noted; both are tested in each loop
-pass that writes. Once the node misses nothing, it syncs its notes and says so in the log. Its progress spreads by
+``cluster.metadata.restore_rules`` has the rules of the log, and ``replication.replica.loaded`` the notes of what is
+loaded. A *loader* asks a node for its ``work``, reads the backup, and sends it pieces (``backup.restores.pieces``). A
+piece replaces keys, so it is written only while its table is reserved and its span isn't noted; both are tested in each
+loop pass that writes. Once the node misses nothing, it syncs its notes and says so in the log. Its progress spreads by
 gossip.
 
 The leader of the log ends the restore, whether the operator's command still runs or not. It waits for every live node,
@@ -24,8 +24,7 @@ from ourodb.base.ports import NodeId, Timer
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.state import LOADING
 from ourodb.cluster.metadata.commands import CancelRestore, Command, FinishRestore, NodeLoaded
-from ourodb.cluster.metadata.restores import Restore
-from ourodb.cluster.metadata.restoring import (
+from ourodb.cluster.metadata.restore_rules import (
     CANCEL,
     Holdings,
     digest_of,
@@ -34,6 +33,7 @@ from ourodb.cluster.metadata.restoring import (
     lacking,
     needed,
 )
+from ourodb.cluster.metadata.restores import Restore
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import recast
 from ourodb.errors import InvalidRequest, OuroError, Overloaded

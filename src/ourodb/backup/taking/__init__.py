@@ -1,6 +1,6 @@
 """The nodes' side of a backup.
 
-``cut`` coordinates; read it first. ``choosing`` picks the nodes, and ``copies`` is each node's part. ``schedule``
-starts runs when they are due. These are deterministic, and run in the simulator. ``checkpoints`` makes the copies on
-disk, and ``routes`` and ``schedule_routes`` connect all of it to the admin port and to jobs.
+``cut`` coordinates; read it first. ``replica_selection`` picks the nodes, and ``copies`` is each node's part.
+``schedule`` starts runs when they are due. These are deterministic, and run in the simulator. ``checkpoints`` makes the
+copies on disk, and ``routes`` and ``schedule_routes`` connect all of it to the admin port and to jobs.
 """

@@ -34,7 +34,7 @@ from msgspec.structs import replace
 
 from ourodb.backup.calls import Calls
 from ourodb.backup.manifest import Span
-from ourodb.backup.taking.choosing import joined
+from ourodb.backup.taking.replica_selection import joined
 from ourodb.base import limits
 from ourodb.base.ports import Timer
 from ourodb.errors import InvalidRequest, OuroError

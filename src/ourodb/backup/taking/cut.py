@@ -5,8 +5,8 @@ The node that the runner asks coordinates it, in attempts:
 1. It chooses the moment as for a query over all ranges, and not before its clock or the last schema change. So every
    change that was acknowledged earlier is at or before the moment.
 2. It calls PREPARE on all live members (``copies``) until all their replicas count, or for a short while.
-3. It chooses nodes (``choosing``), and calls COPY on them. It goes on calling PREPARE on the others: a range that
-   splits meanwhile needs its leader to reach the moment again.
+3. It chooses nodes (``replica_selection``), and calls COPY on them. It goes on calling PREPARE on the others: a range
+   that splits meanwhile needs its leader to reach the moment again.
 4. It catches up with the newest view of the copies. Its view then is the cut's.
 
 Each copy was made under a view between that of step 1 and that of step 4. The attempt fails if something happened
@@ -29,8 +29,8 @@ import structlog
 
 from ourodb.backup.calls import Calls
 from ourodb.backup.manifest import Copy, Cut
-from ourodb.backup.taking.choosing import Uncovered, choose, is_switched, read_placement
 from ourodb.backup.taking.copies import COPY, PREPARE, RELEASE, Answer, Attempt, Copied, Offer, Order
+from ourodb.backup.taking.replica_selection import Uncovered, choose, is_switched, read_placement
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.history import known_since_us

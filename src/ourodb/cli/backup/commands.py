@@ -17,7 +17,7 @@ from typer.core import TyperGroup
 from ourodb.cli.admin import AdminError, candidates
 from ourodb.cli.arguments import Admins, AsJson, Data, options_of
 from ourodb.cli.backup.amounts import bytes_a_second, seconds
-from ourodb.cli.folding import refuse
+from ourodb.cli.output import refuse
 from ourodb.errors import OuroError
 
 if TYPE_CHECKING:
@@ -169,7 +169,7 @@ def verify(
     as_json: AsJson = False,
 ) -> int:
     """Read all backups in TARGET, and check them; the exit code is 1 if one is damaged. It needs no cluster."""
-    from ourodb.backup.targets import verifying
+    from ourodb.backup.targets import verification
     from ourodb.backup.targets.transfers import Meter
     from ourodb.cli.backup.job import Progress
     from ourodb.cli.backup.reports import print_verified, showing_progress
@@ -178,7 +178,7 @@ def verify(
     with _reporting("ouro backup verify"):
         place = _existing(target)
         with showing_progress() as show:
-            verified = verifying.verify(
+            verified = verification.verify(
                 place, meter, lambda: show(Progress(meter.stage, meter.done, meter.total))
             )
     if not verified.whole and not verified.damaged:
@@ -206,7 +206,7 @@ def prune(
 
     Each backup does this, too. A backup stays while the cluster restores it.
     """
-    from ourodb.backup.targets import pruning
+    from ourodb.backup.targets import retention
     from ourodb.cli.backup.cluster import Cluster
     from ourodb.cli.backup.reports import print_pruned
     from ourodb.cli.backup.runner import being_restored, now_us
@@ -225,7 +225,7 @@ def prune(
             warnings.append(
                 "no cluster said whether it restores one of these; name a node with --admin to ask it"
             )
-        pruned = (pruning.prune_at_once if now else pruning.prune)(
+        pruned = (retention.prune_at_once if now else retention.prune)(
             place, keep_s, now_us, spared, keeps_last=not last_copies
         )
     print_pruned(pruned, warnings if pruned.removed else [], as_json=as_json)

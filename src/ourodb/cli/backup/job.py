@@ -16,7 +16,7 @@ from ourodb.backup.contents.files import describe, needed
 from ourodb.backup.manifest import File, Span
 from ourodb.backup.stores import check_blocks, files_in
 from ourodb.backup.targets.checksums import chunks_of, with_checksums
-from ourodb.backup.targets.publishing import check_sees_run
+from ourodb.backup.targets.publication import check_sees_run
 from ourodb.backup.targets.target import Target, TargetError
 from ourodb.backup.targets.transfers import Meter
 from ourodb.backup.targets.upload import stock_of, upload

@@ -22,15 +22,15 @@ import msgspec
 
 from ourodb import __version__
 from ourodb.backup.manifest import Backup, Cut
-from ourodb.backup.targets import ownership, publishing
-from ourodb.backup.targets.pruning import Pruned, prune
-from ourodb.backup.targets.publishing import Displaced, Incomplete
+from ourodb.backup.targets import ownership, publication
+from ourodb.backup.targets.publication import Displaced, Incomplete
+from ourodb.backup.targets.retention import Pruned, prune
 from ourodb.backup.targets.target import Target
 from ourodb.base.limits.backup import BACKUP_CUTS_MAX
 from ourodb.cli.admin import AdminError, NoAnswerError
-from ourodb.cli.backup.alive import kept_alive
 from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.copies import Copies, CopyLost
+from ourodb.cli.backup.heartbeat import kept_alive
 from ourodb.cli.backup.job import Progress
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.describe import schema_text
@@ -145,7 +145,7 @@ class _Runner:
 
     def claim(self, *, takes_over: bool = False) -> None:
         """Note in the target that it is this cluster's. Raises TargetError if it is another's, and AdminError."""
-        publishing.check_owner(self._target, UUID(self.cluster.id))
+        publication.check_owner(self._target, UUID(self.cluster.id))
         owner, lineage = ownership.owner_of(self._target), self.cluster.lineage()
         if lineage is not None and lineage != owner:
             if not takes_over:
@@ -205,14 +205,14 @@ class _Runner:
         # A mistake in the target's address must not end the run of another command.
         self.claim()
         if self._began_at != self.cluster.address:
-            publishing.check_writable(self._target, secrets.token_hex(4))
+            publication.check_writable(self._target, secrets.token_hex(4))
             self._run = self.cluster.ask("/backup/begin", {"target": self._target.address})["run"]
             self._began_at = self.cluster.address
-        name = publishing.begin(self._target, secrets.token_hex(4))
+        name = publication.begin(self._target, secrets.token_hex(4))
         self._names.append(name)
         try:
             cut = self._cut()
-            publishing.check_owner(self._target, cut.cluster_id)
+            publication.check_owner(self._target, cut.cluster_id)
             schema = decode_view(cut.view).schema
             self._check_without(schema)
             copies = Copies(self.cluster, self._run, cut, self._target, name, self._rate)
@@ -220,10 +220,10 @@ class _Runner:
             self._on_progress(Progress(FINISHING))
             backup = Backup(name, __version__, now_us(), cut, self._added(cut))
             self.claim()
-            publishing.publish(self._target, backup, schema_text(schema), self._is_current)
+            publication.publish(self._target, backup, schema_text(schema), self._is_current)
         except BaseException:
             with suppress(OuroError):
-                publishing.abandon(self._target, name)
+                publication.abandon(self._target, name)
             raise
         return backup
 

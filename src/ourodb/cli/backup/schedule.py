@@ -18,7 +18,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner, owner_of
-from ourodb.backup.targets.publishing import check_owner
+from ourodb.backup.targets.publication import check_owner
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.cli.admin import AdminError, call
@@ -26,7 +26,7 @@ from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.reports import last_copies
 from ourodb.cli.backup.runner import run_backup
 from ourodb.cli.credentials import current
-from ourodb.cli.folding import nodes_are, say_json, say_result
+from ourodb.cli.output import nodes_are, say_json, say_result
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.errors import OuroError
 from ourodb.server.admin.backups import duration_text

@@ -21,7 +21,7 @@ from ourodb.cli.bench.report import milliseconds, render, report
 from ourodb.cli.bench.run import PhaseResult, Second, run
 from ourodb.cli.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.console import console
-from ourodb.cli.folding import refuse
+from ourodb.cli.output import refuse
 from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
 from ourodb.config import host_and_port
 

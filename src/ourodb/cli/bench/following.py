@@ -1,7 +1,8 @@
 """Routes each request to a node that has its row, as drivers do that know tokens or leaders.
 
 On the ring, the system tables say which node owns a token; that node is a replica. In a keyspace with leaders, a node
-that gets a request for a range that it doesn't lead names the leader in its response (``query.coordinator.signposts``).
+that gets a request for a range that it doesn't lead names the leader in its response
+(``query.coordinator.leader_hints``).
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from ourodb.backup.restores.messages import Begin, Begun, Roles, Running, Wanted
 from ourodb.backup.targets.target import Target, in_order
 from ourodb.base.ports import MICROS, Pairs
 from ourodb.cli.admin import AdminError
-from ourodb.cli.folding import say, say_result
+from ourodb.cli.output import say, say_result
 from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.bar import progress
 from ourodb.cli.restore.choosing import listed, parse_replication

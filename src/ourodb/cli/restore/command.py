@@ -7,8 +7,8 @@ import typer
 from ourodb.base.machine import raise_file_limit
 from ourodb.cli.admin import AdminError
 from ourodb.cli.arguments import AsJson, admin_addresses
-from ourodb.cli.folding import refuse
 from ourodb.cli.local.layout import LayoutError
+from ourodb.cli.output import refuse
 from ourodb.cli.restore.asked import PATIENCE_S, Asked, RestoreError
 from ourodb.config import expanded
 from ourodb.errors import OuroError

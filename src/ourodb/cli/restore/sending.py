@@ -4,9 +4,9 @@ The sender asks the cluster whether it could take the keyspaces; reads every rec
 damage that file checksums miss; creates the keyspaces; and sends the rows. So it reports any fault of the source, or
 any mismatch with the cluster, before it changes anything.
 
-It converts rows (``backup.adapting``) if their target tables were created separately: in an existing keyspace of either
-kind (``--as``), in any keyspace with leaders, whose tables are always recreated, and for single tables (``--table``) of
-an existing keyspace, which it sends as a keyspace with no other tables.
+It converts rows (``backup.row_adapter``) if their target tables were created separately: in an existing keyspace of
+either kind (``--as``), in any keyspace with leaders, whose tables are always recreated, and for single tables
+(``--table``) of an existing keyspace, which it sends as a keyspace with no other tables.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from rich.progress import (
     TaskID,
 )
 
-from ourodb.backup.adapting import Adapter
 from ourodb.backup.restore import BringKeyspace, encode_keyspace, encode_rows, level_of
+from ourodb.backup.row_adapter import Adapter
 from ourodb.base import limits
 from ourodb.cli.admin import AdminError
 from ourodb.cli.console import size

@@ -24,7 +24,7 @@ from ourodb.backup import snapshot
 from ourodb.backup.snapshot import Manifest, SnapshotStore
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cli.folding import say_result
+from ourodb.cli.output import say_result
 from ourodb.cli.restart import how_to_restart
 from ourodb.cli.restore import best_copies
 from ourodb.cli.restore.asked import Asked, RestoreError

@@ -19,7 +19,7 @@ from ourodb.backup.jobs import Job
 from ourodb.backup.restores.messages import NodeState, State
 from ourodb.base.machine import usable_cores
 from ourodb.cli.credentials import Credentials
-from ourodb.cli.folding import say
+from ourodb.cli.output import say
 from ourodb.cli.restore.asked import RestoreError
 from ourodb.cli.restore.bar import ShareBar
 from ourodb.cli.restore.cluster import Cluster

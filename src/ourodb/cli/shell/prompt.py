@@ -12,7 +12,7 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.lexers import PygmentsLexer
 from pygments.lexers.sql import SqlLexer
 
-from ourodb.cli.folding import say
+from ourodb.cli.output import say
 from ourodb.cli.shell.commands import Exit
 from ourodb.cli.shell.completion import CqlCompleter
 from ourodb.cli.shell.output import visible

@@ -6,7 +6,7 @@ import codecs
 import sys
 from collections.abc import Callable, Sequence
 
-from ourodb.cli.folding import refuse, set_encoding_errors
+from ourodb.cli.output import refuse, set_encoding_errors
 from ourodb.cli.shell.addresses import with_way_in
 from ourodb.cli.shell.commands import CommandError, Exit
 from ourodb.cli.shell.session import ConnectionLost, Session

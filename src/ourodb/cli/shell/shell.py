@@ -13,11 +13,11 @@ from io import BufferedIOBase
 from typing import Final, cast
 
 from ourodb import __version__
-from ourodb.cli.folding import say, width
+from ourodb.cli.output import say, width
 from ourodb.cli.shell.commands import SCREEN_ROWS, CommandError, Controls
 from ourodb.cli.shell.commands import run as run_command
 from ourodb.cli.shell.output import Csv, CsvOfTexts, JsonLines, Output, Table, folded_cql, harmless
-from ourodb.cli.shell.reading import decoded, file_text
+from ourodb.cli.shell.script_files import decoded, file_text
 from ourodb.cli.shell.session import Session
 from ourodb.cli.shell.statements import SQL_ENDS, Splitter, Statement, first_words, is_sql_begin
 from ourodb.cql.wire.client_messages import Rows

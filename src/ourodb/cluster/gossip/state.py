@@ -50,7 +50,7 @@ COPYING: Final = "copying"
 """Its streaming progress in a move, as text for display."""
 HANDS_OVER: Final = "hands_over"
 """Not empty: the node has lost ranges in a move, and has yet to hand over their rows
-(``replication.ring.streaming.cleaning``)."""
+(``replication.ring.streaming.cleanup``)."""
 REPAIR: Final = "repair"
 """The repair that an operator asked for, and this node's progress in it (``replication.ring.repair``)."""
 MISSED: Final = "missed"

@@ -318,7 +318,8 @@ class BeginRestore(_Command, frozen=True, tag="begin_restore"):
 
 
 class NodeLoaded(_Command, frozen=True, tag="node_loaded"):
-    """A node has loaded the positions that have this digest (``restoring.digest_of``); empty: it takes that back."""
+    """A node has loaded the positions that have this digest (``restore_rules.digest_of``); empty: it takes that
+    back."""
 
     restore: int
     node: int

@@ -28,7 +28,7 @@ from uuid import UUID
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import FIRST_ROLE, RELEASE_1, RELEASE_2, RELEASE_3
-from ourodb.cluster.metadata import backups, merges, restoring
+from ourodb.cluster.metadata import backups, merges, restore_rules
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AddMember,
@@ -186,7 +186,7 @@ def carry_out(view: ClusterView, command: Command) -> tuple[ClusterView, tuple[S
     if after is not view:
         after = recorded(view, after, getattr(command, "at_us", 0))
     if view.restores.run is not None and after.restores.run is None:
-        after = restoring.with_real_grants(after)
+        after = restore_rules.with_real_grants(after)
     if after.ranges is not view.ranges and after.feature_level >= RELEASE_3:
         for node in lingering(after):
             if not holds_ranges(after, node):
@@ -208,7 +208,7 @@ def check_change(view: ClusterView, change: Change) -> tuple[ClusterView, tuple[
     if schema is view.schema:
         return view, ()
     schema = with_redefinitions(view.schema, schema, view.epoch + 1)
-    view = with_ranges(replace(view, restores=restoring.after_change(view, schema)), schema, change)
+    view = with_ranges(replace(view, restores=restore_rules.after_change(view, schema)), schema, change)
     schema, new_wishes = _put_off(view, schema)
     move = view.move
     if move is not None and move.keyspace and move.keyspace not in schema.keyspaces:
@@ -655,7 +655,7 @@ def _begin_restore(view: ClusterView, command: BeginRestore) -> _Step:
     for creation in command.creations:
         view, created = _change_schema(view, ChangeSchema(creation))
         events += created
-    return restoring.begun(view, command), events
+    return restore_rules.begun(view, command), events
 
 
 def _change_access(view: ClusterView, command: ChangeAccess) -> _Step:
@@ -663,7 +663,7 @@ def _change_access(view: ClusterView, command: ChangeAccess) -> _Step:
     if access is view.access:
         return view, ()
     view = replace(view, access=access, feature_level=max(view.feature_level, FIRST_ROLE))
-    return (restoring.with_real_grants(view) if isinstance(command.change, RestoreRoles) else view), ()
+    return (restore_rules.with_real_grants(view) if isinstance(command.change, RestoreRoles) else view), ()
 
 
 _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
@@ -691,10 +691,10 @@ _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
     AbortMove: _abort,
     HandedOver: _handed_over,
     BeginRestore: _begin_restore,
-    NodeLoaded: lambda view, command: (restoring.loaded(view, command), ()),
-    FinishRestore: restoring.finished,
+    NodeLoaded: lambda view, command: (restore_rules.loaded(view, command), ()),
+    FinishRestore: restore_rules.finished,
     RestoreSeen: lambda view, command: (replace(view, restores=view.restores.seen(command.restore)), ()),
-    CancelRestore: lambda view, command: (restoring.cancelled(view, command), ()),
+    CancelRestore: lambda view, command: (restore_rules.cancelled(view, command), ()),
     BeginBackup: lambda view, command: (
         replace(view, backups=backups.begun(view.backups, command, view.epoch + 1)),
         (),

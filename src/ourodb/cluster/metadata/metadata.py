@@ -35,12 +35,12 @@ from ourodb.cluster.metadata.consensus import Consensus, Listener
 from ourodb.cluster.metadata.evolution import Outcome, apply
 from ourodb.cluster.metadata.healing import Healing, Prospect
 from ourodb.cluster.metadata.inquiries import Inquiries
-from ourodb.cluster.metadata.joining import Admissions, Joining, Progress
-from ourodb.cluster.metadata.joining import OnJoined as JoinDone
+from ourodb.cluster.metadata.join import Admissions, Joining, Progress
+from ourodb.cluster.metadata.join import OnJoined as JoinDone
 from ourodb.cluster.metadata.messages import AwaitEpoch, Join, decode_body
-from ourodb.cluster.metadata.moving import MoveUpkeep
+from ourodb.cluster.metadata.move_driver import MoveUpkeep
 from ourodb.cluster.metadata.peers import Peers, SendMessage
-from ourodb.cluster.metadata.placing import Placing
+from ourodb.cluster.metadata.range_placement import Placing
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
 from ourodb.cluster.metadata.view import ClusterView, blank_view

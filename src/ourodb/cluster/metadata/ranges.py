@@ -1,7 +1,7 @@
 """The part of the metadata state machine that keeps the map of ranges.
 
 Ranges are created and dropped with their keyspace. Their replicas follow from the members and from the keyspace's
-replication (``cluster.topology.spreading``). The metadata leader sets new target replicas, a few ranges at a time
+replication (``cluster.topology.range_planner``). The metadata leader sets new target replicas, a few ranges at a time
 (``PlaceRanges``); each range's leader carries the change out and reports its end (``RangePlaced``). A departing member
 stays until it is no range's replica. A dead member whose ranges lack a majority *lingers*: the ring goes on without it,
 and it stays a member without tokens until these ranges can move, or an operator forces them (``ForceRanges``).
@@ -30,8 +30,8 @@ from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import JOIN
 from ourodb.cluster.topology.placement import Ring
+from ourodb.cluster.topology.range_planner import plan
 from ourodb.cluster.topology.ranges import Range, first_ranges, led_by, spread
-from ourodb.cluster.topology.spreading import plan
 from ourodb.cluster.topology.strategies import parts_of
 from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspaceWithLeaders
 from ourodb.cql.schema.difference import changed

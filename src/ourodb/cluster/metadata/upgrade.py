@@ -3,7 +3,7 @@
 A node that *holds* the upgrade announces the previous release's level, so the cluster behaves as if that node were
 still to be upgraded. The upgrade is finished once the log records the newest level: the leader does that when no
 member holds, and ``ouro upgrade --finish`` does it at once. Then every node marks its store, so that an older release
-doesn't open it, and refuses older peers (``replication.entrance``).
+doesn't open it, and refuses older peers (``replication.peer_admission``).
 """
 
 from __future__ import annotations

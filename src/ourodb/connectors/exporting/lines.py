@@ -9,7 +9,7 @@ from ourodb.connectors.importing.cluster import Page
 from ourodb.connectors.importing.spelled import text_writer
 from ourodb.cql.types import CqlType
 from ourodb.cql.wire.cells import gathered, listed
-from ourodb.query.feed.spelling import object_template, spelling_of
+from ourodb.query.feed.json_values import object_template, spelling_of
 
 
 def json_lines(columns: Mapping[str, CqlType], pages: Iterable[Page]) -> Iterator[bytes]:

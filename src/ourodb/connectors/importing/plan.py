@@ -35,7 +35,7 @@ class Table(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True)
         source_key: columns of the source that name one row and are never null; the primary key holds all of them.
         indexes: columns that get a secondary index.
         descending, static: clustering columns in descending order, and static columns.
-        append: the table may have other rows, and keeps them (``appending``).
+        append: the table may have other rows, and keeps them (``append``).
     """
 
     name: str

@@ -19,12 +19,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
-from ourodb.connectors.importing import accounts, addresses, appending, replaying, switching, tables
+from ourodb.connectors.importing import accounts, addresses, append, log_replay, switchover, tables
 from ourodb.connectors.importing.additions import additions, advice
+from ourodb.connectors.importing.bulk_copy import copy
 from ourodb.connectors.importing.cluster import Access, Cluster, Host
-from ourodb.connectors.importing.comparing import Mend, compare, written_since
+from ourodb.connectors.importing.comparison import Mend, compare, written_since
 from ourodb.connectors.importing.connections import Setup
-from ourodb.connectors.importing.copying import copy
 from ourodb.connectors.importing.job import Compared, Display, Job, Outcome
 from ourodb.connectors.importing.plan import Plan, Table
 from ourodb.connectors.importing.problems import ImportProblem
@@ -89,7 +89,7 @@ def connect(cluster: Cluster) -> None:
 
 def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
     if job.state.is_switched and mode == "switch":
-        return switching.switched(job, [])
+        return switchover.switched(job, [])
     if job.state.is_switched:
         raise ImportProblem(
             f"{job.path} has been switched over, so the cluster's rows may be newer than the source's."
@@ -102,7 +102,7 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
         raise ImportProblem("this plan appends files, so there is nothing to switch; run it without --switch")
     added = job.connections.patiently(lambda: additions(job))
     if added and mode == "switch" and not accepts_loss:
-        return Outcome([], [*switching.refusal(job, [], added), advice(job, added)], newer_than_plan=added)
+        return Outcome([], [*switchover.refusal(job, [], added), advice(job, added)], newer_than_plan=added)
     if added and mode != "switch":
         job.display.say(advice(job, added))
     job.begin()
@@ -120,11 +120,11 @@ def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:
     elif mode == "switch":
         job.workers.close()
         log = job.open_log() if job.state.position else None
-        outcome = switching.switch(job, log, accepts_loss=accepts_loss)
+        outcome = switchover.switch(job, log, accepts_loss=accepts_loss)
         _seal(job, outcome.tables)
     else:
         outcome = _check(job, mode)
-        appending.finish(job, existing, outcome, replaces=mode == "mend")
+        append.finish(job, existing, outcome, replaces=mode == "mend")
         outcome.newer_than_plan = job.connections.patiently(lambda: additions(job))
     if outcome.newer_than_plan and not outcome.is_switched:
         outcome.notes.append(advice(job, outcome.newer_than_plan))
@@ -214,7 +214,7 @@ def _drop_other_log(job: Job) -> None:
 def _begin_log(job: Job, log: Log) -> None:
     state = job.state
     if any(stored.is_begun for table in job.plan.tables for stored in state.parts(table.name)):
-        state.set(switching.MUST_MEND, "yes")
+        state.set(switchover.MUST_MEND, "yes")
     state.set(_FOLLOWED, _followed(job))
     job.display.show("beginning the source's log; that waits for its open transactions")
     state.position = log.begin()
@@ -222,10 +222,10 @@ def _begin_log(job: Job, log: Log) -> None:
 
 def _follow(job: Job, added: list[str]) -> Outcome:
     compared = []
-    if job.state.get(switching.MUST_MEND):
+    if job.state.get(switchover.MUST_MEND):
         job.display.say("Rows were copied before the source's log began, so they are compared and mended.")
         compared = _compare(job, job.plan.tables, Mend.ALL)
-        job.state.set(switching.MUST_MEND, "")
+        job.state.set(switchover.MUST_MEND, "")
     elif unchecked := _unchecked(job):
         compared = _compare(job, unchecked, Mend.COUNT)
     if compared:
@@ -238,7 +238,7 @@ def _follow(job: Job, added: list[str]) -> Outcome:
     if count := job.state.count_rejected():
         job.display.say(f"{count:,} rejected so far, with the reasons in {job.state.rejected_file}")
     job.workers.close()
-    added = replaying.follow(job, job.connections.patiently(job.open_log), added)
+    added = log_replay.follow(job, job.connections.patiently(job.open_log), added)
     return Outcome(
         [], ["Following has ended, because --switch has asked for that."], is_live=True, newer_than_plan=added
     )

@@ -1,4 +1,4 @@
-"""Reads values from the JSON of ``query.feed.spelling``, and from their *text*: that JSON, but a string without
+"""Reads values from the JSON of ``query.feed.json_values``, and from their *text*: that JSON, but a string without
 quotes."""
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, Use
 from ourodb.cql.types.composite import join_components
 from ourodb.cql.types.duration import Duration, parse_duration
 from ourodb.errors import InvalidRequest
-from ourodb.query.feed.spelling import spelling_of
+from ourodb.query.feed.json_values import spelling_of
 
 Read = Callable[[Any], bytes]
 

@@ -19,7 +19,7 @@ CQL_VERSION: Final = "3.4.7"
 
 TABLETS: Final = "TABLETS_ROUTING_V1"
 """What a client names in STARTUP that wants to be told who leads what it asks for; see
-``query.coordinator.signposts``."""
+``query.coordinator.leader_hints``."""
 
 TABLETS_PAYLOAD: Final = "tablets-routing-v1"
 """The key of that information in a response's custom payload."""

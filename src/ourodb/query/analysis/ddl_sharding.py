@@ -11,7 +11,7 @@ from ourodb.cql.schema.properties import Properties, parse_integer, text_of
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import CqlType, native_type
 from ourodb.errors import InvalidRequest
-from ourodb.query.analysis.fitting import test_constant
+from ourodb.query.analysis.assignability import test_constant
 from ourodb.query.analysis.functions.core import Assignment
 from ourodb.query.analysis.terms import parse_constant
 

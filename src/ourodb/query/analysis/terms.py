@@ -22,16 +22,7 @@ from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.vector import VectorType
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest, NotSupported
-from ourodb.query.analysis.bound import (
-    NO_ENVIRONMENT,
-    NO_VALUES,
-    BoundTerm,
-    ColumnSpec,
-    Computed,
-    Constant,
-    Context,
-)
-from ourodb.query.analysis.fitting import (
+from ourodb.query.analysis.assignability import (
     Call,
     contains,
     function_of,
@@ -40,6 +31,15 @@ from ourodb.query.analysis.fitting import (
     operands,
     test,
     test_constant,
+)
+from ourodb.query.analysis.bound import (
+    NO_ENVIRONMENT,
+    NO_VALUES,
+    BoundTerm,
+    ColumnSpec,
+    Computed,
+    Constant,
+    Context,
 )
 from ourodb.query.analysis.functions.core import (
     Assignment,

@@ -1,7 +1,7 @@
 """Reads the rows that match in an index.
 
 The coordinator asks as many replicas of each range as the level requires for the *names* (keys) of the matching rows
-(``storage.indexes.finding``). It reads every named row like any other, at the same level, and applies the query's
+(``storage.indexes.search``). It reads every named row like any other, at the same level, and applies the query's
 filter again. So a row that changed on only one replica is found if a plain read would find it, and a stale entry does
 no harm. Each replica serves names and rows from one snapshot (``storage.read.frozen``), so a row that changes meanwhile
 is seen as it was.
@@ -27,8 +27,8 @@ from ourodb.query.plan.select import SORTS_LAST, ReadCommand
 from ourodb.replication.replica.reads import RangeCommand
 from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import Route
-from ourodb.storage.indexes.finding import names_of
 from ourodb.storage.indexes.nearest import Nearest
+from ourodb.storage.indexes.search import names_of
 from ourodb.storage.read.chunk import Chunk, End, covered
 from ourodb.storage.read.row import PAUSE, LiveRow, Pause
 from ourodb.storage.read.runs import Copying

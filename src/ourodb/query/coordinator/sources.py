@@ -33,7 +33,7 @@ from ourodb.replication.replica.reads import SlicesCommand
 from ourodb.replication.ring.paxos.context import PaxosContext
 from ourodb.replication.ring.paxos.serial_fetch import SerialFetch
 from ourodb.replication.routes import KeyspaceRoutes, Route
-from ourodb.storage.indexes.building import is_built
+from ourodb.storage.indexes.builder import is_built
 from ourodb.storage.read.frozen import FIRST_READING
 from ourodb.storage.records.keys import ALL_ROWS
 from ourodb.storage.rows import TableRows

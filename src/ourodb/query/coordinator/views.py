@@ -31,7 +31,7 @@ from ourodb.query.coordinator.named import Name, NamedRows
 from ourodb.query.coordinator.rows import GROWTH
 from ourodb.replication.replica.reads import RangeCommand
 from ourodb.storage.indexes.entries import ViewTerms
-from ourodb.storage.indexes.finding import Runs, after_prefix, cut_name
+from ourodb.storage.indexes.search import Runs, after_prefix, cut_name
 from ourodb.storage.read.chunk import Chunk, cut, shortest
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.read.runs import Copying

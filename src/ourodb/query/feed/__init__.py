@@ -7,13 +7,13 @@ each *round* it
 1. asks all nodes what they have entered since their *cursors* (``polls``);
 2. unites the keys, and reads their rows as they are now (``rows``): on the ring from all live replicas, which it
    repairs, and with leaders from the leader (``reads``);
-3. sends the rows (``lines``, ``spelling``), and then its *position*, from which any node can go on (``position``).
+3. sends the rows (``lines``, ``json_values``), and then its *position*, from which any node can go on (``position``).
 
 Rounds follow each other, and no read returns an older row than an earlier one did. So the last line of a key has its
 newest row, and no two clocks are ever compared. A node's cursor advances only if the node took part in the read of what
 it named, or is no replica of it any more.
 
-The rows under a deleted range or partition are found by a read, once (``vacant``).
+The rows under a deleted range or partition are found by a read, once (``empty_spans``).
 
 A write that was acknowledged at QUORUM is in a quorum of indexes, wherever its row has moved since. So once all nodes
 but a few have been read to their end, everything that was acknowledged before has been sent (``coverage``), and the

@@ -17,9 +17,9 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import Table
+from ourodb.query.feed.json_values import to_json
 from ourodb.query.feed.lines import user_types
 from ourodb.query.feed.position import Basis, Position
-from ourodb.query.feed.spelling import to_json
 
 DIGEST_BYTES: Final = 8
 

@@ -29,13 +29,13 @@ from ourodb.query.feed.coverage import (
     source_of,
     strictest,
 )
+from ourodb.query.feed.empty_spans import Vacant
 from ourodb.query.feed.lines import Lines, line
 from ourodb.query.feed.marks import Mark, pause_between_marks_ms
 from ourodb.query.feed.outlet import Outlet, Receive
 from ourodb.query.feed.polls import Answer, Polls
 from ourodb.query.feed.position import Allowance, Position, Scan, encode_position
 from ourodb.query.feed.rows import Found, Reader, Wanted
-from ourodb.query.feed.vacant import Vacant
 
 
 class Refused(OuroError):

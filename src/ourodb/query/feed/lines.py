@@ -14,8 +14,8 @@ from ourodb.cql.schema.model import Column, Table
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.composite import UserType
 from ourodb.query.analysis.row_values import stored_value
+from ourodb.query.feed.json_values import Spell, object_template, spelling_of, to_json
 from ourodb.query.feed.rows import STATICS, Found
-from ourodb.query.feed.spelling import Spell, object_template, spelling_of, to_json
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.rows import TableRows
 

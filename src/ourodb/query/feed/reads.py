@@ -33,8 +33,8 @@ from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.ring.read_repair import ReadRepair
 from ourodb.replication.routes import Route
 from ourodb.storage.changes.names import Cursor
+from ourodb.storage.read.canonical_form import dropped_from, lacking
 from ourodb.storage.read.chunk import Chunk, cut, merge_partitions, shortest
-from ourodb.storage.read.meaning import dropped_from, lacking
 from ourodb.storage.records.keys import next_position
 from ourodb.storage.records.mutation import Mutation
 

@@ -20,8 +20,8 @@ from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.errors import Outdated, RequestError
 from ourodb.query.feed.context import FeedContext, Waiter
+from ourodb.query.feed.empty_spans import Vacant
 from ourodb.query.feed.reads import ChunkRead
-from ourodb.query.feed.vacant import Vacant
 from ourodb.replication.replica.reads import RangeCommand
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.storage.changes.names import PARTITION_DELETED, RANGE_DELETED, ROW_CHANGED, Change

@@ -30,7 +30,7 @@ from ourodb.query.analysis.operations import CellIds, UpdateParameters
 from ourodb.query.analysis.restrictions.keys import check_key_length, check_partition_key, key_values
 from ourodb.query.plan.indexed_values import check_indexed_values
 from ourodb.query.plan.options import ExecuteOptions
-from ourodb.query.plan.recipes import recipe_of_condition, recipe_of_write
+from ourodb.query.plan.recipe_builder import recipe_of_condition, recipe_of_write
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.chunk import merge_partitions
 from ourodb.storage.read.row import LiveRow

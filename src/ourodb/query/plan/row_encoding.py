@@ -1,7 +1,7 @@
 """From live rows to the bytes of result rows: for each column ``[int length][bytes]``, length -1 for null.
 
-A SELECT of plain columns, which nearly all are, has a copier (``copying``) that goes from keys and records straight to
-result rows. The functions here serve the rows that have been resolved.
+A SELECT of plain columns, which nearly all are, has a copier (``row_copier``) that goes from keys and records straight
+to result rows. The functions here serve the rows that have been resolved.
 
 Sources: ``ourodb.storage.records.record``; native_protocol_v5.spec, section 4.2.5.2.
 """
@@ -21,7 +21,7 @@ from ourodb.cql.wire.cells import gathered, listed, transposed
 from ourodb.cql.wire.primitives import NULL
 from ourodb.query.analysis.restrictions.filters import CellTest, RowTest
 from ourodb.query.analysis.row_values import row_value
-from ourodb.query.plan.copying import RowCopier
+from ourodb.query.plan.row_copier import RowCopier
 from ourodb.storage.read.resolve import known_columns, may_have_elements
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.records.key_types import Decoder

@@ -33,14 +33,14 @@ from ourodb.query.analysis.restrictions.keys import PositionRange, key_values
 from ourodb.query.analysis.restrictions.statement import Restrictions
 from ourodb.query.analysis.select import CheckedSelect, NearestTo
 from ourodb.query.analysis.selection.selectable import NewGroup, RowFunction
-from ourodb.query.plan.copying import RowCopier
 from ourodb.query.plan.moment import Moment
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.recipe import Recipe
-from ourodb.query.plan.recipes import recipe_of_read
+from ourodb.query.plan.recipe_builder import recipe_of_read
+from ourodb.query.plan.row_copier import RowCopier
 from ourodb.query.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of
-from ourodb.storage.indexes.finding import Probe
 from ourodb.storage.indexes.nearest import Nearest
+from ourodb.storage.indexes.search import Probe
 from ourodb.storage.indexes.vectors import comparer, is_comparable, similarity_of
 from ourodb.storage.read.resolve import may_have_elements
 from ourodb.storage.read.row import LiveRow

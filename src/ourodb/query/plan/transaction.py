@@ -1,7 +1,8 @@
 """``BEGIN TRANSACTION ... COMMIT TRANSACTION``, compiled: what it reads, on what it depends, what it changes.
 
 ``column += 1`` and its like read each row that they change, and the static row for a static column. An update of one
-row's regular columns reads it as if there were a LET for it, so that a payment can take the fast path (``brief``).
+row's regular columns reads it as if there were a LET for it, so that a payment can take the fast path
+(``point_transaction``).
 
 Leaders lock a transaction's partitions before they read. So no key may depend on a LET, and a view, whose rows lie in
 the partitions of its table, can't be read.
@@ -27,9 +28,9 @@ from ourodb.query.analysis.modifications import Modification, analyse_modificati
 from ourodb.query.analysis.references import ReadRow, Reference, TransactionContext, references_in
 from ourodb.query.analysis.tables import find_table
 from ourodb.query.analysis.terms import prepare
-from ourodb.query.plan.brief import BriefPlan
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
+from ourodb.query.plan.point_transaction import BriefPlan
 from ourodb.query.plan.select import ReadCommand, SelectPlan
 from ourodb.storage.records.keys import TableKeys
 

@@ -36,9 +36,9 @@ from ourodb.errors import (
 )
 from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.coordinator.fetches import AnyFetch
+from ourodb.query.coordinator.leader_hints import Signposts
 from ourodb.query.coordinator.modifier import Modifier
 from ourodb.query.coordinator.read import tombstone_failure
-from ourodb.query.coordinator.signposts import Signposts
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.recipe import Recipe, bind, bind_batch
@@ -46,7 +46,7 @@ from ourodb.query.plan.select import SelectPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.compiler import Compiler
 from ourodb.query.session.plans import outdated
-from ourodb.query.session.preparing import Preparing
+from ourodb.query.session.preparation import Preparing
 from ourodb.query.session.session import Session
 from ourodb.query.session.shapes import Queries, Shapes
 from ourodb.query.session.slices import read_slice

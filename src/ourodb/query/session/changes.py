@@ -8,7 +8,7 @@ from msgspec import structs
 
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
-from ourodb.cluster.metadata.moving import awaited_for
+from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import (
     AddField,

@@ -38,7 +38,7 @@ from ourodb.query.session.admission import Admission, Intake
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.knowledge import AsksForAnother
 from ourodb.query.session.plans import SchemaMismatch
-from ourodb.query.session.preparing import MayBeBehind
+from ourodb.query.session.preparation import MayBeBehind
 from ourodb.query.session.processor import QueryProcessor
 from ourodb.query.session.session import Session
 from ourodb.query.session.tracing import Trace

@@ -28,9 +28,9 @@ from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.coordinator.paging import PagingSeal
 from ourodb.query.coordinator.read import Read as Select
 from ourodb.query.plan.batch import BatchPlan
-from ourodb.query.plan.brief import BriefPlan, NamedRow
 from ourodb.query.plan.modification import Changes, CounterDelta
 from ourodb.query.plan.options import ExecuteOptions
+from ourodb.query.plan.point_transaction import BriefPlan, NamedRow
 from ourodb.query.plan.select import UNLIMITED, ReadCommand, SelectPlan
 from ourodb.query.plan.transaction import TransactionPlan, values_of
 from ourodb.query.session.plans import SchemaMismatch, is_current

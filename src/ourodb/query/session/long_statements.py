@@ -22,7 +22,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.query.session.compiler import Compiler
 from ourodb.query.session.knowledge import Knowledge
 from ourodb.query.session.plans import Plan, is_current
-from ourodb.query.session.preparing import Preparing
+from ourodb.query.session.preparation import Preparing
 from ourodb.query.session.statements import PreparedStatement
 
 

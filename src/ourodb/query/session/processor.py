@@ -42,8 +42,8 @@ from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError
 from ourodb.query.analysis.ddl import analyse_ddl
 from ourodb.query.coordinator.cas import Bound, distinct_plans
 from ourodb.query.coordinator.coordinator import Coordinator
-from ourodb.query.coordinator.signposts import Signposts
-from ourodb.query.coordinator.spreading import Spreading
+from ourodb.query.coordinator.leader_hints import Signposts
+from ourodb.query.coordinator.schema_barrier import Spreading
 from ourodb.query.plan.batch import BatchPlan, check_batch
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
@@ -59,6 +59,7 @@ from ourodb.query.session.compiler import Compiler, against_schema, is_long
 from ourodb.query.session.events import Listeners
 from ourodb.query.session.long_statements import LongStatements
 from ourodb.query.session.modifications import Modifications
+from ourodb.query.session.pause_detector import Vigil
 from ourodb.query.session.plans import (
     MISCOUNTED_IN_BATCH,
     MISCOUNTED_IN_EXECUTE,
@@ -73,7 +74,7 @@ from ourodb.query.session.plans import (
     outdated,
     positional,
 )
-from ourodb.query.session.preparing import Preparing
+from ourodb.query.session.preparation import Preparing
 from ourodb.query.session.reads import Reads
 from ourodb.query.session.session import Session
 from ourodb.query.session.shapes import Shapes
@@ -82,11 +83,10 @@ from ourodb.query.session.statements import PreparedStatements, StatementCache
 from ourodb.query.session.tracing import Traces
 from ourodb.query.session.transactions import TransactionStatements
 from ourodb.query.session.user_functions import FunctionStatements
-from ourodb.query.session.vigil import Vigil
 from ourodb.query.sql_messages import DRIVER_NAME
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.ring.streaming.salvage import Salvage
-from ourodb.storage.indexes.building import IndexBuilds
+from ourodb.storage.indexes.builder import IndexBuilds
 from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()

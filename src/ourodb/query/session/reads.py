@@ -34,18 +34,18 @@ from ourodb.query.plan.select import ReadCommand, SelectPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.estimates import Estimates, is_estimated
 from ourodb.query.session.plans import check_current, is_current
-from ourodb.query.session.stepping import SteppedRead
+from ourodb.query.session.read_driver import SteppedRead
 from ourodb.query.session.virtual_tables import VirtualTables
 from ourodb.replication.consistency import misuse
 from ourodb.replication.replica.reads import RowCommand
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.indexes.building import is_built
+from ourodb.storage.indexes.builder import is_built
 from ourodb.storage.read.chunk import finding_row, live_row
 from ourodb.storage.read.row import LiveRow, Wait
 from ourodb.storage.read.tombstones import TombstoneWatch, TooManyTombstones
 from ourodb.storage.records.keys import TableKeys, next_position
 from ourodb.storage.rows import Rows, TableRows
-from ourodb.storage.write.clearing import Cleared
+from ourodb.storage.write.range_deletion import Cleared
 
 
 class Reads:

@@ -29,7 +29,7 @@ from ourodb.cql.types.native import NATIVE_TYPES
 from ourodb.cql.wire.codes import LOCAL_SERIAL, QUERY_VALUES, SERIAL
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import RequestError
-from ourodb.query.analysis.fitting import test_constant
+from ourodb.query.analysis.assignability import test_constant
 from ourodb.query.analysis.functions.core import Assignment
 from ourodb.query.analysis.terms import parse_constant
 from ourodb.query.plan.literals import lift, values_of

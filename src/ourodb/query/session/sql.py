@@ -38,12 +38,12 @@ from ourodb.query.coordinator.moments import ReadMoments
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.compiler import Compiler, is_long
 from ourodb.query.session.plans import SchemaMismatch, SqlPlan, metadata_of
-from ourodb.query.session.preparing import Preparing
+from ourodb.query.session.preparation import Preparing
 from ourodb.query.session.session import Session
 from ourodb.query.session.statements import PreparedStatement, StatementCache
 from ourodb.query.sql_messages import DRIVER_NAME, Ask, Question, decode_answer, encode
 from ourodb.query.sql_messages import Answer as Given
-from ourodb.replication import asking
+from ourodb.replication import single_request
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Handler
@@ -236,7 +236,7 @@ class SqlStatements:
         node = NodeId(int.from_bytes(parameters.paging_state[: _NODE.size], "big"))
         if node == self._peers.me:
             self._ask(question, told, answer)
-        elif not asking.ask(
+        elif not single_request.ask(
             self._peers,
             RequestClass.COUNTER,
             node,
@@ -244,7 +244,7 @@ class SqlStatements:
             encode(question),
             lambda reply: told(_page(reply)),
         ):
-            told(_page(asking.Silence.LOST))
+            told(_page(single_request.Silence.LOST))
 
     def _begin(self, question: Question, done: Heard, answer: Answer, refusal: RequestError | None) -> None:
         """Choose one read timestamp for the keyspaces with leaders, wait until it has passed, and send the query."""
@@ -329,9 +329,9 @@ def _meant_as_cql(text: str, refusal: RequestError) -> RequestError | None:
     return None if _PLAINLY_SQL.search(_ASIDE.sub(_blank, text[:LOOKED_AT])) else refusal
 
 
-def _page(reply: asking.Heard) -> Given | RequestError:
+def _page(reply: single_request.Heard) -> Given | RequestError:
     """The page that the node with the result has sent, or the client's error."""
-    if isinstance(reply, asking.Silence):
+    if isinstance(reply, single_request.Silence):
         reply = "The node that keeps the rest of this result doesn't answer: run the statement again"
     return InvalidRequest(reply) if isinstance(reply, str) else _read(reply)
 

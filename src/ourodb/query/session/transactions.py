@@ -9,8 +9,8 @@ from ourodb.cql.schema.model import ColumnKind
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, RequestError
 from ourodb.query.analysis.modifications import ModificationKind
-from ourodb.query.plan.brief import BriefPlan, NamedRow
 from ourodb.query.plan.options import ExecuteOptions
+from ourodb.query.plan.point_transaction import BriefPlan, NamedRow
 from ourodb.query.plan.transaction import TransactionPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.evaluation import Evaluator, TransactionJob

@@ -1,5 +1,5 @@
 """Removes members through the metadata log, after forcing the ranges that need it
-(``replication.ranges.replica.forcing``)."""
+(``replication.ranges.replica.forced_recovery``)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
-from ourodb.replication.ranges.replica.forcing import command_of, keepers, losses_of
+from ourodb.replication.ranges.replica.forced_recovery import command_of, keepers, losses_of
 from ourodb.replication.ranges.store import RangeStore
 
 OnRemoved = Callable[[list[str] | OuroError], None]

@@ -30,16 +30,16 @@ from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipelines
+from ourodb.replication.ranges.placement.auto_merge import Merging
+from ourodb.replication.ranges.placement.auto_split import Splitting
 from ourodb.replication.ranges.placement.leftovers import Leftovers
 from ourodb.replication.ranges.placement.load import Loads
 from ourodb.replication.ranges.placement.load_balancer import LoadBalancer
-from ourodb.replication.ranges.placement.merging import Merging
 from ourodb.replication.ranges.placement.preferred_leader import PreferredLeader, has_claim
 from ourodb.replication.ranges.placement.range_merge import MergeContext
 from ourodb.replication.ranges.placement.replica_changes import ReplicaChanges, Submit
 from ourodb.replication.ranges.placement.sampled_keys import SampledKeys
 from ourodb.replication.ranges.placement.sizes import RangeSizes
-from ourodb.replication.ranges.placement.splitting import Splitting
 from ourodb.replication.ranges.replica.census import (
     CopyState,
     States,

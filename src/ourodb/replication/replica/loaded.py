@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Scheduler, Store, value_of
-from ourodb.cluster.metadata.restoring import holders
+from ourodb.cluster.metadata.restore_rules import holders
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import Keyspace, Schema, Table
@@ -36,7 +36,7 @@ from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.rows import Rows
 from ourodb.storage.spans import EVERYTHING, joined, without
 from ourodb.storage.tokens import PositionRange
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 log = structlog.get_logger()
 

@@ -33,9 +33,10 @@ from ourodb.replication.messages import (
 )
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.replica.totals import reduced
-from ourodb.storage.indexes.finding import Probe, Runs, finding, following
 from ourodb.storage.indexes.nearest import Nearest, nearing
+from ourodb.storage.indexes.search import Probe, Runs, finding, following
 from ourodb.storage.read.bare import read_keys
+from ourodb.storage.read.canonical_form import digesting, dropped_from
 from ourodb.storage.read.chunk import (
     Chunk,
     Named,
@@ -48,7 +49,6 @@ from ourodb.storage.read.chunk import (
 )
 from ourodb.storage.read.frozen import CONTINUED, Readings
 from ourodb.storage.read.last import last_positions
-from ourodb.storage.read.meaning import digesting, dropped_from
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import ALL_ROWS, Slice, next_position
 from ourodb.storage.records.mutation import Mutation

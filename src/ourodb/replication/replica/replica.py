@@ -41,7 +41,7 @@ from ourodb.storage.records.mutation import Mutation, decode_mutation, decoding_
 from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.apply import UnknownIncarnation
-from ourodb.storage.write.clearing import Cleared
+from ourodb.storage.write.range_deletion import Cleared
 
 log = structlog.get_logger()
 

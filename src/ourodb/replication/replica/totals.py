@@ -1,9 +1,9 @@
 """Counts and sums the rows of a chunk on the replica that has read them, so that they needn't travel.
 
 The coordinator asks for that if its SELECT is one row of aggregates, and this replica alone answers. The replica then
-replaces the rows that are plainly live, as ``query.plan.copying`` finds them, with one subtotal for each aggregate. All
-other records stay in the chunk: rows with a tombstone, and whole partitions with a deletion above their rows. So the
-coordinator meets every tombstone, and alone decides what is dead.
+replaces the rows that are plainly live, as ``query.plan.row_copier`` finds them, with one subtotal for each aggregate.
+All other records stay in the chunk: rows with a tombstone, and whole partitions with a deletion above their rows. So
+the coordinator meets every tombstone, and alone decides what is dead.
 
 The subtotals travel as the chunk's first partition, which has no position. A replica whose table has other columns than
 the coordinator's leaves the chunk as it is.

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from ourodb.base.ports import NodeId
 from ourodb.errors import Overloaded
-from ourodb.replication import asking
+from ourodb.replication import single_request
 from ourodb.replication.peers import Peers, RequestClass
 
 OnAnswer = Callable[[bytes | Overloaded], None]
@@ -16,16 +16,16 @@ OnAnswer = Callable[[bytes | Overloaded], None]
 def ask(peers: Peers, node: NodeId, verb: int, body: bytes, done: OnAnswer) -> None:
     """Send a request; ``done`` is called once, and never before this returns."""
 
-    def heard(reply: asking.Heard) -> None:
+    def heard(reply: single_request.Heard) -> None:
         done(outcome(node, reply))
 
-    if not asking.ask(peers, RequestClass.STREAM, node, verb, body, heard):
+    if not single_request.ask(peers, RequestClass.STREAM, node, verb, body, heard):
         peers.later(lambda: done(Overloaded(f"node {node} can't be reached")))
 
 
-def outcome(node: NodeId, reply: asking.Heard) -> bytes | Overloaded:
+def outcome(node: NodeId, reply: single_request.Heard) -> bytes | Overloaded:
     """Return a reply as ``OnAnswer`` takes it."""
-    if isinstance(reply, asking.Silence):
-        why = "went down" if reply is asking.Silence.LOST else "doesn't answer"
+    if isinstance(reply, single_request.Silence):
+        why = "went down" if reply is single_request.Silence.LOST else "doesn't answer"
         return Overloaded(f"node {node} {why}")
     return Overloaded(f"node {node}: {reply}") if isinstance(reply, str) else reply

@@ -43,6 +43,7 @@ from ourodb.replication.ring.read_repair import ReadRepair, stand_in
 from ourodb.replication.routes import Route
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.bare import with_partitions
+from ourodb.storage.read.canonical_form import DIGEST_BYTES, dropped_from, lacking
 from ourodb.storage.read.chunk import (
     ELEMENTS_AT_ONCE,
     Chunk,
@@ -52,7 +53,6 @@ from ourodb.storage.read.chunk import (
     merge_partitions,
     shortest,
 )
-from ourodb.storage.read.meaning import DIGEST_BYTES, dropped_from, lacking
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.record import CorruptRecord

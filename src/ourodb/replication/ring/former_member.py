@@ -31,16 +31,16 @@ from ourodb.config import Config
 from ourodb.cql.schema.keyspaces import LOCAL
 from ourodb.cql.schema.model import Table
 from ourodb.errors import NodeRemoved, OuroError, RequestError, YetToHandOver
+from ourodb.replication.address_book import Whereabouts
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.batch_log import kept_batches
 from ourodb.replication.ring.handover import Giver
 from ourodb.replication.ring.hints import Hints
-from ourodb.replication.ring.streaming.handing_over import HandingOver
+from ourodb.replication.ring.streaming.row_forwarder import HandingOver
 from ourodb.replication.ring.streaming.salvage import noted, present_table
 from ourodb.replication.ring.writer import write_each
-from ourodb.replication.whereabouts import Whereabouts
 from ourodb.storage.engine.families import LOG
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.rows import Rows

@@ -26,15 +26,15 @@ from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, Overloaded, RequestError
-from ourodb.replication.asking import Heard, Silence, ask
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.replica.writes import OnWritten, attempt
 from ourodb.replication.ring.hints import Hints
 from ourodb.replication.ring.streaming.salvage import present_table, salvaged
 from ourodb.replication.ring.writer import Writer, writing_each
-from ourodb.storage.records.fresh import fresh
+from ourodb.replication.single_request import Heard, Silence, ask
 from ourodb.storage.records.mutation import Mutation, decode_mutation
+from ourodb.storage.records.timestamp_filter import fresh
 from ourodb.storage.rows import Rows
 
 Part = tuple[bytes, int, bytes]

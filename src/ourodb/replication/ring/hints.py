@@ -40,9 +40,9 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS, Clock, NodeId, Store
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError, RequestError
-from ourodb.replication.asking import Heard, Silence, ask
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.replica.writes import Writes
+from ourodb.replication.single_request import Heard, Silence, ask
 from ourodb.replication.window import Reservation, Windows
 from ourodb.storage.engine.families import HINTS
 from ourodb.storage.records.mutation import Mutation, decode_mutation, decode_place

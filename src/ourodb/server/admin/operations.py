@@ -21,7 +21,7 @@ from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.node import Node
 from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
 from ourodb.server.admin.status import moves_report
-from ourodb.storage.indexes.verifying import Drift
+from ourodb.storage.indexes.verifier import Drift
 
 RESUME: Final = "ouro heal --resume"
 

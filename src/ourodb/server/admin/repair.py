@@ -13,7 +13,7 @@ from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
 from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
-from ourodb.replication.ring.repair.wishes import Progress
+from ourodb.replication.ring.repair.requests import Progress
 from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
 from ourodb.base.ports import NodeId, Space
 from ourodb.cluster.gossip.state import COMPARED, COPYING, HINTS, LOAD_BYTES
-from ourodb.cluster.metadata.moving import awaited_for
+from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import HEAL, JOIN, REPLACE
@@ -22,7 +22,7 @@ from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.node import Node
 from ourodb.replication.consistency import quorum, replicas
-from ourodb.replication.ring.streaming.copying import Progress
+from ourodb.replication.ring.streaming.receiver import Progress
 from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.admin.backups import backups_report, warnings_of_backups
 from ourodb.server.admin.health import warnings_of_links, warnings_of_slow_nodes

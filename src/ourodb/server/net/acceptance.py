@@ -27,7 +27,7 @@ from typing import Final, cast
 from ourodb.cluster.peer.faults import Refused, WrongSecret
 from ourodb.errors import ConfigurationProblem
 from ourodb.node.node import Node
-from ourodb.replication.entrance import UP_ELSEWHERE
+from ourodb.replication.peer_admission import UP_ELSEWHERE
 from ourodb.server.net.peer_links import PeerLink
 
 PROVED: Final = "secret.proved"

@@ -12,7 +12,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 
-from ourodb.server.net.handing_over import hand_over
+from ourodb.server.net.socket_ownership import hand_over
 
 
 class Hatch:

@@ -37,10 +37,10 @@ from ourodb.cluster.peer.frames import frame_end
 from ourodb.cluster.peer.handshake import LANES, NONCE_BYTES, PeerIdentity, Role, encode_introduction
 from ourodb.cluster.peer.links import FRESH_S, STEADY_S, BaseLane, LaneState, LinkOwner, RetryingLink
 from ourodb.server.net.certificates import reason_of
-from ourodb.server.net.handing_over import hand_over
 from ourodb.server.net.loop import LoopScheduler, Passes
 from ourodb.server.net.names import family_of, look_up
 from ourodb.server.net.peer_sockets import fit_to_distance, reach
+from ourodb.server.net.socket_ownership import hand_over
 from ourodb.server.net.tls import Tls
 
 log = structlog.get_logger()

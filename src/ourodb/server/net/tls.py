@@ -27,7 +27,7 @@ from ourodb.config import Config, expanded
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.net.callers import Proof
 from ourodb.server.net.certificates import EXPIRED, Certificates, reason_of
-from ourodb.server.net.handing_over import hand_over
+from ourodb.server.net.socket_ownership import hand_over
 
 log = structlog.get_logger()
 

@@ -24,11 +24,11 @@ from ourodb.sql.fetch.arrow import Forms, Relation, form_of, has_form
 from ourodb.sql.fetch.catalog import Catalog, read_catalog
 from ourodb.sql.fetch.cells import STRINGS, Cells
 from ourodb.sql.fetch.connections import RingConnections
-from ourodb.sql.fetch.fetching import Fetching
+from ourodb.sql.fetch.fetcher import Fetching
+from ourodb.sql.translate.compiler import SOURCE, Statement, read
 from ourodb.sql.translate.conversions import interval_text
 from ourodb.sql.translate.kinds import VALUES
 from ourodb.sql.translate.postgresql import install
-from ourodb.sql.translate.reading import SOURCE, Statement, read
 
 STATEMENTS_MAX: Final = 500
 """Compiled statements that are cached."""

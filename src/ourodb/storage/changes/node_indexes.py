@@ -30,7 +30,7 @@ from ourodb.storage.changes.table_index import ChangeIndex, Note, delete
 from ourodb.storage.engine.families import CHANGE_INDEX, DATA, METADATA
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.write.apply import TableUse
-from ourodb.storage.write.clearing import is_empty
+from ourodb.storage.write.range_deletion import is_empty
 
 log = structlog.get_logger()
 

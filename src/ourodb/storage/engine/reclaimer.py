@@ -21,7 +21,7 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.storage.engine.families import EXPIRY, PAST
-from ourodb.storage.engine.opening import RECLAIM
+from ourodb.storage.engine.rocks_setup import RECLAIM
 
 log = structlog.get_logger()
 

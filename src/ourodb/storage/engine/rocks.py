@@ -61,11 +61,11 @@ from ourodb.storage.engine.families import (
     PAST,
 )
 from ourodb.storage.engine.memory import overlaid
-from ourodb.storage.engine.opening import FULL_DISK, open_engine, open_synced, write_synced
 from ourodb.storage.engine.pairs import forward
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.reclaimer import ALL, Reclaimer
 from ourodb.storage.engine.reserve import is_housekeeping, reserve_bytes, space_of
+from ourodb.storage.engine.rocks_setup import FULL_DISK, open_engine, open_synced, write_synced
 from ourodb.storage.engine.row_cache import RowCache
 from ourodb.storage.read.frozen import FrozenEngine
 

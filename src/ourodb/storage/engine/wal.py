@@ -10,7 +10,7 @@ it should. It gets three kinds of damage wrong (measured by flipping single bits
 
 All three show in the headers alone, without checksums. Every record begins with the sequence number of its first write
 and the count of its writes. So the records of all logs must be contiguous, and must reach the number that was current
-when the last sync began (``opening.SYNCED``). ``inspect`` walks the headers, and leaves the contents to RocksDB's
+when the last sync began (``rocks_setup.SYNCED``). ``inspect`` walks the headers, and leaves the contents to RocksDB's
 checksums. A log of 64 MiB takes about a tenth of a second, and exists only after a crash.
 
 Source: RocksDB, db/log_format.h: blocks of 32 KiB; header crc32c (4), length (2), type (1); FULL, FIRST, MIDDLE, LAST.

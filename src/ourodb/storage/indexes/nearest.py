@@ -17,7 +17,7 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cql.schema.model import Index
 from ourodb.cql.types.vector import VectorType
-from ourodb.storage.indexes.finding import Names, Probe, finding, named_by, names_of
+from ourodb.storage.indexes.search import Names, Probe, finding, named_by, names_of
 from ourodb.storage.indexes.vectors import comparer, similarity_of
 from ourodb.storage.read.chunk import Chunk
 from ourodb.storage.read.frozen import FIRST_READING

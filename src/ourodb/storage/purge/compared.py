@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from ourodb.base.ports import Store, Write
 from ourodb.errors import OuroError
 from ourodb.storage.engine.families import COMPARED, METADATA
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 Mark = tuple[bytes, bytes | None, int]
 """(start, end, since_s): the positions [start, end) as of a second; an end of None is the end of the table."""

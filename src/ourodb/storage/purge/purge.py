@@ -60,7 +60,7 @@ from ourodb.storage.records.keys import (
     STATIC_ELEMENT_BYTE,
 )
 from ourodb.storage.records.merge import complex_deletions_of, counted_after
-from ourodb.storage.records.ranges import RangeCursor, overlapping
+from ourodb.storage.records.range_tombstones import RangeCursor, overlapping
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,

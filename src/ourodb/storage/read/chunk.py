@@ -3,8 +3,8 @@
 A *chunk* states how far it covers the read, and holds everything that the replica has up to there, tombstones included.
 It is a list of mutations, one per partition. So the coordinator can merge the chunks of several replicas with the same
 ``merge`` as writes, cut them where the shortest ends, resolve the result like a local store (``rows_of``), and send
-each replica what it lacks (``storage.read.meaning``) as a write. A replica with fewer live rows than the others needs
-no special care, since its chunk says how far it went.
+each replica what it lacks (``storage.read.canonical_form``) as a write. A replica with fewer live rows than the others
+needs no special care, since its chunk says how far it went.
 
 A chunk ends between rows, never inside one, and range tombstones are clipped to what it covers. So chunks of the same
 rows are equal, whatever else the stores hold.
@@ -52,7 +52,7 @@ from ourodb.storage.records.keys import (
 )
 from ourodb.storage.records.merge import merge
 from ourodb.storage.records.mutation import KeyedRecord, Mutation, decode_mutation, decoding_mutation
-from ourodb.storage.records.ranges import Fragment, overlapping
+from ourodb.storage.records.range_tombstones import Fragment, overlapping
 from ourodb.storage.records.record import (
     HEADER_FORMAT,
     HEADER_RANGES,

@@ -18,7 +18,7 @@ from ourodb.base.ports import Store
 from ourodb.base.time_slices import SlicedWork
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.keys import ELEMENT_MARK, RANGE_TOMBSTONE, ROW, STATIC_ELEMENT, TableKeys
-from ourodb.storage.records.ranges import Fragment, RangeCursor
+from ourodb.storage.records.range_tombstones import Fragment, RangeCursor
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     EXPIRING,

@@ -1,9 +1,9 @@
 """Finds the rows in which two replicas differ, and the records that repair has to send.
 
-Each replica summarizes each row: its name, a hash of its meaning (``storage.read.meaning``), and its timestamp if that
-alone tells which version is newer. A row whose tombstone is past gc grace has no hash but is still listed, since
-another replica may lack that tombstone. A partition's deletions and static cells are summarized under the name ABOVE,
-and are sent with any of its rows, whose meaning depends on them.
+Each replica summarizes each row: its name, a hash of its meaning (``storage.read.canonical_form``), and its timestamp
+if that alone tells which version is newer. A row whose tombstone is past gc grace has no hash but is still listed,
+since another replica may lack that tombstone. A partition's deletions and static cells are summarized under the name
+ABOVE, and are sent with any of its rows, whose meaning depends on them.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from ourodb.storage.read.canonical_form import Dropped, meanings
 from ourodb.storage.read.chunk import End
-from ourodb.storage.read.meaning import Dropped, meanings
 from ourodb.storage.records.keys import HEADER_BYTE, RANGE_TOMBSTONE, ROW, TableKeys
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.record import Header, decode_header, encode_header, greatest_timestamp, is_plain

@@ -30,7 +30,7 @@ Run = Callable[
     [Pair, Pairs, int, int, tuple[int, int, int], list[tuple[bytes, int]]],
     tuple[bytes, int, int, bytes, Pair | None],
 ]
-"""``query.plan.copying.RowCopier.run``."""
+"""``query.plan.row_copier.RowCopier.run``."""
 
 
 class Copying:

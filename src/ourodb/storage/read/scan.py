@@ -39,7 +39,7 @@ from ourodb.storage.records.keys import (
     TableKeys,
     after_row,
 )
-from ourodb.storage.records.ranges import Fragment, RangeCursor
+from ourodb.storage.records.range_tombstones import Fragment, RangeCursor
 from ourodb.storage.records.record import decode_range
 
 SKIP_KEYS_MAX: Final = 32

@@ -35,7 +35,7 @@ from ourodb.storage.records.keys import (
 )
 from ourodb.storage.records.merge import complex_deletions_of, merge, shadow
 from ourodb.storage.records.mutation import KeyedRecord, Mutation
-from ourodb.storage.records.ranges import Fragment, RangeCursor, add
+from ourodb.storage.records.range_tombstones import Fragment, RangeCursor, add
 from ourodb.storage.records.record import (
     COUNTER,
     HEADER_FORMAT,
@@ -183,7 +183,7 @@ class _Deletions:
                 row_key = key[: self._keys.clustering_end(key, self._suffix_at + 1)]
             except (ValueError, IndexError):
                 # A key from before a type gained fields: the receiver converts it
-                # (``node.compat.release_1.respelling``).
+                # (``node.compat.release_1.key_migration``).
                 return record
             self._begin_row(row_key)
         (column_id,) = _COLUMN.unpack_from(key, len(row_key) + 1)

@@ -7,7 +7,7 @@ the same rows.
 The one exception is Cassandra's too: a counter cell's timestamp is the greatest of its increments, so whether a row
 deletion removes older increments depends on which came first. Deleted counters aren't to be used again.
 
-Range tombstones span keys, and are merged in ``storage.records.ranges``.
+Range tombstones span keys, and are merged in ``storage.records.range_tombstones``.
 """
 
 from __future__ import annotations

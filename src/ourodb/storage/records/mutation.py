@@ -16,7 +16,7 @@ from ourodb.cql.schema.model import Column
 from ourodb.storage.records.keys import HEADER_BYTE, RANGE_TOMBSTONE_BYTE, TableKeys
 from ourodb.storage.records.merge import reconcile, shadow
 from ourodb.storage.records.plain import decoded, encoded
-from ourodb.storage.records.ranges import Fragment, add
+from ourodb.storage.records.range_tombstones import Fragment, add
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,

@@ -40,7 +40,7 @@ from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import RANGE_TOMBSTONE_BYTE, ROW
 from ourodb.storage.records.merge import merge
 from ourodb.storage.records.mutation import KeyedRecord, Mutation
-from ourodb.storage.records.ranges import Fragment, add, overlapping
+from ourodb.storage.records.range_tombstones import Fragment, add, overlapping
 from ourodb.storage.records.record import (
     ANY_PARTS,
     RANGE_FORMAT,
@@ -54,8 +54,8 @@ from ourodb.storage.records.record import (
     timestamps_of,
 )
 from ourodb.storage.records.times import latest_of
-from ourodb.storage.write.clearing import Cleared, is_empty
 from ourodb.storage.write.past import Past
+from ourodb.storage.write.range_deletion import Cleared, is_empty
 
 INDEXED_MAX: Final = 4096
 """Entries of the purge index remembered per table, so that steady writes to a partition don't write them again."""

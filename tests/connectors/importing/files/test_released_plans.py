@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.harness import released
 
-from ourodb.connectors.importing import planning
+from ourodb.connectors.importing import planner
 from ourodb.connectors.importing.sources import open_source
 
 FILES = {
@@ -54,7 +54,7 @@ def test_a_plan_of_release_3_reads_what_it_read(tmp_path: Path) -> None:
     expected = json.loads(old.stdout)
     assert expected[str(tmp_path / "lists.csv")][0] == "[1, Decimal('3.7'), Decimal('1250')]"
     for name, rows in expected.items():
-        plan = planning.read(Path(name + ".toml"), "", None).plan
+        plan = planner.read(Path(name + ".toml"), "", None).plan
         source, [table] = open_source(plan.source, "", plan.options), plan.tables
         batches = [batch for part in source.parts(table, 2) for batch in source.read(table, part)]
         assert [repr(list(row)) for batch in batches for row in batch] == rows, name
@@ -71,7 +71,7 @@ def test_a_plan_of_release_3_has_no_partitions(tmp_path: Path) -> None:
         env={**os.environ, "PYTHONPATH": str(released.sources(tmp_path / "old", released.RELEASE_3))},
         check=True,
     )
-    plan = planning.read(Path(f"{pattern}.toml"), "", None).plan
+    plan = planner.read(Path(f"{pattern}.toml"), "", None).plan
     source, [table] = open_source(plan.source, "", plan.options), plan.tables
     [batch] = source.read(table, *source.parts(table, 2))
     assert list(map(list, batch)) == [[1, 2, 1], [1, 2, 2]]

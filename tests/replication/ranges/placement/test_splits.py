@@ -11,7 +11,7 @@ from tests.replication.ranges.replica.test_snapshot_fetch import Led, groups
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import FAILED, HEADER_BYTES, Verb
 from ourodb.replication.messages import Reason, decode_failure
-from ourodb.replication.ranges.placement import splitting
+from ourodb.replication.ranges.placement import auto_split
 from ourodb.replication.ranges.store import RangeStore
 from ourodb.replication.ranges.write_messages import RangeWrite, encode
 from ourodb.server.admin.ranges import split
@@ -47,7 +47,7 @@ def split_soon(patch: pytest.MonkeyPatch, past: int) -> None:
         self._splitting.bytes_max = past
 
     patch.setattr(RangeStore, "split_past", split_past)
-    patch.setattr(splitting, "LOOKS", 1)
+    patch.setattr(auto_split, "LOOKS", 1)
 
 
 def test_a_range_that_has_grown_is_split_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,7 +14,7 @@ from tests.replication.ranges.transactions.test_schedules import replica
 
 from ourodb.backup.range_replicas import settle
 from ourodb.cluster.metadata.commands import PlaceRanges, SplitRange
-from ourodb.cluster.metadata.placing import Placing
+from ourodb.cluster.metadata.range_placement import Placing
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.ranges.placement.split_point import bound_at

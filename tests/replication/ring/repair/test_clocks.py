@@ -10,7 +10,7 @@ from tests.replication.ring.repair.test_crossings import TABLE, dead, has_row, l
 from tests.replication.ring.repair.test_repair import Ring
 
 from ourodb.base import limits
-from ourodb.replication.ring.repair.comparing import Comparing
+from ourodb.replication.ring.repair.comparison import Comparing
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine
 from ourodb.storage.purge.compared import Compared

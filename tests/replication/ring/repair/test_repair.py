@@ -20,7 +20,7 @@ from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
 from ourodb.cql.wire.codes import Consistency
 from ourodb.node.node import Node
-from ourodb.replication.ring.repair import comparing
+from ourodb.replication.ring.repair import comparison
 from ourodb.replication.ring.repair.messages import Ready
 from ourodb.replication.ring.repair.repairs import Wish
 from ourodb.server.admin.repair import warnings_of_copies
@@ -206,4 +206,4 @@ def test_a_write_in_the_second_of_a_comparison_is_read_the_next_time() -> None:
     began_s = 86_400 * 3
     for written_s, rests in ((began_s, False), (began_s - 2 * limits.COMPARED_SKEW_S, True)):
         ready = Ready(life=1, now_s=began_s, given_s=began_s, compared_s=began_s, written_s=written_s)
-        assert comparing._are_resting({NodeId(1): ready, NodeId(2): ready}, began_s) == rests
+        assert comparison._are_resting({NodeId(1): ready, NodeId(2): ready}, began_s) == rests

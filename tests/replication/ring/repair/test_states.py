@@ -15,7 +15,7 @@ from tests.harness.virtual_ring import PASS, Message, Ring, everything_passes
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.ring.repair.comparing import Unit
+from ourodb.replication.ring.repair.comparison import Unit
 from ourodb.replication.ring.repair.messages import Give, decode_question
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import LiveRow

@@ -13,7 +13,7 @@ from tests.harness.virtual_ring import LOSE, PASS, Doorkeeper, Ring, as_int, eve
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
-from ourodb.replication.ring.streaming.cleaning import Cleaning
+from ourodb.replication.ring.streaming.cleanup import Cleaning
 from ourodb.sim.faults.paths import between
 from ourodb.sim.ouro import build_unwatched
 

@@ -23,7 +23,7 @@ from ourodb.cql.schema.changes import AlterKeyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import StoreReadOnly, WriteTimeout
 from ourodb.query.session.changes import put_off
-from ourodb.replication.ring.streaming.emptying import Emptying
+from ourodb.replication.ring.streaming.range_reset import Emptying
 from ourodb.replication.ring.streaming.source import Question, StreamRows, read_chunk
 from ourodb.sim.ouro import build_unwatched
 from ourodb.storage.read.scan import SKIP_KEYS_MAX

@@ -18,7 +18,7 @@ from ourodb.base.ports import Scheduler, Store, Timer, Write, value_of
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.types import fields_in_keys
 from ourodb.errors import OuroError
-from ourodb.node.compat.release_1.respelling import Respelling
+from ourodb.node.compat.release_1.key_migration import Respelling
 from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.records.keys import RANGE_TOMBSTONE, position_end
 from ourodb.storage.records.mutation import KeyedRecord, Mutation

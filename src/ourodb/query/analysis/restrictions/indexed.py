@@ -25,7 +25,7 @@ from ourodb.query.analysis.functions.core import Environment
 from ourodb.query.analysis.restrictions.like import LikeKind, encoding_of, like_of, supports_like
 from ourodb.query.analysis.restrictions.relations import Bound, Kind, Membership, Restriction
 from ourodb.storage.indexes.entries import terms_of
-from ourodb.storage.indexes.finding import Probe, after_prefix, one_term
+from ourodb.storage.indexes.search import Probe, after_prefix, one_term
 from ourodb.storage.indexes.texts import is_divided
 
 MakeProbes: TypeAlias = Callable[[Sequence[Value], Environment], list[Probe]]

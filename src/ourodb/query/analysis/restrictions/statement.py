@@ -42,7 +42,7 @@ from ourodb.query.analysis.restrictions.relations import (
 from ourodb.query.analysis.tables import find_column
 from ourodb.query.analysis.terms import prepare
 from ourodb.storage.indexes.entries import is_of_vectors
-from ourodb.storage.indexes.finding import Probe
+from ourodb.storage.indexes.search import Probe
 from ourodb.storage.records.keys import Slice, TableKeys
 
 NEEDS_FILTERING = (

@@ -19,8 +19,7 @@ from ourodb.cql.types.json_text import quote_name, to_json
 from ourodb.cql.wire.primitives import write_bytes
 from ourodb.errors import InvalidRequest, NotSupported
 from ourodb.query.analysis import type_names
-from ourodb.query.analysis.bound import BoundTerm, ColumnSpec, Context
-from ourodb.query.analysis.fitting import (
+from ourodb.query.analysis.assignability import (
     Call,
     TermArgument,
     contains,
@@ -29,6 +28,7 @@ from ourodb.query.analysis.fitting import (
     operands,
     test,
 )
+from ourodb.query.analysis.bound import BoundTerm, ColumnSpec, Context
 from ourodb.query.analysis.functions.aggregates import count_rows
 from ourodb.query.analysis.functions.casts import cast
 from ourodb.query.analysis.functions.core import (

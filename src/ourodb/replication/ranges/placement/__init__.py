@@ -1,9 +1,9 @@
 """Which nodes hold a range, which of them leads, and where it is split. The metadata log records every decision.
 
-**Moves.** The leader of the metadata log plans which nodes should hold which range (``cluster.topology.spreading``, a
-pure function), and proposes a few ranges at a time (``cluster.metadata.placing``). The leader of each range adds the
-new replicas as learners, gives them a vote once they have caught up, takes it from those that go, and reports the end
-(``replica_changes``). A node deletes the rows of a range that has left it a little later (``leftovers``).
+**Moves.** The leader of the metadata log plans which nodes should hold which range (``cluster.topology.range_planner``,
+a pure function), and proposes a few ranges at a time (``cluster.metadata.range_placement``). The leader of each range
+adds the new replicas as learners, gives them a vote once they have caught up, takes it from those that go, and reports
+the end (``replica_changes``). A node deletes the rows of a range that has left it a little later (``leftovers``).
 
 A member that leaves or is removed stays a member until it holds no range. A range without a majority can't move, and
 the ring doesn't wait for it: the dead member *lingers* without tokens until the range recovers or is forced.
@@ -14,8 +14,9 @@ the best of them, and each replica has a *rank* by its own. Better ranks campaig
 So the fallback needs no metadata log, which may have lost its majority with the data centre.
 A node that is much slower than the others hands its ranges over until it is well (``slow_nodes``).
 
-**Size.** A leader estimates the size of its active ranges (``sizes``), and splits one that is too large (``splitting``)
-in the middle (``split_point``). Small, cold neighbours merge again (``merging``); ``range_merge`` has the protocol.
+**Size.** A leader estimates the size of its active ranges (``sizes``), and splits one that is too large
+(``auto_split``) in the middle (``split_point``). Small, cold neighbours merge again (``auto_merge``); ``range_merge``
+has the protocol.
 
 **Load.** Each node counts the requests of the ranges that it leads (``load``). The busiest transfers a leadership or,
 if that doesn't help, splits its hottest range (``load_balancer``) where the requests divide in half (``sampled_keys``).

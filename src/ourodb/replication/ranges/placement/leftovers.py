@@ -26,7 +26,7 @@ from ourodb.replication.ranges.replica.snapshot_fetch import mark_of
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.rows import Rows
 from ourodb.storage.spans import uncovered
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 log = structlog.get_logger()
 

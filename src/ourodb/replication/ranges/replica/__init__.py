@@ -32,5 +32,6 @@ replicas wake when it stays out (``quiescence``).
 
 **Damage.** The replicas compare their rows about once a day (``scrub``, ``scrub_slices``). One whose store was restored
 stays out of the group until it can't undo a commit (``amnesia``). ``ouro remove --force`` leaves a range without a
-majority to the replica with the newest log (``forcing``); ``census`` asks the nodes for the state of their replicas.
+majority to the replica with the newest log (``forced_recovery``); ``census`` asks the nodes for the state of their
+replicas.
 """

@@ -14,8 +14,8 @@ import msgspec
 
 from ourodb.base.ports import NodeId
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.asking import Heard, ask
 from ourodb.replication.peers import Peers, RequestClass
+from ourodb.replication.single_request import Heard, ask
 
 NOT_WHOLE: Final = (0, 0)
 UNBORN: Final = (0, 1)

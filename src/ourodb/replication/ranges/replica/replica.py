@@ -57,7 +57,6 @@ from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_budget import LogBudget
 from ourodb.replication.ranges.replica.log_retention import LogRetention
-from ourodb.replication.ranges.replica.opening import began_late, is_untouched, open_log, state_of
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
@@ -67,6 +66,7 @@ from ourodb.replication.ranges.replica.snapshot_fetch import (
     end_of_log,
     finish,
 )
+from ourodb.replication.ranges.replica.startup import began_late, is_untouched, open_log, state_of
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.past import Past, apart_where_ranges_meet, known_since, merge_known_since

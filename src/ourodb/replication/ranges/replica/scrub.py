@@ -33,13 +33,13 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
-from ourodb.replication.asking import ask
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.scrub_slices import Place, Slice, cutting, digesting, run
 from ourodb.replication.replica.replica import Handler
+from ourodb.replication.single_request import ask
 from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()

@@ -37,7 +37,6 @@ from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, Snapshot
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError, RequestError
-from ourodb.replication.asking import Heard
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipeline, Pipelines
@@ -47,6 +46,7 @@ from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.streaming.source import following
+from ourodb.replication.single_request import Heard
 from ourodb.storage.changes.entries import ALL_COPIED
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.chunk import decode_chunk
@@ -55,8 +55,8 @@ from ourodb.storage.records.keys import Slice
 from ourodb.storage.records.mutation import Mutation, in_pieces
 from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.clearing import Clearing
 from ourodb.storage.write.past import past_key
+from ourodb.storage.write.range_deletion import Clearing
 
 log = structlog.get_logger()
 

@@ -9,9 +9,9 @@ import msgspec
 from ourodb.base.ports import NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.messages import Entry, Snapshot
-from ourodb.replication.asking import Heard, ask
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.pipeline import Turn
+from ourodb.replication.single_request import Heard, ask
 from ourodb.storage.records.keys import Slice
 
 

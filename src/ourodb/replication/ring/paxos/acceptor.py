@@ -44,7 +44,7 @@ from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import LAST
 from ourodb.storage.records.mutation import Mutation, decode_mutation
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.clearing import Clearing
+from ourodb.storage.write.range_deletion import Clearing
 
 Answer = Callable[[bytes | RequestError], None]
 """Called with the reply's body, or with an error."""

@@ -4,7 +4,7 @@ Hints deliver most of what a replica missed, and reads repair what they find. Fo
 compared once a day:
 
 1. One replica reads its rows part by part, and sends the others a digest of each part. The digest covers what the rows
-   mean (``storage.read.meaning``), so it doesn't depend on when each replica purges.
+   mean (``storage.read.canonical_form``), so it doesn't depend on when each replica purges.
 2. A replica whose digest differs replies with a hash per row. Only the rows that differ are sent, as stored, and merged
    (``storage.read.differences``). The first replica gathers until it learns nothing more, and then gives each what it
    lacks.

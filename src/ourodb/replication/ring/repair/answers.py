@@ -27,8 +27,8 @@ from ourodb.replication.ring.repair.messages import (
     encode,
 )
 from ourodb.replication.ring.repair.parts import reading_part
+from ourodb.storage.read.canonical_form import digesting, dropped_from
 from ourodb.storage.read.differences import records_of, summary_of
-from ourodb.storage.read.meaning import digesting, dropped_from
 
 ROOM: Final = 4
 """A replica may read this many times as many rows as the asking one: it may hold tombstones that no longer matter."""

@@ -32,10 +32,10 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.repair.answers import Answers, Unfit
-from ourodb.replication.ring.repair.comparing import Comparing, Tally, Unit
+from ourodb.replication.ring.repair.comparison import Comparing, Tally, Unit
 from ourodb.replication.ring.repair.missed import Missed
+from ourodb.replication.ring.repair.requests import Progress, Wish
 from ourodb.replication.ring.repair.task_group import TaskGroup
-from ourodb.replication.ring.repair.wishes import Progress, Wish
 
 log = structlog.get_logger()
 

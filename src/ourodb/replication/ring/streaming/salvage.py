@@ -31,9 +31,9 @@ from ourodb.replication.ring.streaming.source import following, read_chunk
 from ourodb.replication.ring.writer import Writer, write_each
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.unload import renamed_shards
-from ourodb.storage.records.fresh import written_between
 from ourodb.storage.records.keys import Slice
 from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.timestamp_filter import written_between
 from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()

@@ -1,0 +1,151 @@
+"""``ouro decommission`` and ``ouro remove``: take a live or a dead node out of the cluster, with a progress bar."""
+
+import sys
+import textwrap
+import time
+from collections.abc import Sequence
+from typing import Annotated, Any
+
+import typer
+
+from ourodb.cli.admin import (
+    POLL_SECONDS,
+    AdminError,
+    NoAnswerError,
+    ask_patiently,
+    candidates,
+    change,
+    names,
+    number_of,
+)
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
+from ourodb.cli.console import Bar
+from ourodb.cli.move_bar import MoveBar
+from ourodb.cli.output import nodes_are, say_result
+
+IDLE_SECONDS_MAX = 15.0
+"""Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""
+
+
+def decommission(
+    node: Annotated[
+        str | None,
+        typer.Argument(help="The node's number, address or name; by default the node at --admin."),
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
+) -> int:
+    """Move a live node's rows to the other nodes, and take it out of the cluster."""
+    addresses = candidates(admin, data)
+    numbers = [] if node is None else [number_of(addresses, node, names(admin, data))]
+    return leave(addresses, numbers, is_dead=False, wait=wait, as_json=as_json)
+
+
+def remove(
+    node: Annotated[list[str], typer.Argument(help="Numbers, addresses or names of nodes that are down.")],
+    force: Annotated[
+        bool, typer.Option("--force", help="Even if only they have some rows or writes; these are lost.")
+    ] = False,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
+) -> int:
+    """Remove nodes that are gone for good; their rows are copied from the replicas that remain."""
+    addresses = candidates(admin, data)
+    numbers = list(dict.fromkeys(number_of(addresses, one, names(admin, data)) for one in node))
+    return leave(addresses, numbers, is_dead=True, wait=wait, as_json=as_json, is_forced=force)
+
+
+def leave(
+    addresses: Sequence[str],
+    nodes: Sequence[int],
+    *,
+    is_dead: bool,
+    wait: bool,
+    as_json: bool,
+    is_forced: bool = False,
+) -> int:
+    """Make nodes leave, and wait until they have; returns the exit code.
+
+    Args:
+        nodes: their numbers; empty means the node that gets the request.
+        is_dead: they are down, and won't come back.
+        is_forced: even if data is lost.
+    Raises:
+        AdminError: no node responds, or a node can't leave.
+    """
+    if not nodes and len(addresses) > 1:
+        raise AdminError(
+            "which node is to leave? Say its number (ouro status shows them), or name it with --admin HOST:PORT"
+        )
+    path = "/remove" if is_dead else "/decommission"
+    asked: dict[str, Any] = {"force": True} if is_forced else {}
+    if nodes:
+        # One that runs an earlier version knows no others.
+        asked |= {"node": nodes[0]} if len(nodes) == 1 else {"nodes": nodes}
+    answer = change(addresses, path, asked)
+    _warn(answer.get("awaits", ()), nodes)
+    for loss in answer.get("losses", ()):
+        sys.stderr.write(textwrap.fill(f"ouro: {loss}", 80, subsequent_indent="  ") + "\n")
+    stays = False
+    for going in nodes or [answer["node"]]:
+        done = not wait or watch(addresses, going, is_asked=not nodes)
+        stays |= not done
+        if not wait:
+            text = f"node {going} is leaving; ouro status shows how far it is"
+        elif done:
+            text = f"node {going} is no member any more"
+        else:
+            text = f"node {going} stays; ouro operations or ouro status says why"
+        say_result({"node": going, "is_gone": wait and done}, text, as_json=as_json)
+    return 1 if stays else 0
+
+
+def _warn(awaited: Sequence[int], nodes: Sequence[int]) -> None:
+    """Warn that other nodes are down too, so that the move will be rolled back unless they return soon."""
+    if awaited:
+        together = " ".join(map(str, sorted({*nodes, *awaited})))
+        sys.stderr.write(
+            f"ouro: {nodes_are(awaited)} down, too, and the move is undone in half a minute unless all are up by then."
+            f" What is gone for good is removed together: ouro remove {together}\n"
+        )
+
+
+def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> bool:
+    """Show progress until the node is gone; False if it stays: its move failed, or ranges with leaders still need it.
+
+    Args:
+        is_asked: the leaving node is the one being polled, so its silence means that it has left.
+    Raises:
+        AdminError: no node responds for a while, so the outcome is unknown.
+    """
+    has_begun = False
+    idle_since = time.monotonic()
+    with Bar(f"node {node} waits for its turn") as bar:
+        progress = MoveBar(bar)
+        while True:
+            try:
+                report = ask_patiently(addresses, "/status", may_end=is_asked)
+            except AdminError as error:
+                if is_asked and isinstance(error, NoAnswerError):
+                    return True
+                raise AdminError(f"whether node {node} has left can't be told: {error}") from error
+            now = time.monotonic()
+            member = next((one for one in report["members"] if one["id"] == node), None)
+            if member is None:
+                return True
+            if member.get("lingers"):
+                return False
+            is_asked = len(addresses) == 1 and bool(member.get("is_this_node"))
+            move: dict[str, Any] | None = report["move"]
+            if member["movement"] is not None or move is not None:
+                idle_since = now
+                has_begun |= member["movement"] is not None
+            if member["movement"] is None and (has_begun or now - idle_since > IDLE_SECONDS_MAX):
+                return False
+            if move is not None and node in move["nodes"]:
+                progress.show(move)
+            time.sleep(POLL_SECONDS)

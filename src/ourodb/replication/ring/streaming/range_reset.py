@@ -1,0 +1,236 @@
+"""Empties the ranges that a node gains, before anything is written to them.
+
+The node may still hold rows of such a range from earlier, whose tombstones have been purged everywhere else. A mark in
+the store records that a move's ranges were emptied, so that a restart doesn't delete writes acknowledged during the
+move.
+
+A node whose lost ranges weren't copied from it may hold the only copy of some writes (``cleanup``). It first sends
+these rows to the replicas that keep the range, and to its own sources. If all of those are gone for good, its rows are
+all that is left of the range, and stay.
+
+Until the ranges are empty, the node refuses writes and Paxos for them as if it were down, since it would delete what it
+had acknowledged. That also lasts while its disk is full or damaged. It keeps serving its other ranges, so two nodes
+that hand rows to each other don't deadlock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Ports, Timer, value_of
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.topology.moves import Move, MovedRange, gone_for_good, sources_in
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.errors import OuroError, Overloaded, RequestError, StoreError, StoreReadOnly
+from ourodb.replication.pace import Pace
+from ourodb.replication.peers import Peers
+from ourodb.replication.replica.replica import encode_mutations
+from ourodb.replication.replica.writes import OnWritten
+from ourodb.replication.ring import bulk
+from ourodb.replication.ring.paxos.acceptor import Acceptor
+from ourodb.replication.ring.streaming.cleanup import drop_range, is_settled
+from ourodb.replication.ring.streaming.row_forwarder import HandingOver, TableRange
+from ourodb.storage.engine.families import METADATA
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.rows import Rows
+from ourodb.storage.write.range_deletion import Clearing
+
+log = structlog.get_logger()
+
+
+MARK: Final = b"move/"
+"""In METADATA, followed by the move's id (u64): the ranges that are gained in it were emptied.
+
+Longer keys hold the progress of the tasks of ``copying``.
+"""
+
+
+class Emptying:
+    """Empties the gained ranges of one move at a time.
+
+    Attributes:
+        view: the newest view of the move; set before ``begin``.
+        on_empty: called when the ranges are empty; again after ``on_closed``. May raise OuroError.
+        on_closed: called with the reason when the ranges refuse writes for now.
+    """
+
+    def __init__(
+        self,
+        ports: Ports,
+        rows: Rows,
+        acceptor: Acceptor,
+        peers: Peers,
+        pace: Pace,
+        gains: Callable[[], None],
+    ) -> None:
+        """
+        Args:
+            gains: called when this node begins to gain ranges, before any of them is written to.
+        """
+        self.view: ClusterView
+        self.on_empty: Callable[[], None] = lambda: None
+        self.on_closed: Callable[[str], None] = lambda why: None
+        self._rows = rows
+        self._store = ports.store
+        self._acceptor = acceptor
+        self._peers = peers
+        self._clock = ports.clock
+        self._scheduler = ports.scheduler
+        self._pace = pace
+        self._gains = gains
+        self._move: Move | None = None
+        self._run: HandingOver | None = None
+        self._is_handed_over = False
+        self._is_marking = False
+        """The mark isn't in the store yet."""
+        self._retry: Timer | None = None
+        ports.store.follow_batches(self._batch_ended)
+
+    def begin(self, move: Move) -> None:
+        """Empty what this node gains in a move, unless that was done before a restart."""
+        self.end()
+        self._move = move
+        self._attempt()
+
+    def end(self) -> None:
+        """Stop, since this node gains nothing (more)."""
+        self._move = self._run = self._rows.refusal = None
+        self._is_handed_over = False
+        if self._retry is not None:
+            self._retry.cancel()
+            self._retry = None
+
+    def _attempt(self) -> None:
+        assert self._move is not None
+        self._retry = None
+        mark = MARK + self._move.id.to_bytes(8, "big")
+        try:
+            if value_of(self._store, METADATA, mark) is None:
+                gained = list(self._gained())
+                if self._hands_over(gained):
+                    return
+                self._empty(mark, gained)
+            self._rows.refusal = None
+            self.on_empty()
+        except OuroError as error:
+            self._put_off(error)
+
+    def _gained(self) -> Iterator[TableRange]:
+        """Yield the ranges to empty."""
+        assert self._move is not None
+        view = self.view
+        gone = () if is_settled(self._store, view.moved) else gone_for_good(self._move)
+        for keyspace in view.schema.keyspaces.values():
+            moved = [one for one in view.moved_ranges(keyspace) if self._peers.me in one.gaining]
+            moved = [one for one in moved if one.before.nodes and not one.is_lost(gone)]
+            for table in keyspace.tables.values():
+                if not table.virtual:
+                    yield from [(table, one.start, one.end) for one in moved]
+
+    def _empty(self, mark: bytes, gained: list[TableRange]) -> None:
+        if gained:
+            self._gains()
+        clearing = Clearing(self._store)
+        for table, start, end in gained:
+            drop_range(self._rows, clearing, self._acceptor, table, start, end)
+        clearing.carry_out()
+        stale = [(METADATA, key, None) for key, _ in self._store.scan(METADATA, MARK, MARK + b"\xff" * 9)]
+        self._is_marking = True
+        self._store.apply((*stale, (METADATA, mark, b"")))
+
+    def _batch_ended(self, error: OuroError | None) -> None:
+        """Close the ranges and retry if the store lost the batch that held the mark."""
+        was_marking, self._is_marking = self._is_marking, False
+        if error is not None and was_marking and self._move is not None:
+            self._put_off(error)
+
+    def _put_off(self, error: OuroError) -> None:
+        log.warning("what was here of rows that move to this node can't be deleted yet", reason=str(error))
+        self._close(f"its old rows of these ranges can't be deleted: {error}", StoreReadOnly)
+        if self._retry is None:
+            self._retry = self._scheduler.after(limits.STREAM_RETRY_MS, self._attempt)
+
+    def _close(self, why: str, kind: Callable[[str], OuroError]) -> None:
+        def refusal(incarnation: int, position: bytes) -> OuroError | None:
+            if self._moved(self._rows.known(incarnation).table, position) is None:
+                return None
+            return kind(f"this node takes no writes yet for rows that move to it; {why}")
+
+        self._rows.refusal = refusal
+        self.on_closed(why)
+
+    def _moved(self, table: Table, position: bytes) -> MovedRange | None:
+        """The range of a partition, if this node gains it."""
+        view = self.view
+        keyspace = view.schema.keyspaces.get(table.keyspace)
+        for one in () if keyspace is None else view.moved_ranges(keyspace):
+            if one.end is None or position < one.end:
+                return one if one.start <= position and self._peers.me in one.gaining else None
+        return None
+
+    # Rows that only this node may have
+
+    def _hands_over(self, gained: list[TableRange]) -> bool:
+        """Start handing over this node's rows of these ranges; return False if there are none."""
+        if self._is_handed_over or is_settled(self._store, self.view.moved):
+            return False
+        held = [one for one in gained if self._holds(*one)]
+        if not held:
+            return False
+        log.info("this node gains ranges whose rows it has yet to hand over, and does that first")
+        self._close("it first hands over its old rows of these ranges", Overloaded)
+        self._run = HandingOver(
+            self._rows,
+            self._scheduler,
+            self._pace,
+            held,
+            self._give,
+            self._handed_over,
+            now_s=lambda: self._clock.wall_us() // MICROS,
+            is_current=lambda run: run is self._run,
+            skips_damage=True,
+        )
+        self._run.go_on()
+        return True
+
+    def _holds(self, table: Table, start: bytes, end: bytes | None) -> bool:
+        try:
+            return not is_system_keyspace(table.keyspace) and self._rows.holds_any(
+                table.incarnation, start, end
+            )
+        except StoreError:
+            return True
+
+    def _give(self, table: Table, mutation: Mutation, now_s: int, done: OnWritten) -> None:
+        peers, move, moved = self._peers, self._move, self._moved(table, mutation.position)
+        if move is None or moved is None:
+            done(None)
+            return
+        live = [node for node in moved.before.nodes if peers.up.get(node)]
+        sources = sources_in(move, moved, peers.me, live) or ()
+        left = [node for node in live if node in sources or node not in moved.losing]
+        body = encode_mutations([mutation])
+
+        def go_on(outcome: RequestError | None, answer: bytes | RequestError) -> None:
+            """Send to the next replica. One acknowledgement is enough, as it was for the original write."""
+            if outcome is not None:
+                outcome = answer if isinstance(answer, RequestError) else None
+            if left:
+                bulk.ask(peers, left.pop(), Verb.REPAIR, body, partial(go_on, outcome))
+            else:
+                done(outcome)
+
+        nobody = Overloaded(f"too few replicas of {table.keyspace} are up")
+        go_on(nobody, nobody)
+
+    def _handed_over(self, rows: int) -> None:
+        log.info("what this node took while it missed a move is handed over", rows=rows)
+        self._run, self._is_handed_over = None, True
+        self._attempt()
