@@ -1,0 +1,1 @@
+"""What programs use to reach a cluster: its CQL port, its admin port, and the clusters of this machine."""
