@@ -5,8 +5,9 @@ from importlib.util import find_spec
 __version__ = "0.3.0"
 
 NOT_COMPILED = (
-    "OuroDB isn't compiled here. From a wheel, a node needs less processor time for a request; docs/performance.md"
-    " says how much. Build one in the source folder with `make wheels WHEELS=here`, and install it with pip"
+    "OuroDB isn't compiled here. From a wheel, a node needs less processor time for a request;"
+    " docs/internals/performance.md says how much. Build one in the source folder with"
+    " `make wheels WHEELS=here`, and install it with pip"
 )
 """A node logs this at the first start of its data folder, and ``ouro up`` prints it for a new ring."""
 

@@ -41,7 +41,7 @@ FAILING = {
     ("go1", "integration"): OF_A_SPECIAL_START | {"TestUDF"},
     ("go2", "integration"): OF_A_SPECIAL_START | {"TestUDF"},
 }
-"""By driver and build tag; docs/clients.md says why."""
+"""By driver and build tag; docs/applications/clients.md says why."""
 
 
 @pytest.mark.timeout(2 * RUN_S)

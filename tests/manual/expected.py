@@ -176,23 +176,23 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro down": Does(after=(NO_NODE,)),
         "ouro up": Does(after=(ORDER, ELECTED)),
     },
-    "docs/installing.md": {"pip install .": INSTALLS, "make wheels": WHEEL, "--force-reinstall": WHEEL},
-    "docs/cassandra.md": {
+    "docs/start/installing.md": {"pip install .": INSTALLS, "make wheels": WHEEL, "--force-reinstall": WHEEL},
+    "docs/start/cassandra.md": {
         "DESCRIBE KEYSPACE": Does(before=A_NODE_STANDS_IN_FOR_CASSANDRA),
         "ouro import": Does("All rows are in the cluster: 1,", after=(cql("TRUNCATE store.items"),)),
         "items FROM": Does(after=(finds("SELECT name FROM store.items", "lamp"),)),
         "dsbulk unload": DSBULK,
         "dsbulk load": DSBULK,
     },
-    "docs/sizing.md": {
+    "docs/start/sizing.md": {
         "ouro tables": Does(r"ouro_bench\.kv"),
         "ouro status": Does("memory"),
     },
-    "docs/locations.md": {
+    "docs/start/locations.md": {
         "ouro up": Does("150 ms between data centres"),
         "ouro ranges": Does("datacenter1"),
     },
-    "docs/sharding.md": {
+    "docs/applications/sharding.md": {
         "CREATE KEYSPACE people": Does(r"Amy[^Z]*\(1 row\).*Zoe.*Amy.*\(2 rows\)"),
         "CREATE KEYSPACE members": NotTyped(
             "it takes two data centres",
@@ -204,16 +204,16 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro split": Does(after=(Shows("ouro ranges people", ["^ +6 +'T' +'W' ", "^ +7 +'W' "]),)),
         "ouro merge": Does(after=(Shows("ouro ranges people", ["Keyspace people: 3 ranges"]),)),
     },
-    "docs/transactions.md": {
+    "docs/applications/transactions.md": {
         "BEGIN TRANSACTION": Does(r"1000 \| +null", after=(PAID,)),
         "> accounts": Does(after=(finds("SELECT count(*) FROM bank.accounts", r"\b1\b"),)),
         "| ouro shell": Does(after=(PAID,)),
     },
-    "docs/joins.md": {
+    "docs/applications/joins.md": {
         "pip install": NotTyped("it takes a package registry", "make setup"),
         "JOIN shop.orders": Does(r"Amy +\| +2 \| +42\.50"),
     },
-    "docs/moving-in.md": {
+    "docs/moving/moving-in.md": {
         "pip install": INSTALLS,
         "shop.py open": Does(before=(f"ln -s {shlex.quote(str(ROOT / 'demo'))} demo",)),
         "--follow": Does(after=(Shows("cat import.log", [r"Following: [1-9]"]),)),
@@ -222,14 +222,14 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro follow": Does(after=(SOME_SALES_HAVE_GONE_BACK,)),
         "shop.py close": Does(before=("python demo/shop.py stop", "! grep Traceback market-demo/log *.log")),
     },
-    "docs/export.md": {
+    "docs/moving/export.md": {
         "ouro export sales.sales": Does("Exported 2 rows to paid.parquet"),
         "SELECT town": Does("^Graz,7.00"),
         "ouro import paid.parquet": Does("All rows are in the cluster: 2,"),
         "import pandas": Does("19.50"),
         "import duckdb": Does("19.50"),
     },
-    "docs/import-files.md": {
+    "docs/moving/import-files.md": {
         "which is the day": Does("line 4, column Day: '01/02/2024' is ambiguous", code=2),
         "date_order=dmy": Does(r"left\s+out\s+as\s+totals"),
         "ouro import visits.toml": Does("All rows are in the cluster: 2,"),
@@ -237,13 +237,13 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro import - --into": Does("has added to pets: 1"),
         "SELECT * FROM visits": Does(r"2024-02-01 \| +1234\.50 \| +Köln"),
     },
-    "docs/import.md": {
+    "docs/moving/import.md": {
         "pip install": INSTALLS,
         "FROM pets.pets": Does("2019-05-04.*Rex"),
         "UPDATE pets.sequences": Does("true"),
         "BEGIN TRANSACTION": Does(after=(finds("SELECT name FROM pets.pets WHERE id = 3", "Kitty"),)),
     },
-    "docs/changes.md": {
+    "docs/moving/changes.md": {
         "ouro follow post.parcels": Does(r'"op":"r".*"Leeds"'),
         "ouro follow post --position": Does(r'\A(?!.*Leeds)(?=.*"op":"d").*"York"'),
         "wait=false": Does(r'"York".*"mark"'),
@@ -260,7 +260,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             "tests/connectors/following/test_postgresql.py::test_every_type_returns_with_its_value",
         ),
     },
-    "docs/running.md": {
+    "docs/operations/running.md": {
         "ouro up": Does(has_ring=False, after=(up(3, 3),)),
         "ouro up --nodes 6": Does(has_ring=False, after=(up(6, 6),)),
         "ouro down": Does(after=(NO_NODE,)),
@@ -269,16 +269,16 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro serve --cores 4": Does("9042-9045", has_ring=False, after=(up(4, 4),)),
         "--core-addresses": Does(after=("ouro shell 10.0.0.13 -e 'SELECT * FROM system.local'",)),
     },
-    "docs/shell.md": {
+    "docs/applications/shell.md": {
         "an object a line": Does(r'\{"who": 7, "at": "[-0-9a-f]+", "sum": 12\.50\}\n'),
         "-k trial": Does(after=(finds("SELECT who FROM trial.orders", r'^\{"who": 8\}$'),)),
     },
-    "docs/nodes.md": {
+    "docs/operations/nodes.md": {
         "and so on": Does(after=(up(3, 3, "10.0.0.1"),)),
         "ouro decommission": Does(before=NODE_4_JOINS, values={"[NODE]": "4"}, after=(up(3, 3), ORDER)),
         "ouro remove": Does(before=NODE_3_OF_4_DIES, values={"NODE...": "node3"}, after=(up(3, 3), ORDER)),
     },
-    "docs/failures.md": {
+    "docs/operations/failures.md": {
         "ouro heal --now": Does(before=NODE_3_OF_4_DIES, after=(up(3, 3), ORDER)),
         "ouro metadata recover": Does(
             before=NODES_2_AND_3_DIE,
@@ -294,11 +294,11 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             ),
         ),
     },
-    "docs/backup.md": {
+    "docs/operations/backup.md": {
         "--table shop.orders": Does(after=(ORDER,)),
         "--keyspace books --at": Does(after=(finds("SELECT cents FROM books.accounts", "500"),)),
     },
-    "docs/snapshots.md": {
+    "docs/operations/snapshots.md": {
         "--admin 10.0.0.2": Does(
             values={"10.0.0.": "127.0.0."},
             after=tuple(f"ls ouro-ring/node{number}/snapshots/tuesday" for number in (1, 2, 3)),
@@ -311,10 +311,10 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             after=("ouro up", ORDER),
         ),
     },
-    "docs/monitoring.md": {
+    "docs/operations/monitoring.md": {
         "ouro tables shop": Does(before=(A_SHOP_IN_USE, "ouro repair shop")),
     },
-    "docs/deploying.md": {
+    "docs/operations/deploying.md": {
         "python3 -m venv": AS_ROOT,
         "pip install": AS_ROOT,
         "useradd": AS_ROOT,
@@ -331,7 +331,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "kubectl apply": KUBERNETES,
         "kubectl patch": KUBERNETES,
     },
-    "docs/security.md": {
+    "docs/operations/security.md": {
         "--admin-host-name": Does(
             after=(
                 "curl -sf -H 'Host: metrics.example.com' 10.0.0.4:7070/metrics",
@@ -353,21 +353,21 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             answers=(PASSWORD,),
         ),
     },
-    "docs/page.md": {
+    "docs/operations/page.md": {
         "ssh -L": NotTyped(
             "it takes another machine",
             "tests/cli/test_web_pages.py::test_tools_call_a_node_by_what_is_its_own",
         ),
     },
-    "docs/cql.md": {
+    "docs/applications/cql.md": {
         "floor(at, 1h)": Does(r"2026-05-04T10:00:00.* 21\.5"),
         "CREATE FUNCTION": Does(r"14\.8750", before=(ELECTED,)),
     },
-    "docs/indexes.md": {
+    "docs/applications/indexes.md": {
         "CREATE MATERIALIZED VIEW": Does(r"Amy.*\(1 row\).*Amy.*\(1 row\)"),
         "ANN OF": Does(r" 1 \| +0\.99"),
     },
-    "docs/simulator.md": {
+    "docs/internals/simulator.md": {
         "its story": Does(r"^verdict: ok[^\n]*\n\Z"),
         "--hours 1": MANY_SEEDS,
         "--seeds 1000..2000": MANY_SEEDS,
@@ -375,7 +375,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "make soak": NotTyped("it never ends", "make sweep"),
         "--keep-going": MANY_SEEDS,
     },
-    "docs/scale/README.md": {
+    "docs/internals/scale/README.md": {
         "ourodb.sim.scale": NotTyped(
             "it takes most of an hour",
             "tests/sim/test_scale.py::test_the_program_prints_tables_without_matplotlib",

@@ -262,7 +262,7 @@ def anchors(page: str) -> list[str]:
 
 
 def test_the_table_of_nodetool_has_every_name_that_ouro_answers() -> None:
-    named = {one.text for one in quoted("docs/cassandra.md")}
+    named = {one.text for one in quoted("docs/start/cassandra.md")}
     assert set(INSTEAD) - named == {"restart"}, "restart is the one name that nodetool lacks, too"
 
 

@@ -25,7 +25,7 @@ from ourodb.errors import OuroError, StoreDamaged
 
 CHECKSUMS: Final = "checksums.json"
 """Beside the folders of a node's copies."""
-REPLACE: Final = "check its disk, and replace the node (docs/failures.md)"
+REPLACE: Final = "check its disk, and replace the node (docs/operations/failures.md)"
 
 
 class Request(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -18,7 +18,7 @@ RELEASE_2: Final = 12
 RELEASE_3: Final = 13
 """Commit c15e8f42: backups, restores, the change feed, and the history of schemas."""
 RELEASE_4: Final = 14
-"""This release, 0.3.0; ARCHITECTURE.md's table of formats lists what it adds."""
+"""This release, 0.3.0; docs/internals/formats.md lists what it adds."""
 NEWEST: Final = RELEASE_4
 PREVIOUS: Final = RELEASE_3
 """The release to which a held upgrade can return."""

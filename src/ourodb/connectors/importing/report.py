@@ -31,7 +31,7 @@ _ADVICE: Final = {
         "Unique constraints",
         (
             "Only a primary key is unique. Keep a table whose key is the value, and insert into it in the same"
-            " transaction, if it has no such row yet (docs/import.md)."
+            " transaction, if it has no such row yet (docs/moving/import.md)."
         ),
     ),
     "foreign key": (
@@ -45,14 +45,14 @@ _ADVICE: Final = {
         "Triggers",
         (
             "Their writes so far arrive as rows. From the switch on, make them in the application's transaction,"
-            " or in a program that reads `ouro follow` (docs/changes.md)."
+            " or in a program that reads `ouro follow` (docs/moving/changes.md)."
         ),
     ),
     "view": (
         "Views",
         (
-            "They aren't copied. Send the view's SELECT itself, joins included (docs/joins.md). A materialized view can"
-            " order one table by another key (docs/indexes.md)."
+            "They aren't copied. Send the view's SELECT itself, joins included (docs/applications/joins.md)."
+            " A materialized view can order one table by another key (docs/applications/indexes.md)."
         ),
     ),
     "check": ("Checks", "The cluster checks only types. Check in the application, or with IF in the write."),
@@ -63,7 +63,8 @@ _ADVICE: Final = {
     "generated": ("Generated columns", "They become plain columns, which the application computes."),
     "routine": (
         "Functions and procedures",
-        "Move them into the application. One that only computes can become a function in Python (docs/cql.md).",
+        "Move them into the application. One that only computes can become a function in Python"
+        " (docs/applications/cql.md).",
     ),
     "history": (
         "Histories of system-versioned tables",
@@ -73,7 +74,7 @@ _ADVICE: Final = {
     "event": ("Scheduled events", "Run them from cron. Rows can expire by themselves, with USING TTL."),
     "policy": (
         "Row policies",
-        "Permissions are for whole tables (docs/security.md). Filter in the application.",
+        "Permissions are for whole tables (docs/operations/security.md). Filter in the application.",
     ),
     "exclusion": (
         "Exclusion constraints",

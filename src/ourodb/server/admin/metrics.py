@@ -2,7 +2,7 @@
 
 Names and meanings must stay stable, because users' dashboards and alerts depend on them. New metrics follow
 Prometheus's conventions: base units at the end of the name, and labels for values that can be summed.
-``docs/monitoring.md`` maps them to Cassandra's.
+``docs/operations/monitoring.md`` maps them to Cassandra's.
 
 A node with hundreds of tables exports tens of thousands of lines, so the event loop only collects the numbers and
 another thread formats them.

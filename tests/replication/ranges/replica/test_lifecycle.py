@@ -14,7 +14,7 @@ from tests.replication.ranges.replica.test_queue import new_replica
 from ourodb.errors import Overloaded
 from ourodb.replication.ranges.replica.lifecycle import MOVES, ReplicaState, moved
 
-PAGE = Path(__file__).parents[4] / "docs" / "ranges.md"
+PAGE = Path(__file__).parents[4] / "docs/internals/ranges.md"
 
 
 def drawing() -> str:

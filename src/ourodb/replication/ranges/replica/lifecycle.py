@@ -1,4 +1,4 @@
-"""The states of a range's replica on a node, and the moves between them. docs/ranges.md draws the table."""
+"""The states of a range's replica on a node, and the moves between them. docs/internals/ranges.md draws the table."""
 
 from __future__ import annotations
 
