@@ -15,9 +15,9 @@ from death import LOOK_S, MISSING_SHOWN_MAX, Passengers
 from ring import HEAL_AFTER_S, DemoRing
 
 from ourodb.cli.console import Bar
-from ourodb.cli.local import layout
 from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.operations import rendered
+from ourodb.client.local import layout
 
 WITNESS = 1
 VICTIM = 2

@@ -24,13 +24,13 @@ from cassandra.policies import (
 )
 from console import PATIENCE_S, console, heading
 
-from ourodb.cli.admin import call
-from ourodb.cli.local import layout
-from ourodb.cli.local.process import who_listens
-from ourodb.cli.local.ring import LocalRing, shown
 from ourodb.cli.ring import drawn
 from ourodb.cli.status import rendered
 from ourodb.cli.up import bring_up
+from ourodb.client.admin import call
+from ourodb.client.local import layout
+from ourodb.client.local.process import who_listens
+from ourodb.client.local.ring import LocalRing, shown
 
 NODES = 3
 FOLDER = "ouro-demo"

@@ -14,7 +14,7 @@ from tests.backup.everything import run
 
 from ourodb.backup import snapshot
 from ourodb.backup.snapshot import SnapshotStore
-from ourodb.cli.admin import call
+from ourodb.client.admin import call
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring, RingNode
 

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 import pytest
 from tests.backup.between import Between
 
-from ourodb.cli.admin import AdminError
 from ourodb.cli.restore import sending
 from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.bar import progress
 from ourodb.cli.restore.delivery import Batch, Delivery
+from ourodb.client.admin import AdminError
 from ourodb.errors import StoreDamaged
 
 pytestmark = pytest.mark.slow

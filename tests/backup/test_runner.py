@@ -18,12 +18,12 @@ from tests.harness.ring import eventually
 from ourodb.backup.contents.reading import BackupReader
 from ourodb.backup.manifest import Backup
 from ourodb.backup.targets.target import Target
-from ourodb.cli.admin import candidates
 from ourodb.cli.backup import copies
 from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.job import Progress
 from ourodb.cli.backup.runner import run_backup
-from ourodb.cli.credentials import CA, SECRET, Credentials, current
+from ourodb.client.admin import candidates
+from ourodb.client.credentials import CA, SECRET, Credentials, current
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring

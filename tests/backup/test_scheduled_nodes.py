@@ -17,10 +17,10 @@ from tests.harness.ring import eventually
 
 from ourodb.backup.targets.target import Target, TargetError
 from ourodb.base.trust import Trust
-from ourodb.cli.admin import AdminError, call
 from ourodb.cli.backup.schedule import Probe, take_step
-from ourodb.cli.credentials import CA, Credentials
-from ourodb.cli.local.authority import NODE
+from ourodb.client.admin import AdminError, call
+from ourodb.client.credentials import CA, Credentials
+from ourodb.client.local.authority import NODE
 from ourodb.testing.ring import Ring
 
 pytestmark = pytest.mark.slow

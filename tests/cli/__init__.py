@@ -13,8 +13,8 @@ from tests.harness.ports import of_worker
 from typer.testing import CliRunner
 
 from ourodb.cli.application import application
-from ourodb.cli.credentials import current
-from ourodb.cli.local.process import clean_environment, who_listens
+from ourodb.client.credentials import current
+from ourodb.client.local.process import clean_environment, who_listens
 
 COMMAND = (sys.executable, "-m", "ourodb.cli")
 ASKING = (

@@ -19,8 +19,9 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from ourodb.cli import admin, metadata, operations, removal
+from ourodb.cli import metadata, operations, removal
 from ourodb.cli.application import application
+from ourodb.client import admin
 
 pytestmark = pytest.mark.slow
 

@@ -22,9 +22,9 @@ from typer.main import get_command
 
 from ourodb.cli.application import application, run
 from ourodb.cli.arguments import _commands
-from ourodb.cli.local.ring import LocalRing
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.shell.output import folded_cql
+from ourodb.client.local.ring import LocalRing
 
 pytestmark = pytest.mark.slow
 

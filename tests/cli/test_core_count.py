@@ -13,8 +13,8 @@ from ourodb.base import limits
 from ourodb.cli import core_count, serve
 from ourodb.cli.core_count import count_for, counted
 from ourodb.cli.cores import planned
-from ourodb.cli.local import layout
-from ourodb.cli.local.ring import how_to_start
+from ourodb.client.local import layout
+from ourodb.client.local.ring import how_to_start
 from ourodb.config import Config, load
 from ourodb.errors import ConfigurationProblem
 

@@ -20,7 +20,7 @@ import pytest
 from cassandra.cluster import Cluster
 from tests.cli import COMMAND, environment, free_ports, ouro, refused, said
 
-from ourodb.cli.local.process import started_at
+from ourodb.client.local.process import started_at
 
 pytestmark = pytest.mark.slow
 

@@ -14,10 +14,10 @@ from tests.cli import ouro, refused, said
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base.contact import CONTACT
-from ourodb.cli import admin
-from ourodb.cli.credentials import CA
-from ourodb.cli.local.authority import NODE, make_authority
-from ourodb.cli.local.residents import Resident
+from ourodb.client import admin
+from ourodb.client.credentials import CA
+from ourodb.client.local.authority import NODE, make_authority
+from ourodb.client.local.residents import Resident
 
 pytestmark = pytest.mark.slow
 

@@ -19,12 +19,13 @@ from tests.harness.nodes import NodeProcess
 from typer.main import get_command
 
 from ourodb import __version__
-from ourodb.cli import admin, logs
+from ourodb.cli import logs
 from ourodb.cli.application import application, run
 from ourodb.cli.arguments import _arranged, with_port
-from ourodb.cli.local import layout
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.output import folded
+from ourodb.client import admin
+from ourodb.client.local import layout
 
 pytestmark = pytest.mark.slow
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.harness.nodes import free_port
 
-from ourodb.cli import admin, repair
-from ourodb.cli.admin import NoAnswerError
+from ourodb.cli import repair
+from ourodb.client import admin
+from ourodb.client.admin import NoAnswerError
 
 pytestmark = pytest.mark.slow
 

@@ -12,11 +12,11 @@ import pytest
 from rich.console import Console
 
 from ourodb.cli import gossip, metadata, operations, ranges, ring, status, tables, up
-from ourodb.cli.admin import AdminError, NoAnswerError, ask, candidates, split
 from ourodb.cli.console import console
-from ourodb.cli.local import layout
-from ourodb.cli.local.ring import LocalRing
 from ourodb.cli.up import Asked, planned
+from ourodb.client.admin import AdminError, NoAnswerError, ask, candidates, split
+from ourodb.client.local import layout
+from ourodb.client.local.ring import LocalRing
 
 pytestmark = pytest.mark.slow
 

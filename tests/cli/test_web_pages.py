@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from ourodb.cli.admin import call
-from ourodb.cli.credentials import current
 from ourodb.cli.restore.delivery import Courier
+from ourodb.client.admin import call
+from ourodb.client.credentials import current
 from ourodb.config import load
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.net.admin import AdminServer

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.local import layout
-from ourodb.cli.local.ring import LocalRing
+from ourodb.client.local import layout
+from ourodb.client.local.ring import LocalRing
 from ourodb.cql.schema.evolution import apply
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.system import initial_schema

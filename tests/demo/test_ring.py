@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from ourodb.cli.local.ring import LocalRing
+from ourodb.client.local.ring import LocalRing
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from ourodb.cli.local.process import started_at
+from ourodb.client.local.process import started_at
 from ourodb.testing import cluster
 from ourodb.testing.places import PREFIX, free_network, new_folder
 from ourodb.testing.ring import Ring, RingError

@@ -1,8 +1,8 @@
 """The ``ouro`` command.
 
-``application`` lists the commands; each lives in a module of its own. Most call a node's admin API (``admin``) and
-print the response (``console``). ``serve`` runs a node, ``local`` manages rings on this machine, and ``shell`` is the
-CQL shell.
+``application`` lists the commands; each lives in a module of its own. Most call a node's admin API (``client.admin``)
+and print the response (``console``). ``serve`` runs a node, ``local`` manages rings on this machine, and ``shell`` is
+the CQL shell.
 
 ``ouro serve`` imports no other command: it must answer its first query within a second, and a serving node shouldn't
 hold the libraries of the load generator or of table rendering in memory.

@@ -20,11 +20,9 @@ import typer
 
 from ourodb import __version__
 from ourodb.base import limits
-from ourodb.cli.admin import AdminError
 from ourodb.cli.arguments import HERE, AsJson, Commands, Data, with_port
 from ourodb.cli.backup.commands import backup_job, backup_probe, backup_scheduled
 from ourodb.cli.backup.commands import commands as backup_commands
-from ourodb.cli.credentials import current
 from ourodb.cli.exporting import export
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
@@ -45,6 +43,8 @@ from ourodb.cli.tables import tables
 from ourodb.cli.upgrade import upgrade
 from ourodb.cli.users import add
 from ourodb.cli.views import verify
+from ourodb.client.admin import AdminError
+from ourodb.client.credentials import current
 
 application = typer.Typer(
     name="ouro",

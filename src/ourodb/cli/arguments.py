@@ -15,10 +15,10 @@ from typing import Annotated, Any, Final, NoReturn
 import typer
 from typer.core import TyperGroup
 
-from ourodb.cli.admin import AdminError
-from ourodb.cli.local import layout
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.output import refuse
+from ourodb.client.admin import AdminError
+from ourodb.client.local import layout
 from ourodb.config import expanded
 
 ADMIN_PORT: Final = 7070

@@ -19,9 +19,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from ourodb.base.secret import replace_file
-from ourodb.cli.credentials import CA
-from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES, PUBLIC, Signed, issue, new_authority
 from ourodb.cli.output import refuse
+from ourodb.client.credentials import CA
+from ourodb.client.local.authority import OF_CLIENTS, OF_NODES, PUBLIC, Signed, issue, new_authority
 from ourodb.config import expanded
 from ourodb.errors import ConfigurationProblem
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.base.machine import memory_bytes, usable_cores
-from ourodb.cli.local import layout
-from ourodb.cli.local.process import who_listens
+from ourodb.client.local import layout
+from ourodb.client.local.process import who_listens
 from ourodb.config import Config
 
 PLAIN_OPTIONS: Final = {"data", "durability", "auth", "log_level"}

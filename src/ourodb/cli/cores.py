@@ -27,15 +27,15 @@ from typing import Final
 from ourodb import NOT_COMPILED, __version__
 from ourodb.base.contact import is_running
 from ourodb.base.trust import Trust
-from ourodb.cli.credentials import Credentials
-from ourodb.cli.local import layout
-from ourodb.cli.local.agreement import disagreement, look
-from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
-from ourodb.cli.local.process import CANT_START, WAS_REMOVED, how_it_ended, offspring_command
-from ourodb.cli.local.residents import residents
-from ourodb.cli.local.ring import LocalRing
 from ourodb.cli.output import say
 from ourodb.cli.rejoin_command import program
+from ourodb.client.credentials import Credentials
+from ourodb.client.local import layout
+from ourodb.client.local.agreement import disagreement, look
+from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
+from ourodb.client.local.process import CANT_START, WAS_REMOVED, how_it_ended, offspring_command
+from ourodb.client.local.residents import residents
+from ourodb.client.local.ring import LocalRing
 from ourodb.config import CORES_VARIABLE, Config
 from ourodb.server.net.names import resolved
 

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 import typer
 
 from ourodb.cli.arguments import HERE, AsJson, Data
-from ourodb.cli.credentials import current
 from ourodb.cli.output import refuse, say, say_json
+from ourodb.client.credentials import current
 from ourodb.config import expanded
 from ourodb.errors import OuroError
 

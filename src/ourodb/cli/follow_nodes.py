@@ -13,7 +13,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from ourodb.base import limits
-from ourodb.cli.admin import (
+from ourodb.client.admin import (
     UNAUTHORIZED,
     AdminError,
     candidates,
@@ -22,7 +22,7 @@ from ourodb.cli.admin import (
     response_to,
     split,
 )
-from ourodb.cli.credentials import current
+from ourodb.client.credentials import current
 from ourodb.connectors.following.sink import Away, FollowProblem, Say, Table
 from ourodb.cql.types.identifiers import quote_identifier
 

@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ourodb.cli.credentials import read_password
 from ourodb.cli.follow_nodes import AdminPorts
 from ourodb.cli.output import width
+from ourodb.client.credentials import read_password
 from ourodb.config import expanded
 from ourodb.connectors.following.debezium import as_debezium_json
 from ourodb.connectors.following.follower import Follower, Progress

@@ -7,9 +7,9 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import ask, candidates
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import fitted, print_report, sentence, size, up_or_down
+from ourodb.client.admin import ask, candidates
 
 SINCE = "process since (UTC)"
 

@@ -4,10 +4,10 @@ from typing import Annotated, Any
 
 import typer
 
-from ourodb.cli.admin import candidates, change
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.output import nodes_are, refuse, say_result
 from ourodb.cli.removal import watch
+from ourodb.client.admin import candidates, change
 
 
 def heal(

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 import typer
 
 from ourodb.cli.arguments import HERE, AsJson, Data
-from ourodb.cli.credentials import current, read_password
 from ourodb.cli.output import refuse, say, say_json
+from ourodb.client.credentials import current, read_password
 from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import OuroError
 

@@ -8,10 +8,10 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import AdminError, ask, call, candidates, first_up
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import plain_table, print_report, sentence, up_or_down
 from ourodb.cli.output import say_result
+from ourodb.client.admin import AdminError, ask, call, candidates, first_up
 
 
 def metadata(context: typer.Context, admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:

@@ -8,11 +8,11 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import POLL_SECONDS, ask, ask_patiently, candidates, change
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar, fitted, news, print_report, size
 from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.output import say_result
+from ourodb.client.admin import POLL_SECONDS, ask, ask_patiently, candidates, change
 
 COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "how it stands")
 

@@ -10,10 +10,10 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import POLL_SECONDS, ask, candidates, change, names, number_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import console, fitted, news, print_report, sentence, size
 from ourodb.cli.output import say_result
+from ourodb.client.admin import POLL_SECONDS, ask, candidates, change, names, number_of
 
 ON_THEIR_WAY: Final = 16
 """Log entries by which a replica of a busy range may lag without being shown as behind."""

@@ -8,7 +8,11 @@ from typing import Annotated, Any
 
 import typer
 
-from ourodb.cli.admin import (
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
+from ourodb.cli.console import Bar
+from ourodb.cli.move_bar import MoveBar
+from ourodb.cli.output import nodes_are, say_result
+from ourodb.client.admin import (
     POLL_SECONDS,
     AdminError,
     NoAnswerError,
@@ -18,10 +22,6 @@ from ourodb.cli.admin import (
     names,
     number_of,
 )
-from ourodb.cli.arguments import Admin, AsJson, Data, Wait
-from ourodb.cli.console import Bar
-from ourodb.cli.move_bar import MoveBar
-from ourodb.cli.output import nodes_are, say_result
 
 IDLE_SECONDS_MAX = 15.0
 """Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""

@@ -6,7 +6,10 @@ from typing import Annotated, Any
 
 import typer
 
-from ourodb.cli.admin import (
+from ourodb.cli.arguments import Admin, AsJson, Data, Wait
+from ourodb.cli.console import Bar
+from ourodb.cli.output import nodes_are, say_result
+from ourodb.client.admin import (
     POLL_SECONDS,
     AdminError,
     ask_patiently,
@@ -14,9 +17,6 @@ from ourodb.cli.admin import (
     candidates,
     first_up,
 )
-from ourodb.cli.arguments import Admin, AsJson, Data, Wait
-from ourodb.cli.console import Bar
-from ourodb.cli.output import nodes_are, say_result
 
 
 def repair(

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from ourodb.cli.local.ring import how_to_start, ring_around
+from ourodb.client.local.ring import how_to_start, ring_around
 from ourodb.config import OPTIONS
 
 NOT_REPEATED: Final = ("data", "replace", "take_back", "force", "host_id", "num_tokens")

@@ -13,10 +13,10 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from ourodb.cli.admin import AdminError, ask, candidates
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import console, fitted, news, plain_table, room_for, sentence, up_or_down
 from ourodb.cli.output import nodes_are, say_json, width
+from ourodb.client.admin import AdminError, ask, candidates
 
 TOKENS: Final = 1 << 64
 TOKEN_MIN: Final = -(1 << 63)

@@ -19,9 +19,9 @@ from typing import NoReturn
 
 from ourodb.cli import rejoin
 from ourodb.cli.core_count import counted
-from ourodb.cli.local.layout import LayoutError, holds_store, is_there
-from ourodb.cli.local.process import CANT_START, WAS_REMOVED
 from ourodb.cli.output import folding, say
+from ourodb.client.local.layout import LayoutError, holds_store, is_there
+from ourodb.client.local.process import CANT_START, WAS_REMOVED
 from ourodb.config import OPTIONS, Config, load
 from ourodb.errors import (
     AddressOfDeadMember,
@@ -93,7 +93,7 @@ def serve(arguments: Sequence[str]) -> int:
         say(f"ouro serve: {advice(problem, arguments, config)}", sys.stderr)
         return CANT_START
     except PortTaken as problem:
-        from ourodb.cli.local.ring import ring_that_listens
+        from ourodb.client.local.ring import ring_that_listens
 
         ring = ring_that_listens(problem.address, problem.port)
         say(f"ouro serve: {problem}" + (f". It belongs to {ring}" if ring else ""), sys.stderr)

@@ -13,12 +13,12 @@ from typing import Annotated, Any, NamedTuple, Self
 
 import typer
 
-from ourodb.cli.admin import AdminError, ask, call_all, candidates, names
 from ourodb.cli.arguments import Admins, AsJson, Data
 from ourodb.cli.console import console, plain_table, size
-from ourodb.cli.local import layout
-from ourodb.cli.local.ring import ring_around, shown
 from ourodb.cli.output import refuse, say, say_json, say_result
+from ourodb.client.admin import AdminError, ask, call_all, candidates, names
+from ourodb.client.local import layout
+from ourodb.client.local.ring import ring_around, shown
 
 REQUEST_SECONDS_MAX = 3600
 NO_SUCH_ROUTE = ": 404 Not Found"

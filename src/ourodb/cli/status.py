@@ -9,10 +9,10 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import ask, candidates, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
 from ourodb.cli.output import INDENT, nodes_are
+from ourodb.client.admin import ask, candidates, names
 
 MOVEMENTS: Final = {
     "join": "joining",

@@ -9,9 +9,9 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb.cli.admin import ask, candidates
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, print_report, size
+from ourodb.client.admin import ask, candidates
 
 ANSWER_SECONDS_MAX = 60.0
 """The timeout is long because a busy node measures thousands of tables between its other work."""

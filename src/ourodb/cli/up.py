@@ -27,18 +27,18 @@ from rich.text import Text
 
 from ourodb import NOT_COMPILED, is_compiled
 from ourodb.base.contact import is_running
-from ourodb.cli.admin import AdminError, ask
 from ourodb.cli.console import console, known, plain_table
-from ourodb.cli.credentials import CA, current
-from ourodb.cli.local import layout
-from ourodb.cli.local.agreement import disagreement, look
-from ourodb.cli.local.layout import LayoutError, NodePlan, RingPlan
-from ourodb.cli.local.numbers import chosen, numbers_of
-from ourodb.cli.local.process import WAS_REMOVED, how_it_ended
-from ourodb.cli.local.residents import residents
-from ourodb.cli.local.ring import LocalRing, data_option, how_to_start, shown
 from ourodb.cli.output import refuse, say, say_json, say_result
 from ourodb.cli.serve import parser
+from ourodb.client.admin import AdminError, ask
+from ourodb.client.credentials import CA, current
+from ourodb.client.local import layout
+from ourodb.client.local.agreement import disagreement, look
+from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
+from ourodb.client.local.numbers import chosen, numbers_of
+from ourodb.client.local.process import WAS_REMOVED, how_it_ended
+from ourodb.client.local.residents import residents
+from ourodb.client.local.ring import LocalRing, data_option, how_to_start, shown
 from ourodb.config import Config, expanded, load
 from ourodb.errors import ConfigurationProblem
 
@@ -173,7 +173,7 @@ def _of_cores(folder: Path) -> str:
 def _own_tls(folder: Path) -> tuple[str, str]:
     """The options by which nodes speak TLS with the ring's own authority."""
     # It takes a while to load, and few want it.
-    from ourodb.cli.local.authority import NODE
+    from ourodb.client.local.authority import NODE
 
     return f"--tls-cert={folder.resolve() / NODE}", f"--tls-ca={folder.resolve() / CA}"
 
@@ -194,7 +194,7 @@ def _certified(ring: LocalRing) -> Iterator[None]:
     Raises:
         LayoutError: the certificates can't be written.
     """
-    from ourodb.cli.local.authority import NODE, make_authority
+    from ourodb.client.local.authority import NODE, make_authority
 
     folder = ring.folder
     new = [path for path in (folder / CA, folder / NODE) if not path.exists()]

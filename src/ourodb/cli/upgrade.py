@@ -4,9 +4,9 @@ from typing import Annotated
 
 import typer
 
-from ourodb.cli.admin import candidates, change
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.output import say_result
+from ourodb.client.admin import candidates, change
 
 
 def upgrade(

@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
-from ourodb.cli.admin import ask, candidates
 from ourodb.cli.arguments import Admin, AsJson
-from ourodb.cli.credentials import ask_password, current, read_password
-from ourodb.cli.local.ring import data_option
 from ourodb.cli.output import refuse, say_result
+from ourodb.client.admin import ask, candidates
+from ourodb.client.credentials import ask_password, current, read_password
+from ourodb.client.local.ring import data_option
 
 
 def add(

@@ -17,7 +17,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Final
 
-from ourodb.cli.local.process import started_at
+from ourodb.client.local.process import started_at
 
 PREFIX: Final = "ouro-testing-"
 PORTS: Final = (9042, 7000, 7070)

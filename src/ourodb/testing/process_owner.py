@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 
-from ourodb.cli.local.process import offspring_command, start_detached
+from ourodb.client.local.process import offspring_command, start_detached
 
 _Orders = queue.SimpleQueue[tuple[Sequence[str], Path, Mapping[str, str], Future[subprocess.Popen[bytes]]]]
 

@@ -15,13 +15,13 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from ourodb.base.trust import Trust
-from ourodb.cli.admin import AdminError, call
-from ourodb.cli.credentials import CA, Credentials
-from ourodb.cli.local import layout
-from ourodb.cli.local.agreement import disagreement, look
-from ourodb.cli.local.authority import NODE, make_authority
-from ourodb.cli.local.layout import NodePlan
-from ourodb.cli.local.process import WAS_REMOVED, clean_environment, last_lines
+from ourodb.client.admin import AdminError, call
+from ourodb.client.credentials import CA, Credentials
+from ourodb.client.local import layout
+from ourodb.client.local.agreement import disagreement, look
+from ourodb.client.local.authority import NODE, make_authority
+from ourodb.client.local.layout import NodePlan
+from ourodb.client.local.process import WAS_REMOVED, clean_environment, last_lines
 from ourodb.testing.places import free_network, new_folder
 from ourodb.testing.process_owner import NURSERY
 

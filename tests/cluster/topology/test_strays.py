@@ -16,9 +16,9 @@ from tests.cli import ouro, said
 from tests.harness.nodes import NodeProcess
 from tests.harness.ring import eventually
 
-from ourodb.cli.local import layout
-from ourodb.cli.local.agreement import disagreement, look
 from ourodb.cli.restart import how_to_restart
+from ourodb.client.local import layout
+from ourodb.client.local.agreement import disagreement, look
 from ourodb.server.net.acceptance import ANSWER_S, PROVED
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring, RingError

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.credentials import current
 from ourodb.cli.users import add
+from ourodb.client.credentials import current
 
 SUPERUSER = ("cassandra", "cassandra")
 

@@ -17,8 +17,8 @@ from urllib.parse import urlencode
 import pytest
 from tests.harness.ring import eventually
 
-from ourodb.cli.credentials import CA
 from ourodb.cli.status import told_of_feeds
+from ourodb.client.credentials import CA
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 

@@ -17,7 +17,7 @@ from tests.server.admin.browser import PROGRAM, Browser
 
 from ourodb import __version__
 from ourodb.base.ports import NodeId
-from ourodb.cli.admin import call
+from ourodb.client.admin import call
 from ourodb.cluster.topology.placement import Ring as Places
 from ourodb.cql.types.murmur3 import token
 from ourodb.server.admin.overview import ranges_on_ring

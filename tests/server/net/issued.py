@@ -11,7 +11,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from ourodb.base.ports import Address
 from ourodb.base.trust import Trust
-from ourodb.cli.local.authority import Signed, issue, new_authority
+from ourodb.client.local.authority import Signed, issue, new_authority
 
 FOR_SERVERS = (ExtendedKeyUsageOID.SERVER_AUTH,)
 CHAIN, KEY = "fullchain.pem", "privkey.pem"

@@ -20,7 +20,7 @@ from tests.server.net.ring import Node, run, until
 
 from ourodb.base import limits
 from ourodb.base.ports import DATA
-from ourodb.cli.local.authority import OF_CLIENTS, OF_NODES
+from ourodb.client.local.authority import OF_CLIENTS, OF_NODES
 from ourodb.cluster.peer.faults import NoTls
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.net import peer_links

@@ -12,7 +12,7 @@ import pytest
 from tests.harness.namespaces import Network
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.local.authority import NODE, make_authority
+from ourodb.client.local.authority import NODE, make_authority
 
 pytestmark = pytest.mark.slow
 

@@ -23,8 +23,8 @@ from tests.server.net.ring import run
 from ourodb.base.trust import Trust
 from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
-from ourodb.cli.credentials import CA
-from ourodb.cli.local.authority import NODE, make_authority
+from ourodb.client.credentials import CA
+from ourodb.client.local.authority import NODE, make_authority
 from ourodb.server.net.tls import Tls, serve
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring

@@ -18,7 +18,7 @@ from ourodb.backup.manifest import Copy
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.upload import SourceError
 from ourodb.base.limits.backup import TARGET_CHUNK_BYTES
-from ourodb.cli.admin import (
+from ourodb.client.admin import (
     CHANGE_SECONDS_MAX,
     UNAUTHORIZED,
     AdminError,
@@ -28,7 +28,7 @@ from ourodb.cli.admin import (
     first_up,
     split,
 )
-from ourodb.cli.credentials import current
+from ourodb.client.credentials import current
 
 NO_SUCH_ROUTE: Final = ": 404 Not Found"
 

@@ -20,9 +20,9 @@ from ourodb.backup.targets.target import Target, TargetError
 from ourodb.backup.targets.transfers import Meter, in_parallel
 from ourodb.backup.targets.upload import UPLOADING, SourceError, stock_of, upload
 from ourodb.base.limits.backup import BACKUP_SILENCE_SECONDS_MAX
-from ourodb.cli.admin import AdminError, NoAnswerError
 from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.job import Progress, Request
+from ourodb.client.admin import AdminError, NoAnswerError
 from ourodb.errors import OuroError
 
 POLL_SECONDS_MIN: Final = 0.1

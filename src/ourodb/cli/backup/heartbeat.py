@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from ourodb.base.limits.backup import BACKUP_HEARTBEAT_SECONDS
-from ourodb.cli.admin import AdminError
 from ourodb.cli.backup.cluster import Cluster
+from ourodb.client.admin import AdminError
 
 
 @contextmanager

@@ -27,11 +27,11 @@ from ourodb.backup.targets.publication import Displaced, Incomplete
 from ourodb.backup.targets.retention import Pruned, prune
 from ourodb.backup.targets.target import Target
 from ourodb.base.limits.backup import BACKUP_CUTS_MAX
-from ourodb.cli.admin import AdminError, NoAnswerError
 from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.copies import Copies, CopyLost
 from ourodb.cli.backup.heartbeat import kept_alive
 from ourodb.cli.backup.job import Progress
+from ourodb.client.admin import AdminError, NoAnswerError
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.model import Schema

@@ -21,12 +21,12 @@ from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner
 from ourodb.backup.targets.publication import check_owner
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
-from ourodb.cli.admin import AdminError, call
 from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.reports import last_copies
 from ourodb.cli.backup.runner import run_backup
-from ourodb.cli.credentials import current
 from ourodb.cli.output import nodes_are, say_json, say_result
+from ourodb.client.admin import AdminError, call
+from ourodb.client.credentials import current
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.errors import OuroError
 from ourodb.server.admin.backups import duration_text

@@ -1,6 +1,3 @@
-"""Rings on this machine, one process per node, for ``ouro up``, ``ouro serve --cores`` and ``ourodb.testing``.
+"""The entry point of local nodes (``offspring``), and the names of ``client.local`` that released demos import."""
 
-``layout`` plans the nodes and saves the plan in the ring's folder, ``ring`` starts and stops their processes
-(``process``, ``offspring``), and ``agreement`` tells when the ring is up. ``residents`` and ``numbers`` find a folder's
-nodes for commands; ``authority`` makes their certificates.
-"""
+from ourodb.client.local import layout as layout

@@ -21,7 +21,6 @@ from ourodb.backup.contents.reading import BackupReader
 from ourodb.backup.restores.messages import Begin, Begun, Roles, Running, Wanted
 from ourodb.backup.targets.target import Target, in_order
 from ourodb.base.ports import MICROS, Pairs
-from ourodb.cli.admin import AdminError
 from ourodb.cli.output import say, say_result
 from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.bar import progress
@@ -30,6 +29,7 @@ from ourodb.cli.restore.cluster import Cluster
 from ourodb.cli.restore.finding import Found, find
 from ourodb.cli.restore.sending import Sender, TableWork, sent_text
 from ourodb.cli.restore.watching import GO_ON, watch
+from ourodb.client.admin import AdminError
 from ourodb.cluster.metadata.restores import Ended, Source
 from ourodb.cql.auth.resources import of_keyspace, of_table, of_tables
 from ourodb.cql.schema.model import Table

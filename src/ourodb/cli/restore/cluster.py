@@ -11,10 +11,10 @@ import msgspec
 from msgspec.structs import replace
 
 from ourodb.backup.restores.messages import Begin, Begun, Roles, State
-from ourodb.cli.admin import AdminError, NoAnswerError, beside, call, meant, split
-from ourodb.cli.credentials import current
 from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.delivery import POLL_SECONDS, Courier, RetryError
+from ourodb.client.admin import AdminError, NoAnswerError, beside, call, meant, split
+from ourodb.client.credentials import current
 from ourodb.config import expanded
 
 

@@ -5,11 +5,11 @@ from typing import Annotated
 import typer
 
 from ourodb.base.machine import raise_file_limit
-from ourodb.cli.admin import AdminError
 from ourodb.cli.arguments import AsJson, admin_addresses
-from ourodb.cli.local.layout import LayoutError
 from ourodb.cli.output import refuse
 from ourodb.cli.restore.asked import PATIENCE_S, Asked, RestoreError
+from ourodb.client.admin import AdminError
+from ourodb.client.local.layout import LayoutError
 from ourodb.config import expanded
 from ourodb.errors import OuroError
 

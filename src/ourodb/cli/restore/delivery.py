@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ourodb.base import limits
-from ourodb.cli.admin import UNAUTHORIZED, AdminError, connection_to, exchange, not_admitted, split
-from ourodb.cli.credentials import Credentials, current
+from ourodb.client.admin import UNAUTHORIZED, AdminError, connection_to, exchange, not_admitted, split
+from ourodb.client.credentials import Credentials, current
 
 SENDERS_PER_NODE: Final = 2
 ANSWER_SECONDS_MAX: Final = 60.0

@@ -41,9 +41,9 @@ from ourodb.backup.restores.pieces import Piece, Span, encode_piece
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.base.machine import usable_cores
-from ourodb.cli.admin import AdminError, beside
-from ourodb.cli.credentials import current as credentials
 from ourodb.cli.restore.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, Courier, RetryError
+from ourodb.client.admin import AdminError, beside
+from ourodb.client.credentials import current as credentials
 from ourodb.errors import OuroError, StoreDamaged
 from ourodb.storage.spans import without
 

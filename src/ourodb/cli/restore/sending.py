@@ -29,12 +29,12 @@ from rich.progress import (
 from ourodb.backup.restore import BringKeyspace, encode_keyspace, encode_rows, level_of
 from ourodb.backup.row_adapter import Adapter
 from ourodb.base import limits
-from ourodb.cli.admin import AdminError
 from ourodb.cli.console import size
 from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.choosing import listed, parse_replication
 from ourodb.cli.restore.cluster import addresses_of, answering
 from ourodb.cli.restore.delivery import Batch, Courier, Delivery, RetryError
+from ourodb.client.admin import AdminError
 from ourodb.cql.schema.model import Keyspace, Table
 from ourodb.cql.schema.names import qualified
 from ourodb.cql.schema.restoration import definition_of, keyspace_of

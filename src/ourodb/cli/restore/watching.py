@@ -18,11 +18,11 @@ from typing import Final
 from ourodb.backup.jobs import Job
 from ourodb.backup.restores.messages import NodeState, State
 from ourodb.base.machine import usable_cores
-from ourodb.cli.credentials import Credentials
 from ourodb.cli.output import say
 from ourodb.cli.restore.asked import RestoreError
 from ourodb.cli.restore.bar import ShareBar
 from ourodb.cli.restore.cluster import Cluster
+from ourodb.client.credentials import Credentials
 
 POLL_SECONDS: Final = 0.1
 PAUSE_SECONDS: Final = 2.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ourodb.cli.admin import beside, meant, split
+from ourodb.client.admin import beside, meant, split
 
 DEFAULT_PORT: Final = 9042
 

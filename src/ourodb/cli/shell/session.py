@@ -14,7 +14,7 @@ from typing import Final
 
 from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
-from ourodb.cli.credentials import current as credentials
+from ourodb.client.credentials import current as credentials
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.client_messages import Response, Rows, SetKeyspace, encode_query
 from ourodb.cql.wire.codes import FLAG_TRACING, QUERY, Consistency

@@ -16,7 +16,7 @@ from tests.clients import ROOT
 from tests.harness.ring import Ring, connect, eventually
 from tests.replication.ranges.placement.test_preferred_leader import create_keyspace, is_even, ranges
 
-from ourodb.cli.admin import call
+from ourodb.client.admin import call
 
 pytestmark = pytest.mark.slow
 

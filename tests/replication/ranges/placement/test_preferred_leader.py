@@ -13,7 +13,7 @@ from cassandra import ConsistencyLevel
 from cassandra.cluster import Session
 from tests.harness.ring import SIMPLE_3, Ring, connect, eventually
 
-from ourodb.cli.admin import call
+from ourodb.client.admin import call
 
 pytestmark = pytest.mark.slow
 

@@ -32,7 +32,7 @@ from typing import Final
 import msgspec
 
 from ourodb.base import secret
-from ourodb.cli.local.process import PYTHON
+from ourodb.client.local.process import PYTHON
 
 PLAN: Final = "ring.json"
 SECRET: Final = "secret"

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ourodb.base.secret import replace_file
-from ourodb.cli.credentials import CA
+from ourodb.client.credentials import CA
 
 NODE: Final = "node.pem"
 """Certificate and key."""

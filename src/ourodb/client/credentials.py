@@ -21,7 +21,7 @@ from ourodb.base.contact import Contact, is_running, read_contact
 from ourodb.base.ports import Address
 from ourodb.base.secret import proof, secret_of
 from ourodb.base.trust import NO_TLS, Trust, trust_of
-from ourodb.cli.local.residents import FOLDERS, Resident
+from ourodb.client.local.residents import FOLDERS, Resident
 from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import ConfigurationProblem
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from ourodb.cli.admin import call_all
-from ourodb.cli.credentials import Credentials
-from ourodb.cli.local.layout import NodePlan
+from ourodb.client.admin import call_all
+from ourodb.client.credentials import Credentials
+from ourodb.client.local.layout import NodePlan
 
 LOOK_SECONDS_MAX: Final = 2.0
 

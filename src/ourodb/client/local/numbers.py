@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ourodb.base.contact import is_running
-from ourodb.cli.admin import AdminError, ask
-from ourodb.cli.credentials import current
-from ourodb.cli.local.layout import LayoutError, NodePlan
-from ourodb.cli.local.residents import residents
-from ourodb.cli.local.ring import LocalRing, shown
+from ourodb.client.admin import AdminError, ask
+from ourodb.client.credentials import current
+from ourodb.client.local.layout import LayoutError, NodePlan
+from ourodb.client.local.residents import residents
+from ourodb.client.local.ring import LocalRing, shown
 
 
 def numbers_of(ring: LocalRing) -> dict[str, int]:

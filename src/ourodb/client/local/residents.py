@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.base.contact import is_running, read_contact
-from ourodb.cli.local import layout
+from ourodb.client.local import layout
 from ourodb.config import Config
 
 USUAL: Final = Config()
