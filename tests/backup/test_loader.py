@@ -13,10 +13,10 @@ import pytest
 from ourodb.backup import jobs
 from ourodb.backup.contents.reading import SCRATCH
 from ourodb.backup.restores.pieces import Piece, decode_piece
-from ourodb.backup.restores.routes import clear
 from ourodb.base import limits
 from ourodb.cli.restore.delivery import RetryError
 from ourodb.cli.restore.loader import _sending
+from ourodb.server.admin.restore_routes import clear
 
 SPANS = [(b"", None)]
 

@@ -10,7 +10,7 @@ from tests.harness.nodes import NodeProcess
 from tests.harness.ring import Ring, connect_to, eventually
 
 from ourodb.backup.snapshot import RESTORED, restore
-from ourodb.backup.snapshot_routes import SNAPSHOTS
+from ourodb.server.admin.snapshot_routes import SNAPSHOTS
 
 pytestmark = pytest.mark.slow
 

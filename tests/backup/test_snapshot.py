@@ -20,11 +20,11 @@ from tests.backup.commands import ouro_here as ouro
 from tests.durability.folders import open_store
 from tests.harness.nodes import NodeProcess, free_port
 
-from ourodb.backup import snapshot_routes
 from ourodb.backup.snapshot import read_manifest, verify
 from ourodb.config import Config
 from ourodb.errors import InvalidRequest, StoreError
 from ourodb.server import daemon
+from ourodb.server.admin import snapshot_routes
 from ourodb.storage.engine.families import DATA, NAMES
 
 pytestmark = pytest.mark.slow

@@ -18,7 +18,8 @@ All these share ``calls`` between nodes, ``jobs`` beside a node, ``write_behind`
 for reading. A node never touches a target; only jobs and commands do.
 
 **A snapshot** is one node's store at one moment, on its own disk, with its schema and a manifest (``snapshot``,
-``snapshot_routes``), which also describes the node's range replicas (``range_replicas``). ``restore`` writes the rows
-of snapshots, or of a backup that is merged into existing tables, as a client would: ``schema_match`` matches the tables
-by name, ``row_adapter`` converts their rows, and ``arrival`` checks the rows before they are written.
+``server.admin.snapshot_routes``), which also describes the node's range replicas (``range_replicas``). ``restore``
+writes the rows of snapshots, or of a backup that is merged into existing tables, as a client would: ``schema_match``
+matches the tables by name, ``row_adapter`` converts their rows, and ``arrival`` checks the rows before they are
+written.
 """

@@ -27,11 +27,7 @@ import uvloop
 from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.restore import Restoring
-from ourodb.backup.restores.routes import RestoreRoutes
 from ourodb.backup.snapshot import RESTORED
-from ourodb.backup.snapshot_routes import SnapshotRoutes
-from ourodb.backup.taking.routes import BackupRoutes
-from ourodb.backup.taking.schedule_routes import ScheduleRoutes
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import memory_limit_bytes, raise_file_limit
 from ourodb.base.observe.log import configure_logging
@@ -51,6 +47,7 @@ from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
 from ourodb.server.admin.answers import OnAnswer
+from ourodb.server.admin.backup_routes import BackupRoutes
 from ourodb.server.admin.changes import changes
 from ourodb.server.admin.metrics import exposition
 from ourodb.server.admin.operations import (
@@ -65,6 +62,9 @@ from ourodb.server.admin.operations import (
 from ourodb.server.admin.overview import Overview
 from ourodb.server.admin.ranges import lead, merge, move, ranges_report, split
 from ourodb.server.admin.repair import repair, repairs_report
+from ourodb.server.admin.restore_routes import RestoreRoutes
+from ourodb.server.admin.schedule_routes import ScheduleRoutes
+from ourodb.server.admin.snapshot_routes import SnapshotRoutes
 from ourodb.server.admin.status import (
     gossip_report,
     metadata_report,

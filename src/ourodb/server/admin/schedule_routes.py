@@ -17,13 +17,13 @@ import msgspec
 
 from ourodb.backup.calls import Calls
 from ourodb.backup.jobs import Job
-from ourodb.backup.taking.routes import Body, read
 from ourodb.backup.taking.schedule import BackupSchedule, Wanted
 from ourodb.backup.targets.target import Target
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
+from ourodb.server.admin.backup_routes import Body, read
 from ourodb.server.net.admin import AdminServer, answered
 
 PROBE: Final = "probe"
