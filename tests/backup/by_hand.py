@@ -15,8 +15,8 @@ from tests.storage.tables import UDT
 from xxhash import xxh3_128_hexdigest
 
 from ourodb.backup.contents.files import describe, needed
+from ourodb.backup.load.pieces import Piece, decode_piece, encode_piece, writing
 from ourodb.backup.manifest import Backup, Copy, Cut, Span
-from ourodb.backup.restores.pieces import Piece, decode_piece, encode_piece, writing
 from ourodb.backup.targets.target import Target
 from ourodb.base.ports import MICROS, Store
 from ourodb.base.time_slices import finish

@@ -9,15 +9,15 @@ from typing import Final
 from tests.backup.by_hand import FileInMemory, ingest
 
 from ourodb.backup.contents.merging import Chunk, chunks_of
-from ourodb.backup.restores.loading import NewFile, pieces
-from ourodb.backup.restores.messages import Begin, Wanted
-from ourodb.backup.restores.pieces import Piece
-from ourodb.backup.restores.requests import begin
-from ourodb.backup.restores.restoring import Restorer
+from ourodb.backup.load.messages import Begin, Wanted
+from ourodb.backup.load.piece_builder import NewFile, pieces
+from ourodb.backup.load.pieces import Piece
+from ourodb.backup.load.receiver import Restorer
+from ourodb.backup.load.requests import begin
 from ourodb.base.ports import Ports
-from ourodb.cluster.metadata.restores import Restore
+from ourodb.cluster.metadata.restore_state import Restore
+from ourodb.cql.schema.definitions import definition_of, only_tables
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.restoration import definition_of, only_tables
 from ourodb.cql.wire.codes import Consistency
 from ourodb.node.node import Node
 from ourodb.sim.history import Outcome

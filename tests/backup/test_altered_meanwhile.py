@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from tests.harness.virtual_ring import Ring
 
-from ourodb.backup.restore import Restoring, encode_rows
+from ourodb.backup.merge.receiver import MergeReceiver, encode_rows
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, Overloaded
 from ourodb.storage.records.keys import single_position
@@ -25,7 +25,7 @@ def test_rows_are_sent_again() -> None:
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int, w int)")
     late = next(index for index in (2, 1) if not ring.node(index).metadata.leads)
     node = ring.node(late)
-    restoring = Restoring(node, lambda level: [])
+    restoring = MergeReceiver(node, lambda level: [])
     ring.lagging = {late}
     ring.done(0, "ALTER TABLE ks.t DROP w")
     table = node.view.schema.keyspaces["ks"].tables["t"]

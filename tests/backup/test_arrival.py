@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from tests.backup.test_unload import ONE, Partition, blank
 from tests.storage.tables import GC_GRACE_S, NORMALIZING, WIDE
 
-from ourodb.backup.arrival import EXPIRED_AGO_S, arriving
+from ourodb.backup.merge.arrival import EXPIRED_AGO_S, arriving
 from ourodb.cql.types.native import DECIMAL, INT
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.purge.purge import purge

@@ -13,9 +13,9 @@ import pytest
 from tests.backup.test_schema import app
 from tests.harness.virtual_ring import Ring
 
-from ourodb.backup.restore import BringKeyspace, Restoring, encode_keyspace, encode_rows
+from ourodb.backup.merge.receiver import BringKeyspace, MergeReceiver, encode_keyspace, encode_rows
 from ourodb.base import limits
-from ourodb.cql.schema.restoration import definition_of
+from ourodb.cql.schema.definitions import definition_of
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ConfigurationException, InvalidRequest, OuroError
 from ourodb.storage.records.keys import single_position
@@ -38,8 +38,8 @@ def ring() -> Iterator[Ring]:
     ring.rest()
 
 
-def restoring(ring: Ring) -> Restoring:
-    return Restoring(ring.node(0), lambda level: [])
+def restoring(ring: Ring) -> MergeReceiver:
+    return MergeReceiver(ring.node(0), lambda level: [])
 
 
 def sent(ring: Ring, *mutations: Mutation) -> dict[str, Any] | OuroError:

@@ -16,9 +16,9 @@ import pytest
 from tests.backup.restores import Backup
 from tests.backup.test_restoring import Cluster
 
-from ourodb.backup.restore import Restoring, encode_rows
+from ourodb.backup.merge.receiver import MergeReceiver, encode_rows
+from ourodb.backup.merge.sender import TableWork, batches
 from ourodb.base import limits
-from ourodb.cli.restore.sending import TableWork, batches
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Table
 from ourodb.cql.wire.codes import Consistency
 from ourodb.node.compat.release_3 import local_shards
@@ -112,7 +112,7 @@ class Counting(Cluster):
         return self.backups[name]
 
     def send(self, body: bytes) -> None:
-        restoring = Restoring(self.node(0), lambda level: [])
+        restoring = MergeReceiver(self.node(0), lambda level: [])
         assert "mutations" in self.outcome(lambda done: restoring.write_rows(body, done))
 
     def count_as_release_3(self, owner: bytes, rows: int) -> None:

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 import pytest
 from tests.backup.between import Between
 
-from ourodb.cli.restore import sending
-from ourodb.cli.restore.asked import Asked, RestoreError
+from ourodb.backup.merge import sender
+from ourodb.backup.merge.delivery import Batch, Delivery
+from ourodb.backup.plan.options import Asked, RestoreError
 from ourodb.cli.restore.bar import progress
-from ourodb.cli.restore.delivery import Batch, Delivery
 from ourodb.client.admin import AdminError
 from ourodb.errors import StoreDamaged
 
@@ -52,8 +52,8 @@ def test_a_reader_that_ends_says_where_to_go_on(
         assert arrived.wait(SECONDS_MAX)
         raise end
 
-    monkeypatch.setattr(sending, "batches", one_then_end)
-    monkeypatch.setattr(sending._Figures, "add", lambda self, batch: arrived.set())
-    run = sending.Sender(Asked([], [taker]))
+    monkeypatch.setattr(sender, "batches", one_then_end)
+    monkeypatch.setattr(sender._Figures, "add", lambda self, batch: arrived.set())
+    run = sender.Sender(Asked([], [taker]))
     with progress() as bar, pytest.raises(RestoreError, match=r"--resume-at app.t:7$"):
         run._send(bar, [taker], [])

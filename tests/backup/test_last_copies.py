@@ -17,10 +17,10 @@ from tests.cluster.metadata.changes import keyspace, table
 from tests.cluster.metadata.test_history import begun, changed
 
 from ourodb.backup.manifest import Backup, Copy, File, encode_backup
+from ourodb.backup.plan.options import Asked
+from ourodb.backup.plan.search import find, parse_moment
 from ourodb.backup.targets.retention import prune
 from ourodb.backup.targets.target import Target, manifest_path
-from ourodb.cli.restore.asked import Asked
-from ourodb.cli.restore.finding import find, parse_moment
 from ourodb.cql.schema.changes import DropKeyspace, DropTable, TruncateTable
 
 EMPTY = changed(begun(), keyspace("ring"), 3)

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from tests.harness.virtual_ring import HOLD, PASS, Message, Ring
 
+from ourodb.backup.merge.receiver import BringKeyspace, MergeReceiver, encode_keyspace, encode_rows
 from ourodb.backup.range_replicas import ranges_held, settle
-from ourodb.backup.restore import BringKeyspace, Restoring, encode_keyspace, encode_rows
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.definitions import definition_of
 from ourodb.cql.schema.model import GLOBAL
-from ourodb.cql.schema.restoration import definition_of
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.storage.records.keys import single_position
@@ -34,9 +34,9 @@ def ring() -> Iterator[Ring]:
     ring.rest()
 
 
-def restoring(ring: Ring, *former: str) -> Restoring:
+def restoring(ring: Ring, *former: str) -> MergeReceiver:
     """``former`` are members of an older version."""
-    return Restoring(ring.node(0), lambda level: list(former))
+    return MergeReceiver(ring.node(0), lambda level: list(former))
 
 
 def bring(ring: Ring, *former: str, check_only: bool = False) -> dict[str, Any] | OuroError:

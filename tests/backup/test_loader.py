@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from ourodb.backup import jobs
-from ourodb.backup.contents.reading import SCRATCH
-from ourodb.backup.restores.pieces import Piece, decode_piece
+from ourodb.backup.contents.reader import SCRATCH
+from ourodb.backup.load.loader import _sending
+from ourodb.backup.load.pieces import Piece, decode_piece
+from ourodb.backup.merge.delivery import RetryError
 from ourodb.base import limits
-from ourodb.cli.restore.delivery import RetryError
-from ourodb.cli.restore.loader import _sending
 from ourodb.server.admin.restore_routes import clear
 
 SPANS = [(b"", None)]

@@ -14,8 +14,8 @@ from tests.storage.tables import COUNTERS, GC_GRACE_S, KEY_VALUE, PLAIN, WIDE
 
 from ourodb.backup.contents.files import run_of
 from ourodb.backup.contents.merging import chunks_of, merged
-from ourodb.backup.restores.loading import pieces
-from ourodb.backup.restores.pieces import Batch, Piece, decode_piece, encode_batch, writing
+from ourodb.backup.load.piece_builder import pieces
+from ourodb.backup.load.pieces import Batch, Piece, decode_piece, encode_batch, writing
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, Store
 from ourodb.base.time_slices import finish

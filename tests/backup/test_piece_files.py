@@ -23,13 +23,13 @@ from tests.storage.tables import PLAIN
 
 from ourodb.backup.contents.files import run_of
 from ourodb.backup.contents.merging import chunks_of
-from ourodb.backup.contents.reading import BackupReader
-from ourodb.backup.restores.loading import pieces
-from ourodb.backup.restores.piece_files import FileWriter, append, parts_of
-from ourodb.backup.restores.pieces import Piece, decode_piece, encode_piece, writing
+from ourodb.backup.contents.reader import BackupReader
+from ourodb.backup.load import loader, supervisor
+from ourodb.backup.load.piece_builder import pieces
+from ourodb.backup.load.piece_files import FileWriter, append, parts_of
+from ourodb.backup.load.pieces import Piece, decode_piece, encode_piece, writing
+from ourodb.backup.merge.delivery import Courier
 from ourodb.base import limits
-from ourodb.cli.restore import loader, watching
-from ourodb.cli.restore.delivery import Courier
 from ourodb.errors import InvalidRequest, Overloaded
 from ourodb.replication.ranges.replica.intents import LEDGERS
 from ourodb.storage.engine.families import DATA, EXPIRY, METADATA
@@ -195,7 +195,7 @@ def test_real_nodes_ingest(
     def die(sent: int) -> None:
         raise KilledError
 
-    def follow(self: watching._Loaders, nodes: list) -> None:
+    def follow(self: supervisor._Loaders, nodes: list) -> None:
         monkeypatch.setattr(loader, "Courier", partial(Courier, who=self._who))
         for node in (node for node in nodes if node.admin and not node.is_done):
             with suppress(KilledError):
@@ -205,7 +205,7 @@ def test_real_nodes_ingest(
     only = loader._only
     monkeypatch.setattr(loader, "_only", lambda *arguments: refused.append(1) or only(*arguments))
     monkeypatch.setattr(limits, "PIECE_FILE_BYTES", 2_500_000)
-    monkeypatch.setattr(watching._Loaders, "follow", follow)
+    monkeypatch.setattr(supervisor._Loaders, "follow", follow)
     answer(
         ouro_here(
             "restore", f"{scheme}{tmp_path / 'target'}", "--table", f"{name}.rows", *home(target), "--json"
@@ -234,7 +234,7 @@ def test_two_loaders_share_a_table(
     back_up(target, str(tmp_path / "target"), name)
     run(session, f"DROP TABLE {name}.rows")
 
-    def follow(self: watching._Loaders, nodes: list) -> None:
+    def follow(self: supervisor._Loaders, nodes: list) -> None:
         monkeypatch.setattr(loader, "Courier", partial(Courier, who=self._who))
         for node in (node for node in nodes if node.admin and not node.is_done):
             loader._load_halves(loader.Request(node.admin, data=str(target.folder)), tmp_path)
@@ -244,7 +244,7 @@ def test_two_loaders_share_a_table(
         return TableKeys(table).position([(7).to_bytes(4, "big")])
 
     monkeypatch.setattr(BackupReader, "middle", middle)
-    monkeypatch.setattr(watching._Loaders, "follow", follow)
+    monkeypatch.setattr(supervisor._Loaders, "follow", follow)
     answer(ouro_here("restore", str(tmp_path / "target"), "--table", f"{name}.rows", *home(target), "--json"))
     assert shares
     assert sorted(map(tuple, run(session, f"SELECT k, c FROM {name}.rows"))) == rows

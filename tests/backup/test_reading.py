@@ -20,9 +20,9 @@ from tests.harness.mutations import START_S
 from tests.storage.tables import KEY_VALUE, PLAIN, WIDE
 
 from ourodb.backup import stores
-from ourodb.backup.contents import reading
+from ourodb.backup.contents import reader as reading
 from ourodb.backup.contents.files import describe, run_of
-from ourodb.backup.contents.reading import BackupReader
+from ourodb.backup.contents.reader import BackupReader
 from ourodb.backup.manifest import Backup, Span
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits

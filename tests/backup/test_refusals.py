@@ -16,10 +16,10 @@ from tests.backup.conftest import Source
 from tests.backup.everything import run
 from tests.durability.folders import data_files, flip
 
-from ourodb.backup.restore import BringKeyspace, encode_keyspace, encode_rows
+from ourodb.backup.merge.receiver import BringKeyspace, encode_keyspace, encode_rows
 from ourodb.backup.snapshot import MANIFEST, SCHEMA, STORE, digest
 from ourodb.base import limits
-from ourodb.cql.schema.restoration import definition_of
+from ourodb.cql.schema.definitions import definition_of
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.schema.system import initial_schema
 from ourodb.cql.wire.codes import Consistency

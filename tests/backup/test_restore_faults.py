@@ -11,8 +11,8 @@ import pytest
 from tests.backup.restores import Loader, RestoresWorkload, build
 from tests.sim.planted.hunt import hunt
 
-from ourodb.backup.restores.pieces import Piece
-from ourodb.backup.restores.restoring import Restorer
+from ourodb.backup.load.pieces import Piece
+from ourodb.backup.load.receiver import Restorer
 from ourodb.base import limits
 from ourodb.cluster.metadata import restore_rules
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL

@@ -14,8 +14,8 @@ from tests.backup.restores import Backup, Loader
 from tests.harness.virtual_ring import LOSE, PASS, Ring, as_int, everything_passes
 from tests.replication.ranges.placement.test_same_name import create, ids, lead_all, return_by_snapshot
 
-from ourodb.backup.restores.messages import Begin, Begun, Roles
-from ourodb.backup.restores.requests import begin, bring_roles
+from ourodb.backup.load.messages import Begin, Begun, Roles
+from ourodb.backup.load.requests import begin, bring_roles
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3

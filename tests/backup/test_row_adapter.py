@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 from tests.storage.tables import table
 
-from ourodb.backup.row_adapter import Adapter
+from ourodb.backup.merge.row_adapter import Adapter
 from ourodb.cql.types.collection import MapType
 from ourodb.cql.types.composite import UserType, join_components
 from ourodb.cql.types.native import COUNTER, INT, TEXT

@@ -15,13 +15,13 @@ from tests.backup.commands import answer, ouro_here
 from tests.backup.conftest import Source
 from tests.harness.ring import eventually
 
-from ourodb.backup.contents.reading import BackupReader
+from ourodb.backup.contents.reader import BackupReader
 from ourodb.backup.manifest import Backup
+from ourodb.backup.runner import uploads
+from ourodb.backup.runner.cluster import Cluster
+from ourodb.backup.runner.runner import run_backup
+from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets.target import Target
-from ourodb.cli.backup import copies
-from ourodb.cli.backup.cluster import Cluster
-from ourodb.cli.backup.job import Progress
-from ourodb.cli.backup.runner import run_backup
 from ourodb.client.admin import candidates
 from ourodb.client.credentials import CA, SECRET, Credentials, current
 from ourodb.cluster.metadata.snapshot import decode_view
@@ -147,7 +147,7 @@ def test_a_node_dies_while_its_files_travel(
     guarded: Ring, is_asked: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The command knows the folder of only one node. It also loses a connection in the middle of each file."""
-    monkeypatch.setattr(copies, "BACKUP_SILENCE_SECONDS_MAX", 2.0)
+    monkeypatch.setattr(uploads, "BACKUP_SILENCE_SECONDS_MAX", 2.0)
     download, dead = Cluster.download, []
 
     def breaking(self: Cluster, address: str, run: int, name: str, start: int) -> Iterator[bytes]:

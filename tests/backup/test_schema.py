@@ -14,10 +14,10 @@ from tests.cql.schema.test_evolution import played, statements
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import PROPOSAL_ID_BYTES, ChangeSchema, Proposal, encode_proposal
 from ourodb.cql.schema.changes import RestoreKeyspace, decode_change, encode_change
+from ourodb.cql.schema.definitions import check_same, definition_of, keyspace_of
 from ourodb.cql.schema.evolution import apply
 from ourodb.cql.schema.keyspaces import LOCAL
 from ourodb.cql.schema.model import Keyspace, Replication, Schema
-from ourodb.cql.schema.restoration import check_same, definition_of, keyspace_of
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.schema.system import initial_schema
 from ourodb.errors import AlreadyExists, ConfigurationException, InvalidRequest, StoreDamaged

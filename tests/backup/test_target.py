@@ -21,6 +21,7 @@ from xxhash import xxh3_128_hexdigest
 
 from ourodb.backup import manifest
 from ourodb.backup.manifest import Backup, Copy, Cut, File
+from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets import publication, transfers, upload
 from ourodb.backup.targets.checksums import with_checksums
 from ourodb.backup.targets.retention import prune, prune_at_once
@@ -28,7 +29,6 @@ from ourodb.backup.targets.target import OBJECTS, Target, TargetError, manifest_
 from ourodb.backup.targets.transfers import Meter, in_parallel
 from ourodb.backup.targets.verification import verify
 from ourodb.cli.backup.amounts import bytes_a_second, seconds
-from ourodb.cli.backup.job import Progress
 from ourodb.cli.backup.reports import Pace
 from ourodb.errors import StoreDamaged, StoreError
 

@@ -13,7 +13,7 @@ from tests.storage.machine import NODE, TABLES, RowsMachine
 from tests.storage.records import header_records, rows
 from tests.storage.tables import COUNTERS, GC_GRACE_S, WIDE
 
-from ourodb.backup.arrival import arriving
+from ourodb.backup.merge.arrival import arriving
 from ourodb.base.ports import Store
 from ourodb.cql.schema.model import Table, TableOptions
 from ourodb.cql.types.native import INT

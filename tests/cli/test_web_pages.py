@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from ourodb.cli.restore.delivery import Courier
+from ourodb.backup.merge.delivery import Courier
 from ourodb.client.admin import call
 from ourodb.client.credentials import current
 from ourodb.config import load

@@ -15,7 +15,7 @@ from tests.storage.chunks import read_range
 from tests.storage.tables import GC_GRACE_S, table
 from tests.storage.test_purge import NOW, Scene
 
-from ourodb.backup.row_adapter import Adapter
+from ourodb.backup.merge.row_adapter import Adapter
 from ourodb.cql.schema.model import DroppedColumn, Table
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.types.collection import MapType

@@ -12,14 +12,14 @@ There is no archive of logs. With leaders the files also hold the old values of 
 is read from the later one (``contents``).
 
 **A restore** reserves incarnations for its tables. Each node loads its own rows into them, and one entry of the
-metadata log makes the tables visible (``restores``). That is the same for a cluster of any size.
+metadata log makes the tables visible (``load``). That is the same for a cluster of any size.
 
 All these share ``calls`` between nodes, ``jobs`` beside a node, ``write_behind``, and ``stores``, which opens a copy
 for reading. A node never touches a target; only jobs and commands do.
 
 **A snapshot** is one node's store at one moment, on its own disk, with its schema and a manifest (``snapshot``,
-``server.admin.snapshot_routes``), which also describes the node's range replicas (``range_replicas``). ``restore``
-writes the rows of snapshots, or of a backup that is merged into existing tables, as a client would: ``schema_match``
-matches the tables by name, ``row_adapter`` converts their rows, and ``arrival`` checks the rows before they are
-written.
+``server.admin.snapshot_routes``), which also describes the node's range replicas (``range_replicas``).
+``merge.receiver`` writes the rows of snapshots, or of a backup that is merged into existing tables, as a client would:
+``merge.schema_match`` matches the tables by name, ``merge.row_adapter`` converts their rows, and ``merge.arrival``
+checks the rows before they are written.
 """

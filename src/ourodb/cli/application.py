@@ -457,7 +457,7 @@ def bench(
 @application.command("restore-job", hidden=True)
 def restore_job() -> int:
     """Load the rows that a node misses of a restore; standard input names the node."""
-    from ourodb.cli.restore.loader import run_job
+    from ourodb.backup.load.loader import run_job
 
     return run_job()
 

@@ -26,7 +26,7 @@ import uvloop
 
 from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
-from ourodb.backup.restore import Restoring
+from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import memory_limit_bytes, raise_file_limit
@@ -344,7 +344,7 @@ class Daemon:
         self._watching = asyncio.ensure_future(acceptance.watch(self._end))
         node.processor.journal.write = self.audit.write
         node.reads.monitor(Monitoring(node, self.store).rows)
-        self.restoring = Restoring(node, node.members_without)
+        self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
         node.serve(self.calls.handlers())
         self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address())

@@ -16,7 +16,7 @@ from tests.cluster.metadata.changes import founded, newcomer, schema_change, tab
 from tests.cluster.metadata.test_places import moved
 from tests.cluster.metadata.test_ranges import grown, refused
 
-from ourodb.backup.restore import data_centers, placed_here
+from ourodb.backup.merge.receiver import data_centers, placed_here
 from ourodb.base import limits
 from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.commands import (
@@ -34,7 +34,7 @@ from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.changes import Change, DropKeyspace
-from ourodb.cql.schema.restoration import definition_of, keyspace_of
+from ourodb.cql.schema.definitions import definition_of, keyspace_of
 from ourodb.cql.syntax.parser import parse
 from ourodb.cql.types import native_type
 from ourodb.errors import InvalidRequest, RequestError

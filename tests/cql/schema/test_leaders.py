@@ -11,9 +11,9 @@ from tests.cql.schema.script import SIMPLE, Script
 
 from ourodb.cql.schema.changes import CreateKeyspaceWithLeaders, RestoreKeyspace
 from ourodb.cql.schema.cql_text import create_keyspace
+from ourodb.cql.schema.definitions import definition_of
 from ourodb.cql.schema.evolution import apply
 from ourodb.cql.schema.model import Keyspace, Sharding
-from ourodb.cql.schema.restoration import definition_of
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse

@@ -9,7 +9,7 @@ import pytest
 from tests.backup.restores import Backup, Loader
 from tests.query.feed.follower import LEADERS, Follower, put, ring_with
 
-from ourodb.backup.restores.requests import begin
+from ourodb.backup.load.requests import begin
 from ourodb.base import limits
 
 pytestmark = pytest.mark.slow

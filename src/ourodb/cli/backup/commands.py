@@ -131,9 +131,9 @@ def backup(
             else:
                 remove_schedule(addresses, as_json=as_json)
             return 0
+        from ourodb.backup.runner.runner import run_backup
         from ourodb.backup.targets.target import Target
         from ourodb.cli.backup.reports import print_outcome, showing_progress
-        from ourodb.cli.backup.runner import run_backup
 
         began_s = time.monotonic()
         with showing_progress() as show:
@@ -169,9 +169,9 @@ def verify(
     as_json: AsJson = False,
 ) -> int:
     """Read all backups in TARGET, and check them; the exit code is 1 if one is damaged. It needs no cluster."""
+    from ourodb.backup.runner.upload_job import Progress
     from ourodb.backup.targets import verification
     from ourodb.backup.targets.transfers import Meter
-    from ourodb.cli.backup.job import Progress
     from ourodb.cli.backup.reports import print_verified, showing_progress
 
     meter = Meter(bytes_a_second(rate))
@@ -206,10 +206,10 @@ def prune(
 
     Each backup does this, too. A backup stays while the cluster restores it.
     """
+    from ourodb.backup.runner.cluster import Cluster
+    from ourodb.backup.runner.runner import being_restored, now_us
     from ourodb.backup.targets import retention
-    from ourodb.cli.backup.cluster import Cluster
     from ourodb.cli.backup.reports import print_pruned
-    from ourodb.cli.backup.runner import being_restored, now_us
 
     keep_s = seconds(keep or "0", "--keep")
     if last_copies and not keep_s:
@@ -234,7 +234,7 @@ def prune(
 
 def backup_job(folder: Path) -> int:
     """Hash and upload a node's copy; the node runs this."""
-    from ourodb.cli.backup.job import run_job
+    from ourodb.backup.runner.upload_job import run_job
 
     return run_job(folder)
 

@@ -12,13 +12,13 @@ from typing import Any, Final
 
 from ourodb.backup.contents.moments import moment_text, moments_of
 from ourodb.backup.manifest import FORCED, Backup
+from ourodb.backup.runner.runner import Outcome
+from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets.retention import Pruned
 from ourodb.backup.targets.target import DAMAGED, OBJECTS, Target, lacking, mark_of
 from ourodb.backup.targets.verification import Verified
 from ourodb.base.ports import MICROS
 from ourodb.cli.backup.amounts import rounded
-from ourodb.cli.backup.job import Progress
-from ourodb.cli.backup.runner import Outcome
 from ourodb.cli.console import Bar, console, plain_table, size
 from ourodb.cli.output import say, say_json, say_result
 

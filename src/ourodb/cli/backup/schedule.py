@@ -17,13 +17,13 @@ from uuid import UUID
 
 import msgspec
 
+from ourodb.backup.runner.cluster import Cluster
+from ourodb.backup.runner.runner import run_backup
 from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner, owner_of
 from ourodb.backup.targets.publication import check_owner
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
-from ourodb.cli.backup.cluster import Cluster
 from ourodb.cli.backup.reports import last_copies
-from ourodb.cli.backup.runner import run_backup
 from ourodb.cli.output import nodes_are, say_json, say_result
 from ourodb.client.admin import AdminError, call
 from ourodb.client.credentials import current

@@ -1,11 +1,13 @@
 """Restores what ``ouro backup`` wrote into a running cluster.
 
-The command finds the backups and moments (``finding``), begins a restore in the metadata log, and follows it
-(``watching``). The nodes load their own rows, and all tables appear at once. A command that finds its restore under way
-joins it: it then looks at the target as it was, so that a newer backup doesn't make it another restore. If the restore
-has ended while no command ran, the next one only says so: it mustn't replace what clients have written since.
+The command finds the backups and moments (``backup.plan.search``), begins a restore in the metadata log, and follows it
+(``backup.load.supervisor``). The nodes load their own rows, and all tables appear at once. A command that finds its
+restore under way joins it: it then looks at the target as it was, so that a newer backup doesn't make it another
+restore. If the restore has ended while no command ran, the next one only says so: it mustn't replace what clients have
+written since.
 
-With ``--merge`` or ``--as`` the rows go to tables that clients use, so the command sends them as writes (``sending``).
+With ``--merge`` or ``--as`` the rows go to tables that clients use, so the command sends them as writes
+(``backup.merge.sender``).
 """
 
 from __future__ import annotations
@@ -17,24 +19,24 @@ from functools import partial
 from typing import Any
 
 from ourodb.backup.contents.moments import moment_text
-from ourodb.backup.contents.reading import BackupReader
-from ourodb.backup.restores.messages import Begin, Begun, Roles, Running, Wanted
+from ourodb.backup.contents.reader import BackupReader
+from ourodb.backup.load.messages import Begin, Begun, Roles, Running, Wanted
+from ourodb.backup.load.supervisor import GO_ON, watch
+from ourodb.backup.merge.sender import Sender, TableWork, sent_text
+from ourodb.backup.plan.options import Asked, RestoreError
+from ourodb.backup.plan.search import Found, find
+from ourodb.backup.plan.selection import listed, parse_replication
 from ourodb.backup.targets.target import Target, in_order
 from ourodb.base.ports import MICROS, Pairs
 from ourodb.cli.output import say, say_result
-from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.bar import progress
-from ourodb.cli.restore.choosing import listed, parse_replication
 from ourodb.cli.restore.cluster import Cluster
-from ourodb.cli.restore.finding import Found, find
-from ourodb.cli.restore.sending import Sender, TableWork, sent_text
-from ourodb.cli.restore.watching import GO_ON, watch
 from ourodb.client.admin import AdminError
-from ourodb.cluster.metadata.restores import Ended, Source
+from ourodb.cluster.metadata.restore_state import Ended, Source
 from ourodb.cql.auth.resources import of_keyspace, of_table, of_tables
+from ourodb.cql.schema.definitions import definition_of
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import qualified
-from ourodb.cql.schema.restoration import definition_of
 from ourodb.errors import RequestError
 
 UNSEEN_SECONDS_MAX = 12 * 3_600

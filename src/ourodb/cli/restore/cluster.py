@@ -10,16 +10,16 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ourodb.backup.restores.messages import Begin, Begun, Roles, State
-from ourodb.cli.restore.asked import Asked, RestoreError
-from ourodb.cli.restore.delivery import POLL_SECONDS, Courier, RetryError
+from ourodb.backup.load.messages import Begin, Begun, Roles, State
+from ourodb.backup.merge.delivery import POLL_SECONDS, Courier, RetryError
+from ourodb.backup.plan.options import Asked, RestoreError
 from ourodb.client.admin import AdminError, NoAnswerError, beside, call, meant, split
 from ourodb.client.credentials import current
 from ourodb.config import expanded
 
 
 class Cluster:
-    """The routes for restores from backups (``backup.restores.messages``), at whichever node answers.
+    """The routes for restores from backups (``backup.load.messages``), at whichever node answers.
 
     Every method raises AdminError if a node refuses, or if none has answered for as long as the operator's patience.
 

@@ -4,10 +4,10 @@ from typing import Annotated
 
 import typer
 
+from ourodb.backup.plan.options import PATIENCE_S, Asked, RestoreError
 from ourodb.base.machine import raise_file_limit
 from ourodb.cli.arguments import AsJson, admin_addresses
 from ourodb.cli.output import refuse
-from ourodb.cli.restore.asked import PATIENCE_S, Asked, RestoreError
 from ourodb.client.admin import AdminError
 from ourodb.client.local.layout import LayoutError
 from ourodb.config import expanded

@@ -21,16 +21,16 @@ from rich.progress import (
 )
 
 from ourodb.backup import snapshot
+from ourodb.backup.merge.sender import Sender, TableWork, sent_text
+from ourodb.backup.plan.options import Asked, RestoreError
+from ourodb.backup.plan.selection import Choice, choose
 from ourodb.backup.snapshot import Manifest, SnapshotStore
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cli.output import say_result
 from ourodb.cli.restart import how_to_restart
 from ourodb.cli.restore import best_copies
-from ourodb.cli.restore.asked import Asked, RestoreError
 from ourodb.cli.restore.bar import progress
-from ourodb.cli.restore.choosing import Choice, choose
-from ourodb.cli.restore.sending import Sender, TableWork, sent_text
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.placement import Ring
 from ourodb.config import expanded

@@ -15,7 +15,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb.base.ports import Address
-from ourodb.cluster.metadata.restores import Source
+from ourodb.cluster.metadata.restore_state import Source
 from ourodb.cql.auth.changes import AccessChange, CreateRole
 from ourodb.cql.schema.changes import decode_change
 from ourodb.errors import StoreDamaged

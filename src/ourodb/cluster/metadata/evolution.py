@@ -83,7 +83,7 @@ from ourodb.cluster.metadata.ranges import (
     with_split,
 )
 from ourodb.cluster.metadata.refusals import encode_refusal
-from ourodb.cluster.metadata.restores import Restores
+from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.metadata.view import ClusterView, by_id
 from ourodb.cluster.raft.messages import Entry, EntryKind, decode_voters
 from ourodb.cluster.topology.allocation import choose_tokens

@@ -28,16 +28,16 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import BeginRestore, CancelRestore, FinishRestore, NodeLoaded
-from ourodb.cluster.metadata.restores import Ended, Restore, Restores, Source
+from ourodb.cluster.metadata.restore_state import Ended, Restore, Restores, Source
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cql.auth.changes import follow_schema, without_stray_grants
 from ourodb.cql.schema.changes import SchemaChangeEvent
+from ourodb.cql.schema.definitions import keyspace_of
 from ourodb.cql.schema.evolution import with_redefinitions
 from ourodb.cql.schema.model import Keyspace, Schema, frozen_map
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.schema.replacement import OTHER_NAME, combined, displaced, events_between, installed
-from ourodb.cql.schema.restoration import keyspace_of
 from ourodb.errors import InvalidRequest
 from ourodb.storage.spans import joined
 from ourodb.storage.tokens import PositionRange

@@ -18,7 +18,7 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
-from ourodb.cluster.metadata.restores import Restores
+from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.metadata.view import ClusterView, by_id
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, Stage, Wish, ring_after

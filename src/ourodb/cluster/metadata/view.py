@@ -20,7 +20,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_4
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
-from ourodb.cluster.metadata.restores import Restores
+from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, MovedRange, Wish, moved_ranges
 from ourodb.cluster.topology.placement import Placement, Ring

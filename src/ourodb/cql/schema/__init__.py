@@ -13,7 +13,7 @@ order with a pure function, and so holds an equal ``Schema``. Nothing here knows
 | ``options`` | table options, with ``compaction``, ``compression``, ``tombstone_gc``, ``properties`` |
 | ``types``, ``names`` | nested types; allowed and reserved names |
 | ``snapshot`` | a whole schema as bytes |
-| ``restoration`` | restoring a keyspace from a snapshot |
+| ``definitions`` | restoring a keyspace from a snapshot |
 | ``system``, ``system_tables`` | the keyspaces that a new cluster starts with |
 | ``virtual``, ``node_info`` | rows of virtual tables, and a node's entry in them |
 | ``describe``, ``cql_text`` | DESCRIBE and the CREATE statements in it |

@@ -112,7 +112,7 @@ class RestoreKeyspace(_Command, frozen=True, tag="restore_keyspace"):
     """A keyspace comes back from a snapshot, with its types and tables.
 
     Attributes:
-        definition: of this keyspace, under this name (``cql.schema.restoration``).
+        definition: of this keyspace, under this name (``cql.schema.definitions``).
     """
 
     keyspace: str

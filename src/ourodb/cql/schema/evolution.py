@@ -12,12 +12,12 @@ from typing import Any
 
 from ourodb.cql.schema import changes
 from ourodb.cql.schema.changes import Absent, Change, Outcome
+from ourodb.cql.schema.definitions import restore_keyspace
 from ourodb.cql.schema.difference import changed, difference
 from ourodb.cql.schema.functions import create_aggregate, create_function, drop_aggregate, drop_function
 from ourodb.cql.schema.indexes import create_index, drop_index
 from ourodb.cql.schema.keyspaces import alter_keyspace, create_keyspace, drop_keyspace
 from ourodb.cql.schema.model import Keyspace, Schema, with_entries
-from ourodb.cql.schema.restoration import restore_keyspace
 from ourodb.cql.schema.tables import (
     add_columns,
     alter_options,

@@ -11,7 +11,7 @@ from typing import Any, Final
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.backups import Backups, Schedule
-from ourodb.cluster.metadata.restores import Restore
+from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.node.node import Node
 
 UNITS: Final = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))

@@ -1,4 +1,4 @@
-"""The admin port's routes for restores from backups (``backup.restores.messages``), and a node's own loader.
+"""The admin port's routes for restores from backups (``backup.load.messages``), and a node's own loader.
 
 While a node misses rows of a restore that isn't relayed, it runs ``ouro restore-job`` beside itself. If that fails, the
 node starts it again after a growing pause, and the operator sees its error; if the backup is damaged, it cancels the
@@ -19,17 +19,17 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 import structlog
 
-from ourodb.backup.contents.reading import SCRATCH
+from ourodb.backup.contents.reader import SCRATCH
 from ourodb.backup.jobs import Job
-from ourodb.backup.restores.messages import Begin, Roles
-from ourodb.backup.restores.piece_files import FOLDER, append
-from ourodb.backup.restores.pieces import decode_piece
-from ourodb.backup.restores.requests import begin, bring_roles
-from ourodb.backup.restores.restoring import Restorer
+from ourodb.backup.load.messages import Begin, Roles
+from ourodb.backup.load.piece_files import FOLDER, append
+from ourodb.backup.load.pieces import decode_piece
+from ourodb.backup.load.receiver import Restorer
+from ourodb.backup.load.requests import begin, bring_roles
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import RestoreSeen
-from ourodb.cluster.metadata.restores import Restore
+from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.errors import InvalidRequest, Overloaded, StoreReadOnly
 from ourodb.node.node import Node
 from ourodb.server.net.admin import AdminServer, Reply, answered

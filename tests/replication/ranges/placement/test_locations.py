@@ -15,7 +15,7 @@ from rich.console import Console
 from tests.backup.restores import Backup, Loader
 from tests.harness.virtual_ring import Ring, as_int
 
-from ourodb.backup.restores.requests import begin
+from ourodb.backup.load.requests import begin
 from ourodb.cli.ranges import rendered
 from ourodb.cli.status import told_of_locations
 from ourodb.replication.ranges.placement import load_balancer

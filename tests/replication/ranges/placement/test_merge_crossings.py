@@ -12,7 +12,7 @@ from tests.backup.restores import Backup, Loader
 from tests.replication.ranges.placement.neighbours import FAR, LEFT, RIGHT, Neighbours
 from tests.replication.ranges.placement.test_locations import IN_1, IN_2, Distant
 
-from ourodb.backup.restores.requests import begin
+from ourodb.backup.load.requests import begin
 from ourodb.base import limits
 from ourodb.base.ports import Space
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup

@@ -4,6 +4,6 @@
     respelling   reads the keys that release 1 wrote before an ALTER TYPE ... ADD
     old_keys     rewrites such keys in a node's store
 
-Only ``node`` and ``backup.restore`` import this package. Elsewhere, release 1 shows as a comparison of a feature level
-with RELEASE_2 (``cluster.gossip.features``).
+Only ``node`` and ``backup.merge.receiver`` import this package. Elsewhere, release 1 shows as a comparison of a feature
+level with RELEASE_2 (``cluster.gossip.features``).
 """

@@ -16,10 +16,10 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from ourodb.backup.jobs import Job
-from ourodb.backup.restores.messages import NodeState, State
+from ourodb.backup.load.messages import NodeState, State
+from ourodb.backup.plan.options import RestoreError
 from ourodb.base.machine import usable_cores
 from ourodb.cli.output import say
-from ourodb.cli.restore.asked import RestoreError
 from ourodb.cli.restore.bar import ShareBar
 from ourodb.cli.restore.cluster import Cluster
 from ourodb.client.credentials import Credentials

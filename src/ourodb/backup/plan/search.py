@@ -15,10 +15,10 @@ from typing import Any
 from ourodb.backup.contents import moments
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.manifest import FORCED, Backup
+from ourodb.backup.plan.omissions import omissions
+from ourodb.backup.plan.options import Asked, RestoreError
+from ourodb.backup.plan.selection import Choice, NotThereError, choose
 from ourodb.backup.targets.target import Target, number_of
-from ourodb.cli.restore.asked import Asked, RestoreError
-from ourodb.cli.restore.choosing import Choice, NotThereError, choose
-from ourodb.cli.restore.omissions import omissions
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.model import Keyspace

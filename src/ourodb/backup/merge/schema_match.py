@@ -1,8 +1,8 @@
 """Checks whether a snapshot's rows fit another keyspace, whose tables are matched by name.
 
 An operator may have created these tables, or the restore itself, from the old tables' statements (``missing_from``).
-Unlike tables that are restored as they were (``cql.schema.restoration``), they have their own table and column ids, so
-``backup.row_adapter`` converts the rows.
+Unlike tables that are restored as they were (``cql.schema.definitions``), they have their own table and column ids, so
+``backup.merge.row_adapter`` converts the rows.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Turns the records of a backup into the pieces that a node writes (``backup.restores.pieces``).
+"""Turns the records of a backup into the pieces that a node writes (``backup.load.pieces``).
 
 The restored table has the keys and the column ids that it had, so nearly all records stay as they are, with their
 timestamps, their TTLs and the age of their tombstones. All replicas get the same records, so no tombstone has to stay
@@ -21,7 +21,7 @@ from typing import Final, Protocol
 import msgspec
 
 from ourodb.backup.contents.merging import Chunk
-from ourodb.backup.restores.pieces import Batch, Piece, Span, encode_batch
+from ourodb.backup.load.pieces import Batch, Piece, Span, encode_batch
 from ourodb.base import limits
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.tombstone_gc import comparable_s

@@ -18,8 +18,8 @@ from typing import Annotated, Final
 import msgspec
 from rocksdict import SstFileWriter
 
-from ourodb.backup.contents.reading import SCRATCH
-from ourodb.backup.restores.pieces import FILE_NAME
+from ourodb.backup.contents.reader import SCRATCH
+from ourodb.backup.load.pieces import FILE_NAME
 from ourodb.backup.write_behind import WriteBehind
 from ourodb.base import limits
 from ourodb.errors import InvalidRequest, Overloaded, StoreError

@@ -34,7 +34,7 @@ class Restore(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         id: the index of the entry that began it.
-        definitions: of each keyspace, as it was (``cql.schema.restoration``).
+        definitions: of each keyspace, as it was (``cql.schema.definitions``).
         first: the first reserved incarnation. The tables have them in the order of the keyspaces, and of their names.
         is_relayed: the nodes don't reach the target; the operator's command sends them their rows.
         replaces: it may drop what exists.

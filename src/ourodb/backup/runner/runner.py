@@ -22,15 +22,15 @@ import msgspec
 
 from ourodb import __version__
 from ourodb.backup.manifest import Backup, Cut
+from ourodb.backup.runner.cluster import Cluster
+from ourodb.backup.runner.heartbeat import kept_alive
+from ourodb.backup.runner.upload_job import Progress
+from ourodb.backup.runner.uploads import Copies, CopyLost
 from ourodb.backup.targets import ownership, publication
 from ourodb.backup.targets.publication import Displaced, Incomplete
 from ourodb.backup.targets.retention import Pruned, prune
 from ourodb.backup.targets.target import Target
 from ourodb.base.limits.backup import BACKUP_CUTS_MAX
-from ourodb.cli.backup.cluster import Cluster
-from ourodb.cli.backup.copies import Copies, CopyLost
-from ourodb.cli.backup.heartbeat import kept_alive
-from ourodb.cli.backup.job import Progress
 from ourodb.client.admin import AdminError, NoAnswerError
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.describe import schema_text

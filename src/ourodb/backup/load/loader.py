@@ -32,16 +32,16 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ourodb.backup.contents.reading import SCRATCH, BackupReader
+from ourodb.backup.contents.reader import SCRATCH, BackupReader
 from ourodb.backup.jobs import child_command
-from ourodb.backup.restores.loading import NewFile, pieces
-from ourodb.backup.restores.messages import Work
-from ourodb.backup.restores.piece_files import FOLDER, FileWriter, parts_of, warm
-from ourodb.backup.restores.pieces import Piece, Span, encode_piece
+from ourodb.backup.load.messages import Work
+from ourodb.backup.load.piece_builder import NewFile, pieces
+from ourodb.backup.load.piece_files import FOLDER, FileWriter, parts_of, warm
+from ourodb.backup.load.pieces import Piece, Span, encode_piece
+from ourodb.backup.merge.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, Courier, RetryError
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.base.machine import usable_cores
-from ourodb.cli.restore.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, Courier, RetryError
 from ourodb.client.admin import AdminError, beside
 from ourodb.client.credentials import current as credentials
 from ourodb.errors import OuroError, StoreDamaged

@@ -6,7 +6,7 @@
 ``/restore/cancel``   ``restore``, ``reason``      ``restore``: the one that was cancelled
 ``/restore/seen``     ``restore``                  nothing; the operator knows of its end
 ``/restore/work``     nothing                      ``Work``, of the node that is asked
-``/restore/piece``    upload (``backup.restores.pieces``)   ``written``: false if it has the span, or refuses the file
+``/restore/piece``    upload (``backup.load.pieces``)   ``written``: false if it has the span, or refuses the file
 ``/restore/file``     upload (``piece_files``)     nothing
 ``/restore/access``   upload of ``Roles``          ``created``: the names of the roles that were missing
 ====================  ===========================  ==========================================================
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ourodb.cluster.metadata.restores import Ended, Source
+from ourodb.cluster.metadata.restore_state import Ended, Source
 from ourodb.cql.auth.model import Role
 
 
@@ -24,7 +24,7 @@ class Wanted(msgspec.Struct, frozen=True):
     """A keyspace to restore, or some of its tables; the other attributes are those of ``Source``.
 
     Attributes:
-        definition: as it was, with the names that it gets here (``cql.schema.restoration.definition_of``).
+        definition: as it was, with the names that it gets here (``cql.schema.definitions.definition_of``).
         replication: replaces the definition's if the keyspace is new; includes ``class``.
         tables: the names in the backup of the tables that have others here.
     """

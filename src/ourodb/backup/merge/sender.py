@@ -4,8 +4,8 @@ The sender asks the cluster whether it could take the keyspaces; reads every rec
 damage that file checksums miss; creates the keyspaces; and sends the rows. So it reports any fault of the source, or
 any mismatch with the cluster, before it changes anything.
 
-It converts rows (``backup.row_adapter``) if their target tables were created separately: in an existing keyspace of
-either kind (``--as``), in any keyspace with leaders, whose tables are always recreated, and for single tables
+It converts rows (``backup.merge.row_adapter``) if their target tables were created separately: in an existing keyspace
+of either kind (``--as``), in any keyspace with leaders, whose tables are always recreated, and for single tables
 (``--table``) of an existing keyspace, which it sends as a keyspace with no other tables.
 """
 
@@ -26,18 +26,18 @@ from rich.progress import (
     TaskID,
 )
 
-from ourodb.backup.restore import BringKeyspace, encode_keyspace, encode_rows, level_of
-from ourodb.backup.row_adapter import Adapter
+from ourodb.backup.merge.delivery import Batch, Courier, Delivery, RetryError
+from ourodb.backup.merge.receiver import BringKeyspace, encode_keyspace, encode_rows, level_of
+from ourodb.backup.merge.row_adapter import Adapter
+from ourodb.backup.plan.options import Asked, RestoreError
+from ourodb.backup.plan.selection import listed, parse_replication
 from ourodb.base import limits
 from ourodb.cli.console import size
-from ourodb.cli.restore.asked import Asked, RestoreError
-from ourodb.cli.restore.choosing import listed, parse_replication
 from ourodb.cli.restore.cluster import addresses_of, answering
-from ourodb.cli.restore.delivery import Batch, Courier, Delivery, RetryError
 from ourodb.client.admin import AdminError
+from ourodb.cql.schema.definitions import definition_of, keyspace_of
 from ourodb.cql.schema.model import Keyspace, Table
 from ourodb.cql.schema.names import qualified
-from ourodb.cql.schema.restoration import definition_of, keyspace_of
 from ourodb.errors import OuroError
 from ourodb.node.compat.release_3.local_shards import SAME_TABLE
 from ourodb.storage.read.resolve import EVER

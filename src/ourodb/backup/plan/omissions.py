@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ourodb.backup.contents import moments
 from ourodb.backup.manifest import Backup
+from ourodb.backup.plan.options import Asked
 from ourodb.backup.targets.target import Target, number_of
-from ourodb.cli.restore.asked import Asked
 from ourodb.cql.schema.names import qualified
 
 Saved = Mapping[str, moments.Choice]

@@ -12,10 +12,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from uuid import uuid5
 
-from ourodb.cli.restore.asked import Asked, RestoreError
+from ourodb.backup.plan.options import Asked, RestoreError
+from ourodb.cql.schema.definitions import only_tables
 from ourodb.cql.schema.model import Keyspace, Table, frozen_map
 from ourodb.cql.schema.names import check_keyspace_name, check_table_name, is_system_keyspace, qualified
-from ourodb.cql.schema.restoration import only_tables
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, RequestError

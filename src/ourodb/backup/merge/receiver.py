@@ -4,10 +4,10 @@ The sender first restores each keyspace (``bring_keyspace``). That is an ordinar
 KEYSPACE, and the response gives the incarnations of its tables here. It then sends the rows (``write_rows``), in
 batches of mutations addressed to these incarnations. This node coordinates each mutation through the ordinary write
 path at the requested consistency level, so hints, timeouts and refusals work as for any write. It rejects beforehand
-what couldn't be read back (``backup.arrival``).
+what couldn't be read back (``backup.merge.arrival``).
 
 A keyspace with leaders needs new ranges, so the node recreates it from CQL statements. In the same way it adds what is
-missing to an existing keyspace that is to receive another one's rows (``backup.schema_match``). The response then
+missing to an existing keyspace that is to receive another one's rows (``backup.merge.schema_match``). The response then
 carries the keyspace's definition, and the sender converts the rows to its tables.
 
 Rows keep their timestamps, so a batch may arrive twice or late without harm. An error says whether a retry makes sense.
@@ -31,9 +31,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
-from ourodb.backup.arrival import arriving
-from ourodb.backup.locations import located
-from ourodb.backup.schema_match import check_fits, dropped_columns, missing_from
+from ourodb.backup.merge.arrival import arriving
+from ourodb.backup.merge.schema_match import check_fits, dropped_columns, missing_from
+from ourodb.backup.plan.locations import located
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
@@ -42,9 +42,9 @@ from ourodb.cluster.metadata.evolution import check_change
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import Change, CreateKeyspace, RestoreKeyspace, encode_change
+from ourodb.cql.schema.definitions import check_same, definition_of, keyspace_of
 from ourodb.cql.schema.model import Keyspace, Replication, frozen_map
 from ourodb.cql.schema.names import is_system_keyspace
-from ourodb.cql.schema.restoration import check_same, definition_of, keyspace_of
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import DdlStatement
 from ourodb.cql.syntax.parser import parse
@@ -98,7 +98,7 @@ class BringKeyspace(msgspec.Struct, frozen=True):
     """The request to restore a keyspace.
 
     Attributes:
-        definition: see ``cql.schema.restoration``.
+        definition: see ``cql.schema.definitions``.
         consistency: name of the level at which its rows will be written.
         replication: replaces the snapshot's replication; includes ``class``.
         add: an earlier restore created the keyspace; add rows to it.
@@ -144,7 +144,7 @@ def level_of(name: str) -> int:
         raise InvalidRequest(f"'{name}' is no consistency level") from None
 
 
-class Restoring:
+class MergeReceiver:
     """Handles the restore requests that reach one node."""
 
     def __init__(self, node: Node, members_without: Callable[[int], list[str]]) -> None:
@@ -416,7 +416,7 @@ class Restoring:
 class _Batch:
     """Writes the mutations of one request."""
 
-    def __init__(self, restoring: Restoring, body: bytes, level: int, done: OnRestored) -> None:
+    def __init__(self, restoring: MergeReceiver, body: bytes, level: int, done: OnRestored) -> None:
         self._restoring = restoring
         self._body = body
         self._level = level

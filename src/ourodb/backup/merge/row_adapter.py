@@ -56,7 +56,7 @@ class Adapter:
     def __init__(self, table: Table, target: Table, latest_us: int = EVER) -> None:
         """
         Args:
-            target: has the columns of ``table``, of the same types (``backup.schema_match``).
+            target: has the columns of ``table``, of the same types (``backup.merge.schema_match``).
             latest_us: the cap on timestamps.
         """
         self._from, self._to = TableKeys(table), TableKeys(target)

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
-from ourodb.backup.restore import data_centers, placed_here
-from ourodb.backup.restores.messages import Begin, Begun, Roles, Wanted
+from ourodb.backup.load.messages import Begin, Begun, Roles, Wanted
+from ourodb.backup.merge.receiver import data_centers, placed_here
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3
@@ -20,13 +20,13 @@ from ourodb.cluster.metadata.commands import (
 )
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.restore_rules import CANCEL
-from ourodb.cluster.metadata.restores import Restore, Source
+from ourodb.cluster.metadata.restore_state import Restore, Source
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cql.auth.changes import RestoreRoles
 from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.changes import encode_change
+from ourodb.cql.schema.definitions import keyspace_of
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.restoration import keyspace_of
 from ourodb.cql.syntax.ast import DdlStatement
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, OuroError

@@ -5,7 +5,7 @@ pass of its loop, and reads no record: the table is only reserved, so its keys h
 twice writes the same again. Each batch goes to the store with its entries of the purge's index and with the table's
 mark, which covers this piece and all before it (``storage.write.apply``).
 
-The records of a large piece are in a data *file* instead (``backup.restores.piece_files``), and its batches have only
+The records of a large piece are in a data *file* instead (``backup.load.piece_files``), and its batches have only
 the entries of the purge's index. The node writes these and the mark, and syncs, since an ingest is on disk at once.
 Then the engine ingests the file, whole or not at all. It refuses if it has keys within the file's bounds, as a loader
 that died leaves them; the loader then sends those spans in batches.

@@ -1,7 +1,7 @@
 """One node's side of a restore from a backup: takes the pieces of its rows, and tells the metadata log.
 
 ``cluster.metadata.restore_rules`` has the rules of the log, and ``replication.replica.loaded`` the notes of what is
-loaded. A *loader* asks a node for its ``work``, reads the backup, and sends it pieces (``backup.restores.pieces``). A
+loaded. A *loader* asks a node for its ``work``, reads the backup, and sends it pieces (``backup.load.pieces``). A
 piece replaces keys, so it is written only while its table is reserved and its span isn't noted; both are tested in each
 loop pass that writes. Once the node misses nothing, it syncs its notes and says so in the log. Its progress spreads by
 gossip.
@@ -17,8 +17,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from ourodb.backup.restores.messages import Missing, NodeState, Running, State, Work
-from ourodb.backup.restores.pieces import Piece, writing
+from ourodb.backup.load.messages import Missing, NodeState, Running, State, Work
+from ourodb.backup.load.pieces import Piece, writing
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Timer
 from ourodb.base.time_slices import SlicedWork
@@ -33,7 +33,7 @@ from ourodb.cluster.metadata.restore_rules import (
     lacking,
     needed,
 )
-from ourodb.cluster.metadata.restores import Restore
+from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import recast
 from ourodb.errors import InvalidRequest, OuroError, Overloaded

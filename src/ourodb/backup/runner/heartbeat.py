@@ -6,8 +6,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from ourodb.backup.runner.cluster import Cluster
 from ourodb.base.limits.backup import BACKUP_HEARTBEAT_SECONDS
-from ourodb.cli.backup.cluster import Cluster
 from ourodb.client.admin import AdminError
 
 

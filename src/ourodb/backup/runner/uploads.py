@@ -15,13 +15,13 @@ import msgspec
 from msgspec.structs import replace
 
 from ourodb.backup.manifest import Copy, Cut, File
+from ourodb.backup.runner.cluster import Cluster
+from ourodb.backup.runner.upload_job import Progress, Request
 from ourodb.backup.targets.checksums import HASHING
 from ourodb.backup.targets.target import Target, TargetError
 from ourodb.backup.targets.transfers import Meter, in_parallel
 from ourodb.backup.targets.upload import UPLOADING, SourceError, stock_of, upload
 from ourodb.base.limits.backup import BACKUP_SILENCE_SECONDS_MAX
-from ourodb.cli.backup.cluster import Cluster
-from ourodb.cli.backup.job import Progress, Request
 from ourodb.client.admin import AdminError, NoAnswerError
 from ourodb.errors import OuroError
 
