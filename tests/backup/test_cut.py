@@ -226,7 +226,7 @@ def test_a_cut_has_the_moments_before_a_merge() -> None:
     ring.run_for(1)
     update = f"UPDATE ks.t SET n = {{}} WHERE p IN {tuple(range(PARTITIONS))} AND id = 0"
     ring.done(0, update.format(50))
-    node.range_store.merging.merge(max(node.view.ranges), lambda _: None)
+    node.range_store.auto_merge.merge(max(node.view.ranges), lambda _: None)
     assert ring.world.run_until(lambda: len(node.view.ranges) == 1, 10)
     ring.done(0, update.format(60))
     taken = scene.outcome(scene.start())

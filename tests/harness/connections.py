@@ -10,7 +10,7 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb.cql.wire.client_messages import Prepared, encode_execute, encode_prepare, encode_query
 from ourodb.cql.wire.codes import BATCH, BATCH_LOGGED, EXECUTE, PREPARE, QUERY, Consistency
-from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement, QueryParameters
 from ourodb.sim.client import Wire
 from ourodb.sim.tasks import Promise
 
@@ -79,5 +79,5 @@ class Connection:
             else BatchStatement(None, one.statement_id, list(values))
             for one, values in statements
         ]
-        batch = Batch(kind, ones, QueryParameters(Consistency.ONE, False, []))
+        batch = BatchRequest(kind, ones, QueryParameters(Consistency.ONE, False, []))
         return self.ask(BATCH, encode_batch(self.version, batch))

@@ -15,7 +15,7 @@ from ourodb.cql.wire.primitives import (
     write_string_list,
     write_value,
 )
-from ourodb.cql.wire.requests import Batch, decoding_batch
+from ourodb.cql.wire.requests import BatchRequest, decoding_batch
 
 
 def encode_register(event_types: Sequence[str]) -> bytes:
@@ -23,7 +23,7 @@ def encode_register(event_types: Sequence[str]) -> bytes:
     return write_string_list(event_types)
 
 
-def encode_batch(version: int, batch: Batch) -> bytes:
+def encode_batch(version: int, batch: BatchRequest) -> bytes:
     """Body of BATCH; the values of ``batch.parameters`` are left out."""
     parts = [bytes((batch.kind,)), pack_short(len(batch.statements))]
     for statement in batch.statements:
@@ -45,6 +45,6 @@ def error_code(body: bytes) -> int:
     return Reader(body).int32()
 
 
-def decode_batch(version: int, body: bytes) -> Batch:
+def decode_batch(version: int, body: bytes) -> BatchRequest:
     """BATCH, at once; see ``decoding_batch``."""
     return finish(decoding_batch(version, body))

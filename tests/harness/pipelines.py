@@ -22,7 +22,7 @@ from ourodb.cql.wire.client_messages import (
     encode_query,
 )
 from ourodb.cql.wire.codes import BATCH, BATCH_LOGGED, EXECUTE, PREPARE, QUERY, Consistency
-from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement, QueryParameters
 from ourodb.query.session.bundles import Bundle, Bundles
 from ourodb.sim.stream import ClientEnd
 
@@ -111,7 +111,7 @@ class Pipeline:
             for text, values in statements
         ]
         said = QueryParameters(level, False, [], **parameters)
-        return self.add(BATCH, encode_batch(self.version, Batch(kind, prepared, said)))
+        return self.add(BATCH, encode_batch(self.version, BatchRequest(kind, prepared, said)))
 
     def end_segment(self) -> None:
         self._unsent += self._protocol.take_outgoing()

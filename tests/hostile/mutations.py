@@ -19,7 +19,7 @@ from ourodb.cql.wire.client_messages import (
 )
 from ourodb.cql.wire.codes import BATCH, BATCH_UNLOGGED, EXECUTE, OPTIONS, PREPARE, QUERY, REGISTER, STARTUP
 from ourodb.cql.wire.primitives import pack_int
-from ourodb.cql.wire.requests import Batch, BatchStatement
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement
 
 IS_FULL = bool(os.environ.get("OURO_FULL"))
 """A usual run of the tests tries a part of the cases."""
@@ -75,7 +75,7 @@ def requests(client: Raw) -> list[tuple[int, bytes]]:
         )
         bodies.append((EXECUTE, execute))
     statements.append(BatchStatement(None, prepared.statement_id, row))
-    bodies.append((BATCH, encode_batch(version, Batch(BATCH_UNLOGGED, statements, bound()))))
+    bodies.append((BATCH, encode_batch(version, BatchRequest(BATCH_UNLOGGED, statements, bound()))))
     return bodies
 
 

@@ -13,7 +13,7 @@ from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.replication.peers import Peers
-from ourodb.replication.ring.streaming.row_forwarder import HandingOver
+from ourodb.replication.ring.streaming.row_forwarder import RowForwarder
 
 pytestmark = pytest.mark.slow
 
@@ -145,7 +145,7 @@ def test_rows_are_handed_over_in_a_window_and_again_after_a_loss(lost: tuple[int
         or (message.verb == Verb.WRITE and not message.is_reply and next(numbers) in lost)
         else PASS
     )
-    HandingOver(
+    RowForwarder(
         node.rows,
         node.ports.scheduler,
         node.pace,

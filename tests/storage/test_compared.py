@@ -11,7 +11,7 @@ from tests.storage.tables import PLAIN
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.purge.compared import Compared
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 POSITIONS = [bytes([first, second]) for first in range(6) for second in range(2)]
 POSITION = st.sampled_from(POSITIONS)
@@ -33,7 +33,7 @@ def test_a_position_has_what_was_noted_last_unless_it_was_forgotten(
         if is_noted:
             compared.note(7, start, end, since_s)
         else:
-            clearing = Clearing(store)
+            clearing = RangeDeletion(store)
             compared.forget(clearing, 7, start, end)
             clearing.carry_out()
         model.update(dict.fromkeys(within, since_s if is_noted else 0))
@@ -50,7 +50,7 @@ def test_marks_go_with_the_rows_of_which_they_speak() -> None:
     rows.register(PLAIN)
     rows.compared.note(PLAIN.incarnation, b"\x01", b"\x02", 10)
     rows.compared.note(PLAIN.incarnation, b"\x02", b"\x03", 10)
-    clearing = Clearing(store)
+    clearing = RangeDeletion(store)
     assert rows.clear(clearing, PLAIN, b"\x00", b"\x01\x05")
     clearing.carry_out()
     assert list(rows.compared.of(PLAIN.incarnation)) == [(b"\x01\x05", b"\x02", 10), (b"\x02", b"\x03", 10)]

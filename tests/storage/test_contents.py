@@ -12,7 +12,7 @@ from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
-from ourodb.storage.read.contents import look, sample
+from ourodb.storage.read.contents import count_first, sample
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.read.tombstones import TombstoneBounds, TombstoneWatch
 from ourodb.storage.records.keys import TableKeys
@@ -87,7 +87,7 @@ def test_it_counts_what_a_read_meets(table: Table) -> None:
         for now_s in (NOW, NOW + 100, NOW + 300):
             watch = Met(TombstoneBounds())
             live = [row for row in rows.scan(now_s, watch=watch) if isinstance(row, LiveRow)]
-            found, is_all = finish(look(rows, now_s, 1_000))
+            found, is_all = finish(count_first(rows, now_s, 1_000))
             assert is_all
             partitions = deleted_partitions(rows)
             assert (found.rows, found.tombstones) == (len(live), watch.total + partitions), f"seed {seed}"

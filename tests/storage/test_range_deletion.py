@@ -5,7 +5,7 @@ from __future__ import annotations
 from ourodb.errors import StoreDamaged
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 
 class Watched(MemoryStore):
@@ -30,7 +30,7 @@ class Watched(MemoryStore):
 def test_what_is_there_is_deleted_and_nothing_is_written_where_nothing_is() -> None:
     store = Watched()
     store.apply([(DATA, b"b", b"1"), (DATA, b"c", b"2"), (DATA, b"d", b"3")])
-    clearing = Clearing(store)
+    clearing = RangeDeletion(store)
     clearing.add(DATA, b"b", b"d")
     assert store.deleted == [], "all are looked at first"
     clearing.carry_out()
@@ -44,7 +44,7 @@ def test_what_is_there_is_deleted_and_nothing_is_written_where_nothing_is() -> N
 def test_a_damaged_range_goes_all_the_same() -> None:
     store = Watched()
     store.is_damaged = True
-    clearing = Clearing(store)
+    clearing = RangeDeletion(store)
     clearing.add(DATA, b"b", b"d")
     clearing.carry_out()
     assert store.deleted == [(b"b", b"d")]

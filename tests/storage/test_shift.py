@@ -29,14 +29,14 @@ from ourodb.storage.records.record import (
     encode_range,
     encode_row,
 )
-from ourodb.storage.records.shift import UNNAMED_US, taking_place
+from ourodb.storage.records.shift import UNNAMED_US, with_commit_time
 
 AT_US = 1_700_000_000_000_000
 ROW_SUFFIX = b"\x40row"
 
 
 def moved(*writes: tuple[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    return taking_place(Mutation(1, b"position", list(writes), 7), AT_US).writes
+    return with_commit_time(Mutation(1, b"position", list(writes), 7), AT_US).writes
 
 
 @pytest.mark.parametrize("ttl", [0, 60])
@@ -96,7 +96,7 @@ def test_new_elements_of_lists_are_in_the_order_of_the_log() -> None:
         for paths in (ids.appended(2), ids.prepended(2)):
             record = encode_element((5, LIVE, 0, b"", 0))
             writes = [(ROW_SUFFIX + TIMEUUID.encode_ordered(path), record) for path in paths]
-            named = taking_place(Mutation(1, b"p", writes), at_us).writes
+            named = with_commit_time(Mutation(1, b"p", writes), at_us).writes
             assert named == sorted(named)
             parts.append([suffix for suffix, _ in named])
         return parts[0], parts[1]

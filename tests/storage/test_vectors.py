@@ -35,14 +35,14 @@ class Held:
                 done()
 
 
-def searched(graph: VectorGraph, aside: Held, wanted: bytes, count: int) -> set[bytes]:
+def searched(graph: VectorGraph, in_thread: Held, wanted: bytes, count: int) -> set[bytes]:
     search = graph.searching(wanted, count)
     start = next(search)
     # What is being learned comes first on the one thread; here it stays where it is.
-    learning, aside.waiting = aside.waiting, []
+    learning, in_thread.waiting = in_thread.waiting, []
     start(lambda: None)
-    aside.run(1)
-    aside.waiting = learning
+    in_thread.run(1)
+    in_thread.waiting = learning
     try:
         next(search)
     except StopIteration as end:
@@ -53,8 +53,8 @@ def searched(graph: VectorGraph, aside: Held, wanted: bytes, count: int) -> set[
 @pytest.mark.parametrize("similarity", METRICS)
 def test_what_is_not_learned_yet_is_found_as_well(similarity: str) -> None:
     draw = random.Random(7)
-    aside = Held()
-    graph = VectorGraph(DIMENSION, similarity, aside)
+    in_thread = Held()
+    graph = VectorGraph(DIMENSION, similarity, in_thread)
     vectors = {
         b"%d" % number: struct.pack(f">{DIMENSION}f", *(draw.gauss(0, 1) for _ in range(DIMENSION)))
         for number in range(COUNT)
@@ -62,14 +62,14 @@ def test_what_is_not_learned_yet_is_found_as_well(similarity: str) -> None:
     for name, vector in vectors.items():
         graph.put(name, vector)
     for rounds in (0, 3, COUNT // LEARNED_AT_ONCE + 1):
-        aside.run(rounds)
+        in_thread.run(rounds)
         for gone in sorted(vectors)[:: COUNT // 20]:
             graph.put(gone, None)
             del vectors[gone]
         wanted = struct.pack(f">{DIMENSION}f", *(draw.gauss(0, 1) for _ in range(DIMENSION)))
         near = comparer(similarity, DIMENSION, wanted)
         nearest = sorted(vectors, key=lambda name: near(vectors[name]), reverse=True)[:5]
-        found = searched(graph, aside, wanted, 20)
+        found = searched(graph, in_thread, wanted, 20)
         assert found <= vectors.keys()
         assert set(nearest) <= found
         assert len(graph) == len(vectors)

@@ -325,7 +325,7 @@ def without_names(seed: Address) -> list[Address]:
     return [seed]
 
 
-Aside = Callable[[Callable[[], None], Callable[[], None]], None]
+ThreadRunner = Callable[[Callable[[], None], Callable[[], None]], None]
 """Runs its first argument on a worker thread, then its second on the loop. The first may take long, but must not raise
 or touch changing state.
 """
@@ -337,7 +337,7 @@ def at_once(work: Callable[[], None], done: Callable[[], None]) -> None:
     done()
 
 
-class Apart(Protocol):
+class ProcessRunner(Protocol):
     """Calls a module-level function in a worker process with low CPU priority."""
 
     def __call__(
@@ -352,7 +352,9 @@ class Apart(Protocol):
         ...
 
 
-def not_apart(function: Callable[..., T], arguments: tuple[object, ...], done: Callable[[T], None]) -> None:
+def call_directly(
+    function: Callable[..., T], arguments: tuple[object, ...], done: Callable[[T], None]
+) -> None:
     """Call the function and then the callback, in a world without worker processes."""
     done(function(*arguments))
 
@@ -383,8 +385,8 @@ class Ports:
 
     Attributes:
         arm: ensures that this loop pass ends with ``Node.settle``, before anything is sent.
-        aside: runs long work that can't be sliced.
-        apart: hashes passwords, so that a flood of logins doesn't delay other requests.
+        in_thread: runs long work that can't be sliced.
+        in_worker_process: hashes passwords, so that a flood of logins doesn't delay other requests.
         engine: runs joins; None: only CQL is accepted.
         functions: runs user-defined functions; None: they are disabled.
         resolve: gives the addresses of a seed.
@@ -396,8 +398,8 @@ class Ports:
     store: Store
     transport: Transport
     arm: Callable[[], None]
-    aside: Aside = at_once
-    apart: Apart = not_apart
+    in_thread: ThreadRunner = at_once
+    in_worker_process: ProcessRunner = call_directly
     engine: Engine | None = None
     functions: Functions | None = None
     resolve: Resolve = without_names

@@ -20,7 +20,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ourodb.base import limits
-from ourodb.base.ports import MS_NS, Aside, Clock, Scheduler
+from ourodb.base.ports import MS_NS, Clock, Scheduler, ThreadRunner
 
 T = TypeVar("T")
 
@@ -103,7 +103,7 @@ class Slicer:
                 self.not_begun.popleft()
 
     def _broken(self, error: Exception) -> None:
-        """A ``failed`` has raised. That is the loop's to report, and the other work goes on."""
+        """Pass the error of a ``failed`` callback to the event loop, which logs it; keep the other work running."""
         if self.not_begun:
             self.add(self._beginning(), self._broken)
         raise error
@@ -165,7 +165,7 @@ def waiting(begin: Callable[[Callable[[T | Exception], None]], None]) -> SlicedW
     return outcome
 
 
-def computing(aside: Aside, function: Callable[[], T]) -> SlicedWork[T]:
+def computing(in_thread: ThreadRunner, function: Callable[[], T]) -> SlicedWork[T]:
     """Run the function on the worker thread, and return its result or raise its error."""
     results: list[T] = []
     errors: list[Exception] = []
@@ -176,7 +176,7 @@ def computing(aside: Aside, function: Callable[[], T]) -> SlicedWork[T]:
         except Exception as error:
             errors.append(error)
 
-    yield partial(aside, work)
+    yield partial(in_thread, work)
     if errors:
         raise errors.pop()
     return results.pop()

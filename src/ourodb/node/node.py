@@ -83,13 +83,13 @@ from ourodb.query.session.rate import RequestRate
 from ourodb.query.session.reads import Reads
 from ourodb.query.session.transactions import TransactionStatements
 from ourodb.query.session.virtual_tables import VirtualTables
-from ourodb.replication.address_book import ChangeOfAddress, Search, Whereabouts
+from ourodb.replication.address_book import AddressBook, ChangeOfAddress, Search
 from ourodb.replication.change_server import ChangeServer
 from ourodb.replication.detours import Detours
 from ourodb.replication.latency import Latencies
 from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
-from ourodb.replication.peer_admission import Entrance
+from ourodb.replication.peer_admission import PeerAdmission
 from ourodb.replication.peers import Peers
 from ourodb.replication.pings import Pings
 from ourodb.replication.ranges import removal
@@ -122,8 +122,8 @@ from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.paxos.context import PaxosContext
 from ourodb.replication.ring.repair.repairs import Repairs
 from ourodb.replication.ring.shards import Shards
-from ourodb.replication.ring.streaming.cleanup import Cleaning
-from ourodb.replication.ring.streaming.receiver import Copying
+from ourodb.replication.ring.streaming.cleanup import Cleanup
+from ourodb.replication.ring.streaming.receiver import StreamReceiver
 from ourodb.replication.ring.streaming.salvage import Salvage, noted
 from ourodb.replication.ring.streaming.source import StreamSource
 from ourodb.replication.timestamps import Timestamps
@@ -215,13 +215,13 @@ class Node:
             self.peers.round_trips,
         )
         self.metadata.listen(self._on_view)
-        self._places = Whereabouts(peer, self.peers.links, ports.transport)
+        self._places = AddressBook(peer, self.peers.links, ports.transport)
         self.detours = Detours(ports, self.peers, self._places.nodes, self.receive)
         self.slow_nodes = SlowNodes(ports, self.peers)
         self._move = ChangeOfAddress(self.metadata, ports.scheduler, self.identity.host_id, peer, native)
         self.seeds = Seeds(config.seeds, peer, ports.resolve)
         self._search = Search(self.seeds, self._places, self.peers, ports.transport, ports.scheduler)
-        self.entrance = Entrance(
+        self.peer_admission = PeerAdmission(
             peer,
             lambda: self.metadata.view,
             self.peers,
@@ -457,8 +457,8 @@ class Node:
     def admit(
         self, host_id: UUID, address: Address, called: Address | None = None, level: int = NEWEST
     ) -> str | None:
-        """See ``Entrance.admit``."""
-        return self.entrance.admit(host_id, address, called, level, is_member=self.is_member)
+        """See ``PeerAdmission.admit``."""
+        return self.peer_admission.admit(host_id, address, called, level, is_member=self.is_member)
 
     def _convict(self, node: NodeId) -> None:
         """Mark a member as down, because its process has exited."""
@@ -582,7 +582,7 @@ class Node:
         self.stream_source = StreamSource(
             lambda: self.view, self.rows, self.acceptor, peers, clock, self.pace
         )
-        self.copying = Copying(
+        self.copying = StreamReceiver(
             ports,
             self.writes,
             self.acceptor,
@@ -592,7 +592,7 @@ class Node:
             self._tell_copied,
             config.stream_bytes_per_s,
         )
-        self.cleaning = Cleaning(
+        self.cleaning = Cleanup(
             ports, self.acceptor, self.coordinator, self.pace, lambda epoch: self.reads.began_before(epoch)
         )
         self.repairs = Repairs(ports, self.writes, peers, self.pace, lambda: self.view, config.repair_every)
@@ -649,14 +649,14 @@ class Node:
             (self.truncated, Salvage(ports, self.rows, self.coordinator, self.pace)),
             RoleStatements(
                 self.metadata,
-                Logins(lambda: self.view.access, ports.apart, scheduler, random, self._secret),
+                Logins(lambda: self.view.access, ports.in_worker_process, scheduler, random, self._secret),
                 are_open=config.auth == "optional",
             ),
             Journal(clock, config.audit, config.slow_ms),
             Tallies(clock.monotonic_ns, config.tables_measured),
         )
         if len(view.members) > 1:
-            self.processor.vigil.begin()
+            self.processor.pause_detector.begin()
         self.request_rate = RequestRate(clock, self.admission, self.processor.tallies)
         evaluator.compiling, participants.compile = self.processor.compiling, evaluator.compile
         self.recovery.start()
@@ -815,11 +815,11 @@ class Node:
         if self._stopped or len(self._members) < 2:
             return
         self._rounds = self.ports.scheduler.after(self.config.gossip_ms, self._round)
-        self.processor.vigil.look(self.config.gossip_ms)
+        self.processor.pause_detector.tick(self.config.gossip_ms)
         peers.epoch = self.metadata.epoch
         self.replica.epoch_applied(peers.epoch)
         gossip.update(epoch=peers.epoch, hints=self.hints.total, load_bytes=self.load_bytes())
-        gossip.update(**self.request_rate.look())
+        gossip.update(**self.request_rate.measure())
         if self.copying.progress.move or gossip.states[peers.me].text(COPYING):
             gossip.update(**{COPYING: self.copying.progress.text()})
         if self.cleaning.hands_over != bool(gossip.states[peers.me].text(HANDS_OVER)):
@@ -892,4 +892,4 @@ class Node:
         self.check_disk()
         self.processor.index_builds.resume(self.view.schema)
         self.rows.readings.age()
-        self.change_indexes.look(is_clock_checked=self._time.is_checked)
+        self.change_indexes.tick(is_clock_checked=self._time.is_checked)

@@ -33,7 +33,7 @@ from ourodb.replication.peers import Peers
 log = structlog.get_logger()
 
 
-class Whereabouts:
+class AddressBook:
     """The addresses of a node's peers; no two peers share one.
 
     Attributes:
@@ -172,14 +172,14 @@ class Search:
     """Dials the seeds while this node misses any member.
 
     All members may have restarted at entirely new addresses, as containers do. The log's addresses are then useless,
-    but the seeds' host names still resolve. A node that answers proves its identity, and ``Entrance`` records its
+    but the seeds' host names still resolve. A node that answers proves its identity, and ``PeerAdmission`` records its
     address.
     """
 
     def __init__(
         self,
         seeds: Seeds,
-        places: Whereabouts,
+        places: AddressBook,
         peers: Peers,
         transport: Transport,
         scheduler: Scheduler,
@@ -195,13 +195,13 @@ class Search:
     def start(self) -> None:
         """Check periodically whether every member is reachable."""
         if self._seeds.named:
-            self._timer = self._scheduler.after(limits.SEARCH_MS, self._look)
+            self._timer = self._scheduler.after(limits.SEARCH_MS, self._search)
 
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _look(self) -> None:
+    def _search(self) -> None:
         peers = self._peers
         missing = {
             node for node, link in peers.links.items() if not (peers.up.get(node) and link.is_connected)

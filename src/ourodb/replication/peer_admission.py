@@ -14,7 +14,7 @@ from uuid import UUID
 from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.replication.address_book import Whereabouts
+from ourodb.replication.address_book import AddressBook
 from ourodb.replication.peers import Peers
 
 REMOVED: Final = "this node was removed from the cluster"
@@ -32,7 +32,7 @@ TOO_OLD: Final = (
 )
 
 
-class Entrance:
+class PeerAdmission:
     """One node's check of the peers that it connects with.
 
     Attributes:
@@ -44,7 +44,7 @@ class Entrance:
         here: Address,
         view: Callable[[], ClusterView],
         peers: Peers,
-        places: Whereabouts,
+        places: AddressBook,
         reachability_changed: Callable[[], None],
         convict: Callable[[NodeId], None],
     ) -> None:

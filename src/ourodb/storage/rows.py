@@ -44,7 +44,7 @@ from ourodb.storage.read.resolve import (
     resolving_group,
 )
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause, Wait
-from ourodb.storage.read.runs import Copying, copied_rows, scan_plain
+from ourodb.storage.read.runs import CopySettings, copied_rows, scan_plain
 from ourodb.storage.read.scan import ScanView, scan_partitions
 from ourodb.storage.read.tombstones import NO_BOUNDS, UNWATCHED, TombstoneBounds, TombstoneWatch
 from ourodb.storage.records.keys import (
@@ -68,9 +68,9 @@ from ourodb.storage.records.record import (
     decode_row,
 )
 from ourodb.storage.write.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain
-from ourodb.storage.write.gather import Gathering
-from ourodb.storage.write.past import Past, apart_where_ranges_meet
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.gather import AtomicWrite
+from ourodb.storage.write.past import Past, split_at_range_tombstones
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 _INCARNATION = struct.Struct(">I")
 _COLUMN = struct.Struct(">H")
@@ -239,10 +239,10 @@ class Rows:
         is_void: Callable[[], bool],
         least: Space = Space.AMPLE,
     ) -> SlicedWork[bool]:
-        """``apply_many`` in slices; see ``Gathering.writing``."""
+        """``apply_many`` in slices; see ``AtomicWrite.writing``."""
         self.check_open(mutations)
         changes = [(self.known(mutation.incarnation).use, mutation) for mutation in mutations]
-        return Gathering(self.store, changes, now_s, least).writing(is_void)
+        return AtomicWrite(self.store, changes, now_s, least).writing(is_void)
 
     def check_open(self, mutations: Sequence[Mutation]) -> None:
         """``check_open_at`` for each of them."""
@@ -271,7 +271,7 @@ class Rows:
         found = self.store.scan(DATA, base + start, held.keys.end if end is None else base + end)
         return next(found, None) is not None
 
-    def clear(self, clearing: Clearing, table: Table, start: bytes, end: bytes | None) -> bool:
+    def clear(self, clearing: RangeDeletion, table: Table, start: bytes, end: bytes | None) -> bool:
         """Add the partitions in [start, end) to ``clearing``; return False if there is no such table."""
         try:
             held = self.known(table.incarnation)
@@ -301,7 +301,7 @@ class Rows:
     def apply_keeping_past(self, mutations: Sequence[Mutation], now_s: int) -> Wait | None:
         """As ``apply_many``, and record the old values. Tables that are neither there nor kept are skipped."""
         mutations = [one for one in mutations if one.incarnation in self._kept or self.has(one.incarnation)]
-        for run in apart_where_ranges_meet(mutations) if mutations else ():
+        for run in split_at_range_tombstones(mutations) if mutations else ():
             wait = self.apply_many(run, now_s, keeps_past=True)
             if wait is not None:
                 return wait
@@ -659,7 +659,7 @@ class TableRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """The live rows of one partition in clustering order, or in reverse.
 
@@ -716,7 +716,7 @@ class TableRows:
         reverse: bool,
         now_s: int,
         pause_every: int,
-        copying: Copying | None,
+        copying: CopySettings | None,
     ) -> Iterator[LiveRow | Pause]:
         """The live rows of slices in a table without multicell columns."""
         base = self._incarnation + partition.position + ROW_BYTE
@@ -826,7 +826,7 @@ class TableRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch | None = None,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """The live rows of the partitions in [start, end), in order of position and then of clustering.
 

@@ -24,7 +24,7 @@ from ourodb.cql.wire import client_messages, requests
 from ourodb.cql.wire.codes import QUERY_NAMES, SERIAL
 from ourodb.cql.wire.columns import encode_row
 from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
-from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement, QueryParameters
 from ourodb.errors import ProtocolError
 
 VERSIONS = pytest.mark.parametrize("version", [3, 4, 5])
@@ -167,7 +167,7 @@ def test_what_our_client_encodes_is_what_the_server_decodes(version: int, data: 
     bound = [] if sent.names else sent.values
     sent.values, sent.names = [], None
     statements = [BatchStatement("S", None, bound), BatchStatement(None, ID, [])]
-    batch = decode_batch(version, encode_batch(version, Batch(1, statements, sent)))
+    batch = decode_batch(version, encode_batch(version, BatchRequest(1, statements, sent)))
     assert fields(batch.parameters) == fields(sent)
     assert [statement.values for statement in batch.statements] == [bound, []]
 
@@ -194,7 +194,7 @@ def test_cut_or_damaged_bodies_raise_only_protocol_errors(version: int, data: st
                 client_messages.encode_execute(version, ID, METADATA_ID, sent),
                 client_messages.encode_query(version, "SELECT", sent),
                 client_messages.encode_prepare(version, "SELECT"),
-                encode_batch(version, Batch(0, [BatchStatement("S", None, sent.values)], sent)),
+                encode_batch(version, BatchRequest(0, [BatchStatement("S", None, sent.values)], sent)),
             ]
         )
     )

@@ -12,7 +12,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.replication.ring.read_permits import Permit
 from ourodb.replication.routes import KeyspaceRoutes
 from ourodb.storage.records.mutation import MutationBuilder
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 ROWS = 400
 
@@ -37,7 +37,7 @@ def test_it_goes_on_where_the_rows_are_now():
     placement = Ring([there.member]).placement(net.keyspace.replication)
     routes = KeyspaceRoutes(net.keyspace, placement, here.peers, "dc0", lambda node: 0.0, epoch=1)
     here.routes = lambda: routes
-    clearing = Clearing(here.store)
+    clearing = RangeDeletion(here.store)
     here.all_rows.clear(clearing, PLAIN, b"", None)
     clearing.carry_out()
     for permit in reversed(taken):

@@ -17,7 +17,7 @@ from ourodb.base.ports import DATA
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.types.names import parse_type
 from ourodb.cql.wire.codes import BATCH, BATCH_UNLOGGED, Consistency
-from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement, QueryParameters
 from ourodb.errors import InvalidRequest, Unavailable, WriteFailure, WriteTimeout
 from ourodb.sim.client import Wire
 from ourodb.sim.faults.paths import between
@@ -347,7 +347,7 @@ def test_the_texts_of_a_batch_are_bounded_together(ring: Ring) -> None:
     numbers = f"INSERT INTO ks.t (k, l) VALUES (1, [{'1,' * (limits.STATEMENT_TOKENS_MAX // 4)} 1])"
     for text, is_refused in ((document, False), (numbers, True)):
         statements = [BatchStatement(text, None, []) for _ in range(2)]
-        batch = Batch(BATCH_UNLOGGED, statements, QueryParameters(Consistency.ONE, False, []))
+        batch = BatchRequest(BATCH_UNLOGGED, statements, QueryParameters(Consistency.ONE, False, []))
         answer = wire.ask(BATCH, encode_batch(5, batch), 5_000_000_000)
         assert ring.world.run_until(lambda answer=answer: answer.is_kept, 5)
         assert isinstance(answer.value, InvalidRequest) == is_refused, answer.value

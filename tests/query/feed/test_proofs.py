@@ -22,7 +22,7 @@ from ourodb.sim.disk import Disk
 from ourodb.storage.changes.names import PARTITION_DELETED, Change, Cursor
 from ourodb.storage.purge.expiry import HOUR_S
 from ourodb.storage.purge.purge import purge
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 pytestmark = pytest.mark.slow
 
@@ -252,7 +252,7 @@ def test_an_index_remembers_dropped_rows_after_a_restart(later: int) -> None:
     node = ring.node(0)
     ((table, index),) = node.change_indexes
     for start, end in [(b"a", b"b"), *[(b"x", None)] * later]:
-        node.rows.clear(Clearing(node.rows.store), table, start, end)
+        node.rows.clear(RangeDeletion(node.rows.store), table, start, end)
     ring.run_for(1)
     restart(ring)
     ((_, index),) = ring.node(0).change_indexes

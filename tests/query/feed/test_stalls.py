@@ -12,7 +12,7 @@ from tests.query.feed.follower import LEADERS, Follower, put, ring_with
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
-from ourodb.query.feed.empty_spans import Vacant
+from ourodb.query.feed.empty_spans import EmptySpans
 from ourodb.query.feed.position import decode_position, encode_position
 from ourodb.storage.records.keys import ALL_ROWS
 
@@ -44,15 +44,15 @@ def test_a_queue_costs_each_row_one_deletion(order: str, monkeypatch: pytest.Mon
     assert len(follower.having("op", "d")) == 13
 
 
-def test_vacant_spans_are_bounded_and_never_hold_a_live_row(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_empty_spans_spans_are_bounded_and_never_hold_a_live_row(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FEED_VACANT_BYTES_MAX", 5_000)
-    vacant, keys = Vacant(), [bytes([key]) for key in range(1, 40, 2)]
+    empty_spans, keys = EmptySpans(), [bytes([key]) for key in range(1, 40, 2)]
     for position in (b"a", b"b", b"c", b"d"):
-        vacant.add(position, *ALL_ROWS[0])
+        empty_spans.add(position, *ALL_ROWS[0])
         for key in keys:
-            vacant.fill(position, key)
-    assert vacant.outside(b"a", ALL_ROWS) == list(ALL_ROWS)
-    left = vacant.outside(b"d", ALL_ROWS)
+            empty_spans.fill(position, key)
+    assert empty_spans.outside(b"a", ALL_ROWS) == list(ALL_ROWS)
+    left = empty_spans.outside(b"d", ALL_ROWS)
     assert len(left) == limits.FEED_VACANT_SPANS_MAX - 1
     assert all(any(low <= key < high for low, high in left) for key in keys)
 

@@ -30,7 +30,7 @@ from ourodb.cql.types import join_collection, join_map
 from ourodb.cql.types.composite import join_components
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.primitives import UNSET, write_short_bytes, write_value
-from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters, decode_execute
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement, QueryParameters, decode_execute
 from ourodb.errors import RequestError
 from ourodb.query.analysis.bound import Context
 from ourodb.query.analysis.modifications import analyse_modification
@@ -402,7 +402,7 @@ def batches(statements: list[Statement], seed: int, number: int) -> list[tuple[i
             parts.append(BatchStatement(None, str(at).encode(), values))
         said = QueryParameters(draw.randrange(11), False, [], timestamp_us=draw.choice((None, 5)))
         said.serial_consistency = draw.choices((codes.SERIAL, codes.LOCAL_SERIAL, 1), (20, 20, 1))[0]
-        body = encode_batch(version, Batch(draw.choices((0, 1, 2), (20, 20, 1))[0], parts, said))
+        body = encode_batch(version, BatchRequest(draw.choices((0, 1, 2), (20, 20, 1))[0], parts, said))
         at = draw.choice((draw.randrange(len(body)), len(body) - 1 - draw.randrange(6)))
         flipped = body[:at] + bytes([body[at] ^ 1 << draw.randrange(8)]) + body[at + 1 :]
         made.append((version, draw.choice((body, body, body, body, body[:at], flipped, flipped))))

@@ -17,7 +17,7 @@ from ourodb.cql.wire.codes import BATCH_COUNTER, BATCH_LOGGED, BATCH_UNLOGGED, E
 from ourodb.cql.wire.primitives import UNSET
 from ourodb.errors import RequestError
 from ourodb.query.plan import modification, select
-from ourodb.query.session.access.users import Anybody
+from ourodb.query.session.access.users import AnonymousUser
 from ourodb.query.session.shapes import Shapes
 from ourodb.sim.clock import EPOCH_US
 from ourodb.sim.ouro import copies
@@ -135,7 +135,7 @@ class Player:
         kind = kind if layout.has_leaders else "'eventual'"
         ring.done(0, f"CREATE KEYSPACE ks WITH replication = {replication} AND consistency = {kind}")
         owner = Pipeline(ring)
-        owner.session.user = Anybody(ring.node(0).view.access)
+        owner.session.user = AnonymousUser(ring.node(0).view.access)
         for statement in SCHEMA:
             stream = owner.query(statement, (), QUORUM)
             owner.send()

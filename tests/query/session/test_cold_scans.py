@@ -21,7 +21,7 @@ from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import ALL_ROWS
 from ourodb.storage.write.apply import UnknownIncarnation
-from ourodb.storage.write.range_deletion import Cleared, Clearing
+from ourodb.storage.write.range_deletion import Cleared, RangeDeletion
 
 pytestmark = pytest.mark.slow
 
@@ -164,7 +164,7 @@ def test_a_replica_refuses_a_read_whose_rows_went_while_it_waited(
     if is_dropped:
         all_rows.drop(table.incarnation)
     else:
-        all_rows.clear(Clearing(store), table, b"o", b"q")
+        all_rows.clear(RangeDeletion(store), table, b"o", b"q")
     ring.run_for(0.2)
     assert [type(each) for each in results] in ([CoordinatorBehind], [UnknownIncarnation])
 
@@ -204,7 +204,7 @@ def test_a_put_off_fetch_minds_its_end_and_its_rows(ring: Ring, monkeypatch: pyt
     route = node.coordinator.route_of("ring", bytes(9))
     expired, emptied = [node.coordinator.fetch(command, route, Consistency.ONE) for _ in range(2)]
     expired.on_expired()
-    all_rows.clear(Clearing(all_rows.store), table, bytes(9), None)
+    all_rows.clear(RangeDeletion(all_rows.store), table, bytes(9), None)
     scanned = []
     running = SlicesCommand.running
     monkeypatch.setattr(SlicesCommand, "running", lambda each: scanned.append(each) or running(each))

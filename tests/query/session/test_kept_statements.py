@@ -13,7 +13,7 @@ from tests.harness.virtual_ring import Ring
 from ourodb.base import limits
 from ourodb.cql.wire.client_messages import encode_execute, encode_prepare
 from ourodb.cql.wire.codes import BATCH, BATCH_LOGGED, EXECUTE, PREPARE, Consistency
-from ourodb.cql.wire.requests import Batch, BatchStatement, QueryParameters
+from ourodb.cql.wire.requests import BatchRequest, BatchStatement, QueryParameters
 from ourodb.query.session.statements import PreparedStatement, PreparedStatements, StatementCache, plan_bytes
 from ourodb.sim.client import Wire
 
@@ -75,7 +75,10 @@ def test_what_is_used_stays(used_by: str, monkeypatch: pytest.MonkeyPatch) -> No
     bodies = {
         "PREPARE": (PREPARE, encode_prepare(5, first)),
         "EXECUTE": (EXECUTE, encode_execute(5, used, used, parameters)),
-        "BATCH": (BATCH, encode_batch(5, Batch(BATCH_LOGGED, [BatchStatement(None, used, [])], parameters))),
+        "BATCH": (
+            BATCH,
+            encode_batch(5, BatchRequest(BATCH_LOGGED, [BatchStatement(None, used, [])], parameters)),
+        ),
     }
     wire = Wire(ring.world, ring.world.new_place(), ring.machines[0], 5, "")
     assert ring.world.run_until(lambda: wire.is_open, 5)

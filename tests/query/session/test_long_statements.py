@@ -14,7 +14,7 @@ from ourodb.base import limits
 from ourodb.cql.syntax.parser import parse
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import CqlSyntaxError, InvalidRequest
-from ourodb.query.session.long_statements import LongStatements, take_apart
+from ourodb.query.session.long_statements import LongStatements, free_gradually
 from ourodb.sim.client import CqlClient, Reply
 
 COMMENT = "-- " + "x" * limits.LARGE_REQUEST_BYTES
@@ -29,7 +29,7 @@ def ring() -> Iterator[Ring]:
 
 
 class Held:
-    """``ports.Aside`` that waits with the end of each work until it is told to go on."""
+    """``ports.ThreadRunner`` that waits with the end of each work until it is told to go on."""
 
     def __init__(self) -> None:
         self.ends: list[Callable[[], None]] = []
@@ -67,15 +67,15 @@ def test_a_statement_has_a_bounded_number_of_words() -> None:
 
 def test_the_schema_may_change_while_it_is_compiled(ring: Ring) -> None:
     processor = ring.node(0).processor
-    aside = Held()
-    processor._long = LongStatements(processor.compiler, processor.preparing, aside)
+    in_thread = Held()
+    processor._long = LongStatements(processor.compiler, processor.preparing, in_thread)
     late = ring.ask(0, f"INSERT INTO ks.t (k, v) VALUES (1, 7) {COMMENT}")
     gone = ring.ask(0, f"INSERT INTO ks.t (k, w) VALUES (1, 'a') {COMMENT}")
-    assert ring.world.run_until(lambda: len(aside.ends) == 2, 5)
+    assert ring.world.run_until(lambda: len(in_thread.ends) == 2, 5)
     ring.done(0, "ALTER TABLE ks.t DROP w")
-    while aside.ends:
+    while in_thread.ends:
         # Once more for each, by the schema that there is now.
-        ring.node(0).ports.scheduler.soon(aside.ends.pop(0))
+        ring.node(0).ports.scheduler.soon(in_thread.ends.pop(0))
         ring.run_for(1)
     assert ring.reply(late).error is None
     assert isinstance(ring.reply(gone).error, InvalidRequest)
@@ -85,16 +85,16 @@ def test_the_schema_may_change_while_it_is_compiled(ring: Ring) -> None:
 def test_others_have_their_turns_between_the_steps_of_compiling(ring: Ring) -> None:
     """Each of them copies a word of megabytes, or frees what the one before has made."""
     processor = ring.node(0).processor
-    aside = Held()
-    processor._long = LongStatements(processor.compiler, processor.preparing, aside)
+    in_thread = Held()
+    processor._long = LongStatements(processor.compiler, processor.preparing, in_thread)
     written = ring.ask(0, f"INSERT INTO ks.t (k, w) VALUES (1, '{COMMENT}')")
     steps = 0
     while not written.is_kept:
         ring.run_for(0.1)
-        assert len(aside.ends) <= 1
-        while aside.ends:
+        assert len(in_thread.ends) <= 1
+        while in_thread.ends:
             steps += 1
-            ring.node(0).ports.scheduler.soon(aside.ends.pop())
+            ring.node(0).ports.scheduler.soon(in_thread.ends.pop())
     assert ring.reply(written).error is None
     assert steps == 4
 
@@ -103,7 +103,7 @@ def test_a_tree_is_taken_apart_and_what_a_plan_has_of_it_stays() -> None:
     elements = f"[{', '.join(map(str, range(2 * limits.SLICE_UNITS_MAX)))}]"
     trees: list[Any] = [parse(f"INSERT INTO t (k, v, w) VALUES (1, {elements}, {{1: {elements}}})")]
     kept = trees[0].values[1]
-    take_apart(trees)
+    free_gradually(trees)
     assert not trees
     assert str(kept) == elements
 

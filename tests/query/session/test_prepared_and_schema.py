@@ -16,7 +16,7 @@ from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.native import INT, TEXT
 from ourodb.cql.wire.client_messages import Rows
 from ourodb.errors import InvalidRequest, Unprepared
-from ourodb.query.session.preparation import Preparing
+from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.statement_ids import fits, statement_id, stem_of
 from ourodb.query.session.statements import PreparedStatements
 
@@ -241,7 +241,7 @@ def test_a_node_that_was_started_anew_asks_each_connection(ring: Ring) -> None:
     Connection(ring).query("ALTER TABLE ks.t ADD colour int")
     processor = ring.node(0).processor
     processor.prepared = PreparedStatements()
-    processor.preparing = Preparing(processor.compiler, processor.prepared, processor.clock)
+    processor.preparing = Preparer(processor.compiler, processor.prepared, processor.clock)
     new, old = Connection(ring), Connection(ring)
     assert new.prepare(STAR).statement_id == prepared.statement_id
     assert isinstance(new.execute(prepared), Rows)

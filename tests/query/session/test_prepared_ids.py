@@ -107,7 +107,7 @@ def test_a_node_that_was_upgraded_gives_short_ids_until_it_has_heard_the_others(
     store.settle()
     again = restarted(ring, 2)
     # Else it would ask the others what it has missed first, and so hear them.
-    ring.node(2).processor.vigil.until_ns = ENDLESS
+    ring.node(2).processor.pause_detector.until_ns = ENDLESS
     assert len(again.prepare(TEXT).statement_id) == STEM_BYTES
     ring.run_for(5)
     assert len(again.prepare(TEXT).statement_id) > STEM_BYTES

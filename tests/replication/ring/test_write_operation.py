@@ -30,7 +30,7 @@ from ourodb.errors import (
 )
 from ourodb.replication.messages import Reason
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.replication.ring.write import Together, WriteOperation, writing_all
+from ourodb.replication.ring.write import WriteGroup, WriteOperation, writing_all
 
 LEVELS = [
     Consistency.ANY,
@@ -280,13 +280,13 @@ def test_any_is_content_with_a_hint_that_is_on_disk_and_not_with_less() -> None:
 
 def test_a_batch_is_answered_once_by_its_first_error() -> None:
     answers: list[RequestError | None] = []
-    together = Together(3, answers.append, WriteTimeout(1, 0, 1, "BATCH"))
+    together = WriteGroup(3, answers.append, WriteTimeout(1, 0, 1, "BATCH"))
     together(None)
     together(ServerError("first"))
     together(ServerError("second"))
     assert [str(answer) for answer in answers] == ["first"]
     answers.clear()
-    together = Together(2, answers.append, WriteTimeout(1, 0, 1, "BATCH"))
+    together = WriteGroup(2, answers.append, WriteTimeout(1, 0, 1, "BATCH"))
     together(None)
     assert answers == []
     together(None)
@@ -295,6 +295,6 @@ def test_a_batch_is_answered_once_by_its_first_error() -> None:
 
 def test_a_part_that_was_refused_doesn_t_say_that_nothing_was_done() -> None:
     answers: list[RequestError | None] = []
-    together = Together(2, answers.append, WriteTimeout(1, 0, 1, "BATCH"))
+    together = WriteGroup(2, answers.append, WriteTimeout(1, 0, 1, "BATCH"))
     together(Overloaded("no room"))
     assert isinstance(answers[0], WriteTimeout)

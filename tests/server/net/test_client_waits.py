@@ -29,7 +29,7 @@ from ourodb.query.session.admission import Admission
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.dispatch import ServedSession
 from ourodb.query.session.events import Listeners
-from ourodb.query.session.pause_detector import Vigil
+from ourodb.query.session.pause_detector import PauseDetector
 from ourodb.query.session.session import Session
 from ourodb.replication.congestion import Congestion
 from ourodb.server.net.clients import ClientProtocol, ClientServer
@@ -97,7 +97,7 @@ class Processor:
     journal = Journal(SystemClock(), "off", 0)
     listeners = Listeners()
     bundles = NoBundles()
-    vigil = Vigil(SystemClock(), lambda done: False)
+    pause_detector = PauseDetector(SystemClock(), lambda done: False)
 
     def next_session(self) -> int:
         return 1

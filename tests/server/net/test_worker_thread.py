@@ -27,10 +27,10 @@ def test_the_loop_goes_on_beside_it() -> None:
 
     async def main() -> None:
         nonlocal passes
-        aside = WorkerThread(LoopScheduler(asyncio.get_running_loop()))
+        in_thread = WorkerThread(LoopScheduler(asyncio.get_running_loop()))
         done: list[threading.Thread] = []
         for _ in range(2):
-            aside(work, lambda: done.append(threading.current_thread()))
+            in_thread(work, lambda: done.append(threading.current_thread()))
         async with asyncio.timeout(60):
             while len(done) < 2:
                 passes += 1

@@ -11,7 +11,7 @@ from tests.sim.planted.circumstances import with_one_that_hears_late
 from tests.sim.planted.hunt import Mistake, hunt
 
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
-from ourodb.query.coordinator.schema_barrier import Spreading
+from ourodb.query.coordinator.schema_barrier import SchemaBarrier
 from ourodb.replication.replica.fence import Fence
 
 
@@ -22,7 +22,7 @@ def old_meanings_accepted(patch: pytest.MonkeyPatch) -> None:
 
 def leaders_left_alone(patch: pytest.MonkeyPatch) -> None:
     """Whoever leads a range need not know of a change before its client is told."""
-    patch.setattr(Spreading, "is_needed", lambda self, keyspace, epoch: False)
+    patch.setattr(SchemaBarrier, "is_needed", lambda self, keyspace, epoch: False)
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ from ourodb.sim.program import Program
 from ourodb.sim.workloads.feed import FeedWorkload
 from ourodb.storage.purge.purge import _Visit
 from ourodb.storage.write import apply, gather
-from ourodb.storage.write.gather import Gathering
+from ourodb.storage.write.gather import AtomicWrite
 
 MISSED = ("a mark isn't true", "ends with")
 
@@ -137,31 +137,31 @@ def test_a_mark_past_an_open_promise() -> None:
 
 def stamp_taken_before_the_batch(patch: pytest.MonkeyPatch) -> None:
     """A write that waits for the disk, or takes several slices, has its stamps from its beginning."""
-    writing, named = Gathering.writing, apply._named
+    writing, named = AtomicWrite.writing, apply._named
     early: dict[int, Any] = {}
 
-    def stamping_first(self: Gathering, is_void: Any) -> Iterator[Any]:
+    def stamping_first(self: AtomicWrite, is_void: Any) -> Iterator[Any]:
         early[id(self._changes)] = self._changes, named(self._changes, None)
         return (yield from writing(self, is_void))
 
     def named_before(changes: Any, copied_us: int | None) -> Any:
         return early.pop(id(changes))[1] if id(changes) in early else named(changes, copied_us)
 
-    patch.setattr(Gathering, "writing", stamping_first)
+    patch.setattr(AtomicWrite, "writing", stamping_first)
     patch.setattr(apply, "_named", named_before)
 
 
 def with_slow_large_writes(patch: pytest.MonkeyPatch) -> None:
     """Each write of several records is a large one, and waits for the disk."""
-    merge = Gathering._merge
+    merge = AtomicWrite._merge
 
-    def slowly(self: Gathering, *arguments: Any, **options: Any) -> Iterator[Any]:
+    def slowly(self: AtomicWrite, *arguments: Any, **options: Any) -> Iterator[Any]:
         yield from gather._fetching(self._store, [b"cold"])
         yield from merge(self, *arguments, **options)
 
     undisturbed(patch)
     patch.setattr(limits, "LARGE_WRITE_RECORDS", 1)
-    patch.setattr(Gathering, "_merge", slowly)
+    patch.setattr(AtomicWrite, "_merge", slowly)
 
 
 def on_a_slow_disk(machine: Machine, ports: Ports) -> Program:

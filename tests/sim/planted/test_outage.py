@@ -10,23 +10,23 @@ from tests.sim.planted.hunt import hunt_in_sweep
 
 from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.ring.repair import comparison
-from ourodb.replication.ring.repair.comparison import Comparing, _Ours, _Theirs
+from ourodb.replication.ring.repair.comparison import Comparisons, _LocalPart, _RemotePart
 from ourodb.storage.read.differences import to_give
 
 
 def repair_that_stops_after_two_rounds(patch: pytest.MonkeyPatch) -> None:
     """Digests leave out old tombstones, and the leader meets each replica twice, to take and to give."""
-    gather = Comparing._gathering
+    gather = Comparisons._gathering
 
-    def twice(self: Comparing, ours: _Ours, others: list[_Theirs]) -> SlicedWork[bool]:
-        for theirs in [_Theirs(other.node) for other in 2 * others]:
+    def twice(self: Comparisons, ours: _LocalPart, others: list[_RemotePart]) -> SlicedWork[bool]:
+        for theirs in [_RemotePart(other.node) for other in 2 * others]:
             yield from gather(self, ours, [theirs])
             if theirs.summary is not None and (lacking := to_give(ours.summary(), theirs.summary)):
                 yield from self._giving(theirs.node, ours.records(lacking))
         return False
 
     patch.setattr(comparison, "_compared_age_s", lambda use, uncompared_s: use.purged_after_s)
-    patch.setattr(Comparing, "_gathering", twice)
+    patch.setattr(Comparisons, "_gathering", twice)
 
 
 def test_an_ordinary_seed_finds_it() -> None:

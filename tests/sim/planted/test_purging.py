@@ -29,8 +29,8 @@ from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.paxos.ballots import NO_BALLOT
 from ourodb.replication.ring.repair import comparison
 from ourodb.replication.ring.repair.answers import Answers
-from ourodb.replication.ring.repair.comparison import Comparing
-from ourodb.replication.ring.repair.messages import Finish, Part, Question
+from ourodb.replication.ring.repair.comparison import Comparisons
+from ourodb.replication.ring.repair.messages import ComparePart, Finish, Question
 from ourodb.replication.ring.repair.repairs import Repairs
 from ourodb.sim import ouro
 from ourodb.sim.faults.hand import Hand, Script
@@ -153,10 +153,10 @@ def away(hand: Hand, victim: Machine) -> Script:
 def with_a_node_that_goes_after_a_slow_comparison(patch: pytest.MonkeyPatch) -> None:
     """It refuses writes and hints, so that only comparisons bring it deletions, and loses its power after one."""
     refused = with_refusals(patch)
-    compare = Comparing._comparing_part
+    compare = Comparisons._comparing_part
     is_slow = False
 
-    def slowly(self: Comparing, *part: Any) -> SlicedWork[Any]:
+    def slowly(self: Comparisons, *part: Any) -> SlicedWork[Any]:
         end = yield from compare(self, *part)
         if is_slow:
             yield partial(self._peers._scheduler.after, SLOW_MS)
@@ -175,7 +175,7 @@ def with_a_node_that_goes_after_a_slow_comparison(patch: pytest.MonkeyPatch) -> 
         is_slow = False
         yield from away(hand, victim)
 
-    patch.setattr(Comparing, "_comparing_part", slowly)
+    patch.setattr(Comparisons, "_comparing_part", slowly)
     strikes_once(patch, fault)
 
 
@@ -276,14 +276,14 @@ def with_short_absences(patch: pytest.MonkeyPatch) -> None:
 
 def compared_as_of_the_end(patch: pytest.MonkeyPatch) -> None:
     """A comparison vouches for deletions that arrived after it had read their rows."""
-    ask = Comparing._asking
+    ask = Comparisons._asking
 
-    def asking(self: Comparing, node: NodeId, question: Question) -> SlicedWork[bytes]:
+    def asking(self: Comparisons, node: NodeId, question: Question) -> SlicedWork[bytes]:
         if isinstance(question, Finish):
             question = replace(question, since_s=self._now_s())
         return ask(self, node, question)
 
-    patch.setattr(Comparing, "_asking", asking)
+    patch.setattr(Comparisons, "_asking", asking)
 
 
 def noted_before_the_sync(patch: pytest.MonkeyPatch) -> None:
@@ -327,7 +327,7 @@ def digests_of_purged_tombstones(patch: pytest.MonkeyPatch) -> None:
     """
     differing, add = Answers._differing, apply.Merged.add
 
-    def however_old(self: Answers, part: Part) -> SlicedWork[bytes]:
+    def however_old(self: Answers, part: ComparePart) -> SlicedWork[bytes]:
         return differing(self, replace(part, gc_grace_s=part.now_s))
 
     def young_again(self: apply.Merged, use: Any, mutation: Any, writes: Any, **how: bool) -> None:

@@ -18,7 +18,7 @@ from ourodb.errors import RequestError
 from ourodb.query.coordinator.paging import PagingSeal, PagingState
 from ourodb.replication.replica import reads
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.replication.ring.batch_log import ID_BYTES, Batches, _Keeping
+from ourodb.replication.ring.batch_log import ID_BYTES, Batches, _LogWrite
 from ourodb.replication.ring.fetch import Fetch
 from ourodb.sim.workloads import batch
 from ourodb.sim.workloads.batch import BatchWorkload
@@ -114,9 +114,9 @@ def test_a_tombstone_that_is_purged_early() -> None:
 
 def batch_log_deleted_early(patch: pytest.MonkeyPatch) -> None:
     """Those who keep a batch forget it before its mutations are sent."""
-    start = _Keeping.start
+    start = _LogWrite.start
 
-    def forgotten(self: _Keeping, body: bytes, keep_here: Any, stored: OnWritten) -> None:
+    def forgotten(self: _LogWrite, body: bytes, keep_here: Any, stored: OnWritten) -> None:
         batches: Batches = keep_here.__self__
 
         def stored_and_removed(error: RequestError | None) -> None:
@@ -125,7 +125,7 @@ def batch_log_deleted_early(patch: pytest.MonkeyPatch) -> None:
 
         start(self, body, keep_here, stored_and_removed)
 
-    patch.setattr(_Keeping, "start", forgotten)
+    patch.setattr(_LogWrite, "start", forgotten)
 
 
 class OneCopyBatchWorkload(BatchWorkload):

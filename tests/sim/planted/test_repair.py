@@ -15,7 +15,7 @@ from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.config import Config
 from ourodb.replication.ring.repair import comparison
-from ourodb.replication.ring.repair.comparison import Comparing, Unit
+from ourodb.replication.ring.repair.comparison import Comparisons, Unit
 from ourodb.sim import ouro
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.kinds import FAULTS
@@ -61,22 +61,22 @@ def deletions_that_wait_for_nobody(patch: pytest.MonkeyPatch) -> None:
 
 def ranges_that_count_as_resting(patch: pytest.MonkeyPatch) -> None:
     """Nothing is read of them, though there were writes since they were compared."""
-    compare = Comparing.comparing
+    compare = Comparisons.comparing
 
-    def comparing_nothing(self: Comparing, unit: Unit, moved: int, *, reads_all: bool) -> SlicedWork[None]:
+    def comparing_nothing(self: Comparisons, unit: Unit, moved: int, *, reads_all: bool) -> SlicedWork[None]:
         return compare(self, unit, moved, reads_all=False)
 
     patch.setattr(comparison, "_are_resting", lambda known, now_s: True)
-    patch.setattr(Comparing, "comparing", comparing_nothing)
+    patch.setattr(Comparisons, "comparing", comparing_nothing)
 
 
 def differences_that_nobody_has_to_acknowledge(patch: pytest.MonkeyPatch) -> None:
     """A range counts as compared though a replica wasn't given what it lacks."""
 
-    def giving(self: Comparing, node: NodeId, mutations: list[Mutation]) -> SlicedWork[None]:
+    def giving(self: Comparisons, node: NodeId, mutations: list[Mutation]) -> SlicedWork[None]:
         yield 1
 
-    patch.setattr(Comparing, "_giving", giving)
+    patch.setattr(Comparisons, "_giving", giving)
 
 
 @pytest.mark.parametrize(

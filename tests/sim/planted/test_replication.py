@@ -26,7 +26,7 @@ from ourodb.replication.replica import reads
 from ourodb.replication.replica.replica import Acknowledgement, Replica, encode_mutations
 from ourodb.replication.replica.writes import OnWritten, Pieces, Writes, as_request_error
 from ourodb.replication.ring import fetch
-from ourodb.replication.ring.counters import _Led
+from ourodb.replication.ring.counters import _LeaderRequest
 from ourodb.replication.ring.hints import _Delivery
 from ourodb.replication.routes import Route
 from ourodb.storage.engine.families import DATA
@@ -266,10 +266,10 @@ def test_a_counters_shard_that_is_not_synced() -> None:
 def counter_retried_inside(patch: pytest.MonkeyPatch) -> None:
     """An increment whose leader isn't heard of in time, or any more, is given to another one."""
 
-    def try_another(self: _Led) -> None:
+    def try_another(self: _LeaderRequest) -> None:
         self._ask(self._unknown())
 
-    patch.setattr(_Led, "on_expired", try_another)
+    patch.setattr(_LeaderRequest, "on_expired", try_another)
 
 
 def test_a_counter_that_is_retried_inside() -> None:

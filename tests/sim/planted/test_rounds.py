@@ -24,12 +24,12 @@ def compare_what_one_node_has() -> None:
 def test_one_round_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The replica that is asked first doesn't get what only the last one has."""
     compare_what_one_node_has()
-    gather = comparison.Comparing._gathering
+    gather = comparison.Comparisons._gathering
 
     def once(self, ours, others):
         yield from gather(self, ours, others)
         return False
 
-    monkeypatch.setattr(comparison.Comparing, "_gathering", once)
+    monkeypatch.setattr(comparison.Comparisons, "_gathering", once)
     with pytest.raises(AssertionError, match="replicas differ"):
         compare_what_one_node_has()

@@ -21,7 +21,7 @@ from ourodb.sim import ouro
 
 def always(patch: pytest.MonkeyPatch) -> None:
     """Copies compare their rows all the time."""
-    patch.setattr(store, "LOOK_MS", 50)
+    patch.setattr(store, "TICK_MS", 50)
     patch.setattr(ouro, "SCRUB_GAP_MS", 0)
 
 

@@ -280,7 +280,7 @@ class _Taking:
             cut = Cut(view.cluster_id, self._moment_us, encoded[0], tuple(copies), without, forced, admins)
             self._done(cut, ())
 
-        node.ports.aside(encode, tell)
+        node.ports.in_thread(encode, tell)
 
     def _fail(self, reason: str, failed: Sequence[int] = ()) -> None:
         self._end(keeping=())

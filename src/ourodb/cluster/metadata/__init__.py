@@ -23,8 +23,8 @@ replica, or a source that it needs, stays down for half a minute.
     entries, consensus                    the log on disk; running Raft and applying committed entries
     submissions                           a change's way from any node to the leader, and to every live member
     catch_up, inquiries                   pulling missed entries; asking the voters whether there are any
-    moving, placing, healing              the leader drives moves, places ranges, and evicts dead members
+    move_driver, range_placement, healing the leader drives moves, places ranges, and evicts dead members
     voters, amnesia                       choosing the voters; a voter that was restored from a snapshot
-    joining, returning, departure         a node joins, returns without its disk, or leaves
+    join, readmission, departure          a node joins, returns without its disk, or leaves
     messages, peers                       requests between nodes, and how they are sent
 """

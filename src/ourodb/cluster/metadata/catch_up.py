@@ -51,9 +51,9 @@ class CatchUp:
         """The node has applied ``epoch``."""
         if epoch > self._epochs.get(node, 0) and node in self._consensus.view.members:
             self._epochs[node] = epoch
-            self.look(self._consensus.now_ms, prefer=node)
+            self.pull_if_due(self._consensus.now_ms, prefer=node)
 
-    def look(self, now_ms: int, prefer: NodeId | None = None) -> None:
+    def pull_if_due(self, now_ms: int, prefer: NodeId | None = None) -> None:
         """Send a pull if one is due.
 
         Args:
@@ -121,7 +121,7 @@ class CatchUp:
         """Entries were applied: go on at once, if there are more."""
         if not self._asked:
             self._not_before_ms = 0
-            self.look(self._consensus.now_ms, prefer=self._source)
+            self.pull_if_due(self._consensus.now_ms, prefer=self._source)
 
     def on_pull(self, link: Link, request: int, body: bytes) -> None:
         """Answer a pull. The sender need not be a member: this is how a removed node learns of its removal.

@@ -274,7 +274,7 @@ class Healing:
         """When to look next."""
         return self._next_ms
 
-    def look(self, now_ms: int) -> None:
+    def track_liveness(self, now_ms: int) -> None:
         """Record which members are down. Call it whenever that changes."""
         consensus, since = self._consensus, self._down_since_ms
         if not consensus.me:
@@ -295,7 +295,7 @@ class Healing:
         if not consensus.me or self._is_submitting or now_ms < self._next_ms:
             return
         self._next_ms = now_ms + limits.HEALING_CHECK_MS
-        self.look(now_ms)
+        self.track_liveness(now_ms)
         command = self._withdrawn() or self._suspicion(now_ms)
         if command is None and consensus.is_leader and not self._unsettled_ms(now_ms):
             down = self._owners_down(view)

@@ -63,9 +63,9 @@ class Inquiries:
         """Record a voter's epoch; ``catch_up`` pulls the missing entries."""
         if self._asked.pop(request, None) is not None:
             self._heard[sender] = epoch
-            self.look()
+            self.check_round()
 
-    def look(self) -> None:
+    def check_round(self) -> None:
         """End the round if a majority has responded and this node has caught up."""
         consensus = self._consensus
         if not self._waiting:

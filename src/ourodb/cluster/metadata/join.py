@@ -1,6 +1,6 @@
 """Both sides of joining a cluster.
 
-``Joining`` runs on the newcomer. It asks its seeds in turn, until one admits or refuses it. The log makes that
+``Joiner`` runs on the newcomer. It asks its seeds in turn, until one admits or refuses it. The log makes that
 decision, so it doesn't matter which seed it asks, how often, or whether a response is lost: a node that is a member
 already gets the view again.
 
@@ -102,7 +102,7 @@ class _Attempt:
     reason: str = ""
 
 
-class Joining:
+class Joiner:
     """The newcomer's side of a join."""
 
     __slots__ = ("_attempt", "_consensus", "_peers", "_transport")

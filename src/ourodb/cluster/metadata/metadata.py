@@ -35,12 +35,12 @@ from ourodb.cluster.metadata.consensus import Consensus, Listener
 from ourodb.cluster.metadata.evolution import Outcome, apply
 from ourodb.cluster.metadata.healing import Healing, Prospect
 from ourodb.cluster.metadata.inquiries import Inquiries
-from ourodb.cluster.metadata.join import Admissions, Joining, Progress
+from ourodb.cluster.metadata.join import Admissions, Joiner, Progress
 from ourodb.cluster.metadata.join import OnJoined as JoinDone
 from ourodb.cluster.metadata.messages import AwaitEpoch, Join, decode_body
-from ourodb.cluster.metadata.move_driver import MoveUpkeep
+from ourodb.cluster.metadata.move_driver import MoveDriver
 from ourodb.cluster.metadata.peers import Peers, SendMessage
-from ourodb.cluster.metadata.range_placement import Placing
+from ourodb.cluster.metadata.range_placement import RangePlacer
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
 from ourodb.cluster.metadata.view import ClusterView, blank_view
@@ -91,12 +91,12 @@ class Metadata:
         self._upkeep = VoterUpkeep(self._consensus, self._peers)
         self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
-        self.moves = MoveUpkeep(self._consensus, self._submissions)
+        self.moves = MoveDriver(self._consensus, self._submissions)
         self.moves.voters_are_at_rest = lambda: self._upkeep.is_at_rest
-        self.placing = Placing(self._consensus, self._submissions)
+        self.placing = RangePlacer(self._consensus, self._submissions)
         self._healing = Healing(self._consensus, self._submissions)
         self._recollection = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
-        self._joining = Joining(self._consensus, self._peers, ports.transport)
+        self._joining = Joiner(self._consensus, self._peers, ports.transport)
         self._timer: Timer | None = None
         self._timer_ms = 0
         self._check_ms = 0
@@ -198,7 +198,7 @@ class Metadata:
     def start(self) -> None:
         """Start as a member; run Raft if this node is a voter."""
         self._consensus.start()
-        self._healing.look(self._consensus.now_ms)
+        self._healing.track_liveness(self._consensus.now_ms)
         self._recollection.tick(self._consensus.now_ms)
         self._arm()
 
@@ -400,7 +400,7 @@ class Metadata:
     def on_reachable(self) -> None:
         """A member went up or down, so the voters may have to change."""
         self._check_ms = 0
-        self._healing.look(self._consensus.now_ms)
+        self._healing.track_liveness(self._consensus.now_ms)
         self._arm()
 
     def on_stranger(self, epoch: int) -> None:
@@ -459,12 +459,12 @@ class Metadata:
 
     def on_progress(self) -> None:
         self._catch_up.on_progress()
-        self._inquiries.look()
+        self._inquiries.check_round()
         view = self._consensus.view
         if (view.members, view.voters) != self._checked:
             self._checked = (view.members, view.voters)
             self._check_ms = 0
-            self._healing.look(self._consensus.now_ms)
+            self._healing.track_liveness(self._consensus.now_ms)
         self._arm()
 
     def on_kept(self) -> None:
@@ -492,7 +492,7 @@ class Metadata:
         self._submissions.tick(now_ms)
         self._waiters.tick(now_ms)
         self._inquiries.tick(now_ms)
-        self._catch_up.look(now_ms)
+        self._catch_up.pull_if_due(now_ms)
         self._joining.tick(now_ms)
         self.moves.tick(now_ms)
         self.placing.tick(now_ms)

@@ -47,7 +47,7 @@ from ourodb.errors import OuroError
 log = structlog.get_logger()
 
 
-class MoveUpkeep:
+class MoveDriver:
     """Drives moves while this node leads the metadata log.
 
     Attributes:
@@ -98,20 +98,20 @@ class MoveUpkeep:
             return
         if view.move is None:
             if not view.wishes:
-                self._look_at_put_off(view, now_ms)
+                self._check_postponed(view, now_ms)
             elif view.wishes != self._wishes:
                 self._wishes, self._wishes_since_ms = view.wishes, now_ms
             elif now_ms - self._wishes_since_ms >= limits.MOVE_GATHER_MS and not self._awaits_handover(view):
                 self._submit(BeginMove(self._consensus.wall_ms))
             return
-        self._look_after(view, view.move, now_ms)
+        self._supervise(view, view.move, now_ms)
 
     def _awaits_handover(self, view: ClusterView) -> bool:
         return not any(wish.kind in (HEAL, REMOVE, REPLACE) for wish in view.wishes) and any(
             self.hands_over(node) and self._is_live(node) for node in view.members
         )
 
-    def _look_at_put_off(self, view: ClusterView, now_ms: int) -> None:
+    def _check_postponed(self, view: ClusterView, now_ms: int) -> None:
         live = tuple(node for node in view.members if self._is_live(node))
         looked_at = view.members, view.schema, view.put_off, live
         if looked_at != self._looked_at:
@@ -122,7 +122,7 @@ class MoveUpkeep:
         elif self._able and now_ms - self._able_since_ms >= limits.MOVE_GATHER_MS:
             self._submit(BeginMove(self._consensus.wall_ms, self._able))
 
-    def _look_after(self, view: ClusterView, move: Move, now_ms: int) -> None:
+    def _supervise(self, view: ClusterView, move: Move, now_ms: int) -> None:
         if move.id != self._move:
             self._move = move.id
             self._down_since_ms.clear()

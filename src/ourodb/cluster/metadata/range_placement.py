@@ -28,7 +28,7 @@ log = structlog.get_logger()
 Places = deque[tuple[int, tuple[NodeId, ...]]]
 
 
-class Placing:
+class RangePlacer:
     """Submits ``PlaceRanges``, ``SplitRange`` and ``AllKnow`` while this node leads the metadata log.
 
     Attributes:

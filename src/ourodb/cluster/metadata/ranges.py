@@ -319,7 +319,7 @@ def going_nodes(view: ClusterView) -> set[NodeId]:
 
 
 def wanted_places(view: ClusterView, live: Collection[NodeId]) -> list[tuple[int, tuple[NodeId, ...]]]:
-    """The ranges that should move, with their target replicas; see ``spreading.plan``."""
+    """The ranges that should move, with their target replicas; see ``range_planner.plan``."""
     ranges, keyspaces = tuple(view.ranges.values()), view.schema.keyspaces
     replications = {name: keyspaces[name].replication for name in {one.keyspace for one in ranges}}
     pinned = {one.id: view.rule_of(one) for one in ranges if keyspaces[one.keyspace].is_pinned}

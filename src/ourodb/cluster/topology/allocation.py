@@ -168,7 +168,7 @@ class Allocation:
             if groups[node] == 0:
                 self._own_tokens.append(token)
                 self._own_nodes.append(node)
-        self._look_around(groups)
+        self._find_neighbours(groups)
 
         shares = [0.0] * (2 * self._nodes)
         zone = Zone(members, self._copies, ({member.id: group_of(member) for member in members},))
@@ -179,7 +179,7 @@ class Allocation:
                 shares[index_of[member_id] + self._nodes] += part
         self.deviations = [share / fair - 1.0 for share, fair in zip(shares, self.fair, strict=True)]
 
-    def _look_around(self, groups: Sequence[int]) -> None:
+    def _find_neighbours(self, groups: Sequence[int]) -> None:
         """Find, for each place, the nearest nodes of other groups than the newcomer's, one of each group.
 
         ``_behind`` has (distance, group) of those before the place, ``_ahead`` (distance, group, node) of those from

@@ -36,32 +36,28 @@ def plan(
         live: those of them that can get new replicas now.
         pinned: the rules of the ranges whose keyspace has ``leaders`` or ``spans``, by id.
     """
-    spreading = _Spreading(ranges, live, {member.id for member in members}, sites)
+    planner = _Planner(ranges, live, {member.id for member in members}, sites)
     rules = {one.id: Rule(replications[one.keyspace]) for one in ranges} | dict(pinned or {})
     zones: dict[_Kind, list[_Zone]] = {}
     for number, (replication, _) in rules.items():
-        kind = spreading.kinds[number] = (replication.strategy, *replication.options.items())
+        kind = planner.kinds[number] = (replication.strategy, *replication.options.items())
         if kind not in zones:
             zones[kind] = [
                 _Zone(frozenset(member.id for member in parts.members), parts.copies, parts.domains, set())
                 for parts in parts_of(replication, members)
             ]
     for one in ranges:
-        for zone in zones[spreading.kinds[one.id]]:
-            spreading.fit(one, zone)
+        for zone in zones[planner.kinds[one.id]]:
+            planner.fit(one, zone)
     # A node that is in no zone of the range any more loses its replica.
     for one in ranges:
-        placed = spreading.placed[one.id]
-        spreading.drop(
+        placed = planner.placed[one.id]
+        planner.drop(
             one,
-            [
-                node
-                for node in placed
-                if not any(node in zone.nodes for zone in zones[spreading.kinds[one.id]])
-            ],
+            [node for node in placed if not any(node in zone.nodes for zone in zones[planner.kinds[one.id]])],
         )
-    spreading.even_out(ranges, zones)
-    return [(one.id, spreading.led(one, rules[one.id].leaders)) for one in ranges if spreading.has_moved(one)]
+    planner.even_out(ranges, zones)
+    return [(one.id, planner.led(one, rules[one.id].leaders)) for one in ranges if planner.has_moved(one)]
 
 
 _Kind = tuple[object, ...]
@@ -75,16 +71,16 @@ class _Zone(NamedTuple):
     """A zone, as in ``strategies.Zone``: ``copies`` of these nodes are replicas of a range.
 
     Attributes:
-        apart: cache of the replica sets that are known to be spread as well as possible.
+        well_spread: cache of the replica sets that are known to be spread as well as possible.
     """
 
     nodes: frozenset[NodeId]
     copies: int
     domains: Sequence[Mapping[NodeId, str]]
-    apart: set[frozenset[NodeId]]
+    well_spread: set[frozenset[NodeId]]
 
 
-class _Spreading:
+class _Planner:
     """The placement while it is planned, with each node's counts.
 
     Attributes:
@@ -111,11 +107,11 @@ class _Spreading:
     def fit(self, one: Range, zone: _Zone) -> None:
         """Give a range the right number of replicas in a zone, spread over its failure domains."""
         here = [node for node in self.placed[one.id] if node in zone.nodes]
-        if frozenset(here) in zone.apart:
+        if frozenset(here) in zone.well_spread:
             return
         wanted = min(zone.copies, len(zone.nodes))
         if len(here) == wanted and not any(any(_clashes(node, here, zone)) for node in here):
-            zone.apart.add(frozenset(here))
+            zone.well_spread.add(frozenset(here))
             return
         free = [node for node in zone.nodes if node in self._live and node not in here]
         while len(here) > wanted:
@@ -139,7 +135,7 @@ class _Spreading:
                 worst = max(here, key=lambda node: (_clashes(node, here, zone), self._gain(node), node))
                 others = [node for node in here if node != worst]
                 if _clashes(best, others, zone) >= _clashes(worst, others, zone):
-                    zone.apart.add(frozenset(here))
+                    zone.well_spread.add(frozenset(here))
                     return
                 self.drop(one, [worst])
                 here = others

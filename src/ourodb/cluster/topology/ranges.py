@@ -3,7 +3,7 @@
 A *range* is an interval of positions of one keyspace, across all its tables. Its replicas form a Raft group with a log
 of its own. The first ranges are created with the keyspace: equal parts of all tokens, as many as members have tokens,
 or the intervals between the requested split points. Their first replicas are those of the ring, so racks and hosts
-count as they do there. From then on ``spreading`` places them, not the ring.
+count as they do there. From then on ``range_planner`` places them, not the ring.
 
 Source: Harvey, Ladner, Lovász, Tamir 2003, "Semi-Matchings for Bipartite Graphs and Load Balancing".
 """

@@ -92,14 +92,14 @@ def fields_in_keys(table: Table) -> dict[str, int]:
     """Return how many fields of each user type the table's keys encode; empty if they contain none."""
     found: dict[str, int] = {}
 
-    def look(part: CqlType) -> CqlType:
+    def visit(part: CqlType) -> CqlType:
         if isinstance(part, UserType):
             count = len(part.components)
             found[part.name] = min(count, table.key_fields.get(part.name, count))
-        return mapped(part, look)
+        return mapped(part, visit)
 
     for part in types_in_keys(table):
-        look(part)
+        visit(part)
     return found
 
 

@@ -143,7 +143,7 @@ class BatchStatement:
         self.values = values
 
 
-class Batch:
+class BatchRequest:
     """BATCH; ``kind`` is one of ``codes.BATCH_LOGGED``, ``BATCH_UNLOGGED``, ``BATCH_COUNTER``."""
 
     __slots__ = ("kind", "parameters", "statements")
@@ -272,7 +272,7 @@ def decode_prepare(version: int, body: bytes) -> Prepare:
     return Prepare(statement, keyspace)
 
 
-def decoding_batch(version: int, body: bytes) -> SlicedWork[Batch]:
+def decoding_batch(version: int, body: bytes) -> SlicedWork[BatchRequest]:
     """BATCH, in slices. Values with names can't be told apart from positional ones here, so they aren't supported.
 
     Source: CASSANDRA-10246.
@@ -291,7 +291,7 @@ def decoding_batch(version: int, body: bytes) -> SlicedWork[Batch]:
         ]
         if left:
             yield step
-    return Batch(kind, statements, read_parameters(version, body, reader.offset))
+    return BatchRequest(kind, statements, read_parameters(version, body, reader.offset))
 
 
 def _prepared_in_batch(reader: Reader) -> BatchStatement | None:

@@ -84,7 +84,7 @@ class CasRound:
         self._read = conditional.reads(request.bound, request.options)
         self._partitions: list[Mutation] = []
         """What a quorum has stored."""
-        self._alone: Alone | None = None
+        self._alone: SoleReplica | None = None
 
     def start(self) -> None:
         """Raises a RequestError only if nothing was begun."""
@@ -92,7 +92,7 @@ class CasRound:
         serial, level = options.serial_consistency, options.consistency
         route = self._coordinator.route_of(read.table.keyspace, read.position)
         if _decides_alone(route, options):
-            alone = self._alone = Alone(self._conditional, self._paxos)
+            alone = self._alone = SoleReplica(self._conditional, self._paxos)
             step = partial(alone.step, request.bound, options, read.position, request.batch_kind is not None)
             self._writes.run_once(step, self._stepped, CasWriteUnknown(serial, 0, 1), self._start_anew)
             return
@@ -163,7 +163,7 @@ class CasRound:
         self._decided(self._alone.decision, error)
 
 
-class Alone:
+class SoleReplica:
     """Decides statements where this node is the only replica, one request at a time.
 
     Attributes:

@@ -33,8 +33,8 @@ from ourodb.replication.replica.writes import OnWritten, Writes
 from ourodb.replication.ring.hints import Hints
 from ourodb.replication.ring.write import (
     Over,
-    Together,
     WriteContext,
+    WriteGroup,
     WriteOperation,
     write_together,
     writing_all,
@@ -213,10 +213,10 @@ class Coordinator:
                 if isinstance(route, RangeRoute):
                     by_range.setdefault(route, []).append(mutation)
             if all(led):
-                self.range_writes.write_apart(by_range, level, done)
+                self.range_writes.write_independently(by_range, level, done)
                 return
-            together = Together(2, done, WriteTimeout(level, 0, 1, write_type), may_repeat=False)
-            self.range_writes.write_apart(by_range, level, together)
+            together = WriteGroup(2, done, WriteTimeout(level, 0, 1, write_type), may_repeat=False)
+            self.range_writes.write_independently(by_range, level, together)
             mutations = [mutation for mutation, is_led in zip(mutations, led, strict=True) if not is_led]
             routes = [route for route, is_led in zip(routes, led, strict=True) if not is_led]
             done = together

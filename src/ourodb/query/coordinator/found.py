@@ -31,7 +31,7 @@ from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.indexes.search import names_of
 from ourodb.storage.read.chunk import Chunk, End, covered
 from ourodb.storage.read.row import PAUSE, LiveRow, Pause
-from ourodb.storage.read.runs import Copying
+from ourodb.storage.read.runs import CopySettings
 from ourodb.storage.read.tombstones import TombstoneWatch
 from ourodb.storage.records.keys import ALL_ROWS, LAST, Slice, intersect, is_in, next_position
 
@@ -95,7 +95,7 @@ class FoundRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``; never in reverse."""
         assert not reverse
@@ -113,7 +113,7 @@ class FoundRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
         if resume_after is not None:

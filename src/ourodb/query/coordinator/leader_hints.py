@@ -32,7 +32,7 @@ _TABLET: Final = struct.Struct(">iqiqiiii16sii")
 """tuple<bigint, bigint, list<tuple<uuid, int>>> with one replica; each value after its length."""
 
 
-class Signposts:
+class LeaderHints:
     """Builds one node's payloads that name leaders."""
 
     def __init__(self, coordinator: Coordinator) -> None:

@@ -32,7 +32,7 @@ from ourodb.query.coordinator.cas import (
     ConditionalWrites,
     distinct_plans,
 )
-from ourodb.query.coordinator.cas_round import Alone, CasRound, ReadModifyWrite
+from ourodb.query.coordinator.cas_round import CasRound, ReadModifyWrite, SoleReplica
 from ourodb.query.coordinator.coordinator import Coordinator, read_level_of
 from ourodb.query.coordinator.pieces import Pieces
 from ourodb.query.plan.modification import Changes, CounterDelta, ModificationPlan
@@ -89,7 +89,7 @@ class Modifier:
         self._conditional = conditional
         self._paxos = paxos
         self.counters = counters
-        self.alone = Alone(conditional, paxos)
+        self.alone = SoleReplica(conditional, paxos)
         self._batches = batches
         self._gateway = gateway
         self._jobs = jobs
@@ -283,7 +283,7 @@ class Modifier:
             done([], as_request_error(error))
             return
 
-        def look() -> None:
+        def on_fetched() -> None:
             if fetch.error is not None:
                 done([], fetch.error)
                 return
@@ -303,9 +303,9 @@ class Modifier:
                 self._fetch_whole(command, level, partitions, done)
 
         if fetch.is_done:
-            look()
+            on_fetched()
         else:
-            fetch.wake = look
+            fetch.wake = on_fetched
 
     def _rows_wanted(
         self, bound: Sequence[Bound], options: ExecuteOptions

@@ -45,7 +45,7 @@ from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.select import UNLIMITED, ReadCommand, SelectPlan
 from ourodb.storage.read.last import last_positions
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
-from ourodb.storage.read.runs import CopiedRows, Copying, rows_in
+from ourodb.storage.read.runs import CopiedRows, CopySettings, rows_in
 from ourodb.storage.read.tombstones import TooManyTombstones
 from ourodb.storage.records.keys import Slice, after_row, next_position
 from ourodb.storage.rows import TableRows
@@ -197,7 +197,7 @@ class Read:
         if command.paging_state is not None:
             state = seal.open(command.paging_state, plan.hash, plan.table_hash)
             self._limit_left = min(self._limit_left, state.remaining)
-        self._copying: Copying | None = None
+        self._copying: CopySettings | None = None
         self._whole: WholeGroup | None = None
         takes_all = command.sort is None and command.per_partition_limit == UNLIMITED
         takes_all = takes_all and not command.one_per_partition
@@ -214,11 +214,11 @@ class Read:
             copier = plan.copier_with(command.tests)
             per_key = COPIED_PER_KEY if options.counts_rows_read else 1
             if copier is not None and command.groups is None:
-                self._copying = Copying(copier.run, wanted, self._bytes_left, per_key)
+                self._copying = CopySettings(copier.run, wanted, self._bytes_left, per_key)
                 if self._counts_rows_read:
                     self._copying.live = self._page_left
             elif copier is not None and command.groups is not None:
-                self._copying = Copying(copier.run, UNLIMITED, per_key=per_key)
+                self._copying = CopySettings(copier.run, UNLIMITED, per_key=per_key)
                 self._whole = WholeGroup(plan, command.groups)
                 self._group = self._whole.states
                 if isinstance(rows, ReplicatedRows) and not command.tests:

@@ -37,7 +37,7 @@ from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.replication.surveys import Survey
 from ourodb.storage.read.chunk import Chunk, beyond, covered, rows_of
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
-from ourodb.storage.read.runs import Copying, rows_in
+from ourodb.storage.read.runs import CopySettings, rows_in
 from ourodb.storage.read.tombstones import TombstoneWatch
 from ourodb.storage.records.keys import ALL_ROWS, RANGE_TOMBSTONE, ROW, Slice, after_row, next_position
 from ourodb.storage.rows import TableRows
@@ -160,7 +160,7 @@ class ReplicatedRows:
         if self._budget is not None:
             self._budget.is_large = True
 
-    def _next_rows_max(self, rows_max: int, copying: Copying | None) -> int:
+    def _next_rows_max(self, rows_max: int, copying: CopySettings | None) -> int:
         """Return the size of a further chunk. A long page asks once for just its rest; dead rows may need more."""
         most = limits.CHUNK_KEYS_PER_PASS
         if copying is not None and copying.wanted < most < self._rows_max and not self._has_asked_for_rest:
@@ -214,7 +214,7 @@ class ReplicatedRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch | None = None,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
         partition: LivePartition | None = None,
         is_begun: bool = False,
     ) -> Iterator[LiveRow | Pause]:
@@ -300,7 +300,7 @@ class ReplicatedRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch | None = None,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
         watch = watch or self.watch()
@@ -618,7 +618,7 @@ class _Scan:
     slices: Sequence[Slice]
     static_alone: bool
     watch: TombstoneWatch
-    copying: Copying | None
+    copying: CopySettings | None
     low: bytes
     high: bytes | None
     route: Route

@@ -24,16 +24,16 @@ TRIES: Final = 3
 """Attempts before the client gets a response; each takes up to limits.WRITE_TIMEOUT_MS."""
 AGAIN_MS: Final = 500
 
-UNHEARD_OF: Final = (
-    "Not all leaders of the keyspace's ranges are known to know of the change: they may go on as before it"
+UNCONFIRMED: Final = (
+    "The schema is changed, but some range leaders haven't confirmed it yet: they may still use the old one"
 )
 
-STILL_SEEN: Final = (
-    "The table is truncated, but not all leaders are known to know it: its rows may still be seen"
+TRUNCATION_UNCONFIRMED: Final = (
+    "The table is truncated, but some range leaders haven't confirmed it: its rows may still be seen"
 )
 
 
-class Spreading:
+class SchemaBarrier:
     """Spreads the schema changes that one node coordinates."""
 
     def __init__(self, coordinator: Coordinator, scheduler: Scheduler) -> None:
@@ -61,9 +61,9 @@ class Spreading:
                 done("")
         elif isinstance(change, TruncateTable):
             # The client repeats a TRUNCATE that has failed.
-            self._spread(change.keyspace, STILL_SEEN, done, 1)
+            self._spread(change.keyspace, TRUNCATION_UNCONFIRMED, done, 1)
         else:
-            self._spread(change.keyspace, UNHEARD_OF, done, TRIES)
+            self._spread(change.keyspace, UNCONFIRMED, done, TRIES)
 
     def _spread(self, keyspace: str, doubt: str, done: Callable[[str], None], tries: int) -> None:
         def told(error: RequestError | None) -> None:

@@ -34,7 +34,7 @@ from ourodb.storage.indexes.entries import ViewTerms
 from ourodb.storage.indexes.search import Runs, after_prefix, cut_name
 from ourodb.storage.read.chunk import Chunk, cut, shortest
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
-from ourodb.storage.read.runs import Copying
+from ourodb.storage.read.runs import CopySettings
 from ourodb.storage.read.tombstones import TombstoneWatch
 from ourodb.storage.records.keys import ALL_ROWS, LAST, ROW_BYTE, Slice, intersect, is_in
 
@@ -82,7 +82,7 @@ class ViewRows:
         static_alone: bool = False,
         pause_every: int = 0,
         watch: TombstoneWatch,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.read``."""
         runs = [(self._edge(position, low), self._edge(position, high)) for low, high in slices]
@@ -99,7 +99,7 @@ class ViewRows:
         static_alone: bool = False,
         pause_every: int = 256,
         watch: TombstoneWatch,
-        copying: Copying | None = None,
+        copying: CopySettings | None = None,
     ) -> Iterator[LiveRow | Pause]:
         """As ``TableRows.scan``."""
         if resume_after is not None:

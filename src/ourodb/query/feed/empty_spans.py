@@ -2,7 +2,7 @@
 
 A queue deletes ``c < ?`` again and again, and each deletion covers all rows that the purge hasn't removed yet. Once a
 feed has sent the stored rows of a span, its follower has there only the rows that the feed has sent as live, then or
-since. The rest is *vacant*, and a later deletion changes nothing in it. A row that is written there has its own entry.
+since. The rest is *empty*, and a later deletion changes nothing in it. A row that is written there has its own entry.
 
 This needs no timestamps, and forgetting is always safe: it costs a read, and deletions that come twice.
 """
@@ -19,8 +19,8 @@ SLICE_BYTES: Final = 200
 """What Python takes for a slice besides its bounds, roughly."""
 
 
-class Vacant:
-    """The vacant spans of one feed, in the partitions that had deletions last."""
+class EmptySpans:
+    """The empty spans of one feed, in the partitions that had deletions last."""
 
     def __init__(self) -> None:
         self._slices: dict[bytes, list[Slice]] = {}

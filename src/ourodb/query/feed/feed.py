@@ -29,7 +29,7 @@ from ourodb.query.feed.coverage import (
     source_of,
     strictest,
 )
-from ourodb.query.feed.empty_spans import Vacant
+from ourodb.query.feed.empty_spans import EmptySpans
 from ourodb.query.feed.lines import Lines, line
 from ourodb.query.feed.marks import Mark, pause_between_marks_ms
 from ourodb.query.feed.outlet import Outlet, Receive
@@ -108,7 +108,7 @@ class Feed:
         self._polls = Polls(context, self._waiter, position)
         self._mark: Mark | None = None
         self._owed = Wanted()
-        self._vacant = Vacant()
+        self._empty_spans = EmptySpans()
         self._width = 1
         self._epoch = -1
         self._allowances: dict[str, Allowance] = {}
@@ -304,7 +304,7 @@ class Feed:
         """Forget all that the next scan makes up for."""
         self.position.sources, self.position.scan = {}, None
         self._owed, self._mark, self._mark_ms = Wanted(), None, None
-        self._vacant, self._stalled_ms = Vacant(), None
+        self._empty_spans, self._stalled_ms = EmptySpans(), None
 
     def _taking_cursors(self) -> SlicedWork[bool]:
         """Ask the nodes where their indexes end; return whether enough have told."""
@@ -356,7 +356,7 @@ class Feed:
         # A write in flight may be before the cursor of one replica, which this read then has to hear.
         is_early = context.now_us() < scan.began_us + limits.FEED_IN_FLIGHT_MS * 1000
         is_slow = self._polls.is_shunned if is_early else self._polls.is_slow
-        reader = Reader(context, self._waiter, lines.rows, self.position.now_s, is_slow, self._vacant)
+        reader = Reader(context, self._waiter, lines.rows, self.position.now_s, is_slow, self._empty_spans)
         try:
             rest = yield from reader.paging(scan.start, scan.bound, partial(self._sending, lines, True))
         except Outdated:
@@ -430,7 +430,13 @@ class Feed:
         if pays:
             wanted.take(self._owed)
         reader = Reader(
-            context, self._waiter, lines.rows, self.position.now_s, polls.is_slow, self._vacant, self._width
+            context,
+            self._waiter,
+            lines.rows,
+            self.position.now_s,
+            polls.is_slow,
+            self._empty_spans,
+            self._width,
         )
         yield from reader.reading(wanted, partial(self._sending, lines, False), polls.note_purges)
         if wanted.spans:
@@ -473,7 +479,7 @@ class Feed:
         )
         pieces = []
         if size > min(len(found) * limits.FEED_ROW_BYTES_SLICED, limits.FEED_WAVE_BYTES):
-            pieces.append((yield from computing(context.ports.aside, partial(spell, found))))
+            pieces.append((yield from computing(context.ports.in_thread, partial(spell, found))))
         else:
             for at in range(0, len(found), limits.STEP_UNITS):
                 pieces.append(spell(found[at : at + limits.STEP_UNITS]))

@@ -75,7 +75,7 @@ class Feeds:
         context.coordinator.slicer.add(feed.running(), partial(self._failed, feed))
         if self._timer is None:
             self._in_touch_ms = context.peers.now_ms()
-            self._timer = context.ports.scheduler.after(limits.FEED_LOOK_MS, self._look)
+            self._timer = context.ports.scheduler.after(limits.FEED_LOOK_MS, self._tick)
         return feed
 
     def stop(self) -> None:
@@ -136,15 +136,15 @@ class Feeds:
         """Return the pause of an idle feed: together they poll at a bounded rate."""
         return max(limits.FEED_IDLE_MS, len(self._open) * limits.FEED_IDLE_MS_PER_FEED)
 
-    def _look(self) -> None:
+    def _tick(self) -> None:
         context, now_ms = self._context, self._context.peers.now_ms()
         if context.is_in_touch:
             self._in_touch_ms = now_ms
         elif now_ms - self._in_touch_ms >= limits.FEED_CUT_OFF_MS:
             self._end_all("this node reaches less than half of the cluster: ask another")
         for feed in list(self._open):
-            feed.outlet.look()
-        self._timer = context.ports.scheduler.after(limits.FEED_LOOK_MS, self._look) if self._open else None
+            feed.outlet.tick()
+        self._timer = context.ports.scheduler.after(limits.FEED_LOOK_MS, self._tick) if self._open else None
 
     def _end_all(self, reason: str) -> None:
         for feed in list(self._open):

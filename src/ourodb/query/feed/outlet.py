@@ -53,7 +53,7 @@ class Outlet:
         self._send(lines, position)
         yield from self._waiter.until(lambda: self._is_taken)
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Repeat the position if it is time to, or cut off a follower that doesn't read."""
         now_ms = self._peers.now_ms()
         if not self._is_taken:

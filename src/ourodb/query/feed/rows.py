@@ -20,7 +20,7 @@ from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.errors import Outdated, RequestError
 from ourodb.query.feed.context import FeedContext, Waiter
-from ourodb.query.feed.empty_spans import Vacant
+from ourodb.query.feed.empty_spans import EmptySpans
 from ourodb.query.feed.reads import ChunkRead
 from ourodb.replication.replica.reads import RangeCommand
 from ourodb.replication.routes import KeyspaceRoutes, Route
@@ -112,7 +112,7 @@ class Reader:
         rows: TableRows,
         now_s: int,
         is_slow: Callable[[NodeId], bool],
-        vacant: Vacant,
+        empty_spans: EmptySpans,
         width: int = 1,
     ) -> None:
         self.absent: dict[NodeId, None] = {}
@@ -123,7 +123,7 @@ class Reader:
         self._context = context
         self._waiter = waiter
         self._rows = rows.without_limits()
-        self._vacant = vacant
+        self._empty_spans = empty_spans
         self._now_s = now_s
         self._is_slow = lambda node: node in self.late or is_slow(node)
         known = known_columns(rows.table)
@@ -141,7 +141,7 @@ class Reader:
         while jobs:
             yield from self._waving(jobs, send, note_purges)
         for at, slices in sorted(wanted.spans.items()):
-            jobs.extend(Span(at, *each) for each in self._vacant.outside(at, slices))
+            jobs.extend(Span(at, *each) for each in self._empty_spans.outside(at, slices))
             yield 1
         while jobs:
             yield from self._waving(jobs, send, note_purges)
@@ -221,10 +221,10 @@ class Reader:
     def _noting(self, spans: Iterable[Span], found: list[Found]) -> SlicedWork[None]:
         """Note that these rows were sent, among them all that are stored in these spans."""
         for span in spans:
-            self._vacant.add(*span)
-        for count, (position, key, row) in enumerate(found if self._vacant else (), 1):
+            self._empty_spans.add(*span)
+        for count, (position, key, row) in enumerate(found if self._empty_spans else (), 1):
             if row is not None:
-                self._vacant.fill(position, key)
+                self._empty_spans.fill(position, key)
             if not count % limits.STEP_UNITS:
                 yield limits.STEP_UNITS
 

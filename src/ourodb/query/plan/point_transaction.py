@@ -45,7 +45,7 @@ Make: TypeAlias = Callable[[Sequence[Value], ExecuteOptions, NamedRow], Mutation
 _Find: TypeAlias = Callable[[Sequence[Value], ExecuteOptions], tuple[bytes, bytes]]
 
 
-class BriefPlan:
+class PointTransaction:
     """The fast path of one transaction.
 
     Attributes:

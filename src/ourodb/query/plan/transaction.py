@@ -30,7 +30,7 @@ from ourodb.query.analysis.tables import find_table
 from ourodb.query.analysis.terms import prepare
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
-from ourodb.query.plan.point_transaction import BriefPlan
+from ourodb.query.plan.point_transaction import PointTransaction
 from ourodb.query.plan.select import ReadCommand, SelectPlan
 from ourodb.storage.records.keys import TableKeys
 
@@ -85,7 +85,7 @@ class TransactionPlan:
         read_by: for each update the columns of the rows it changes that it has to know first.
         read_tables: those that the client needs the right to read.
         needs_release_4: a leader of an older release would refuse it, or evaluate it wrongly.
-        brief: the fast path, if it is about single rows that are each named by their whole key; else None.
+        point_plan: the fast path, if it is about single rows that are each named by their whole key; else None.
         source: the text, and the keyspace for names that have none, of which a leader makes the same plan.
     """
 
@@ -95,10 +95,10 @@ class TransactionPlan:
         "_references",
         "_shown",
         "_specs",
-        "brief",
         "lets",
         "needs_release_4",
         "partition_key_indexes",
+        "point_plan",
         "read_by",
         "read_tables",
         "returned",
@@ -160,8 +160,8 @@ class TransactionPlan:
         self._metadata: dict[int, RowsMetadata] = {}
         self.source = text, context.keyspace
         reads = [let.plan for let in self.lets] + ([] if self.returned is None else [self.returned])
-        is_brief = all(plan.point is not None for plan in reads) and all(map(_is_of_one_row, self.updates))
-        self.brief = BriefPlan(reads, self.updates) if is_brief else None
+        is_point = all(plan.point is not None for plan in reads) and all(map(_is_of_one_row, self.updates))
+        self.point_plan = PointTransaction(reads, self.updates) if is_point else None
         summing = [each.table for each in modifications if _summed_row_by_row(each)]
         self.read_tables = [plan.table for plan in reads] + summing
         self.needs_release_4 = (

@@ -95,7 +95,7 @@ class Admission:
         self._rate = 0.0
         """Requests finished per millisecond."""
         self._looked_at_ns = 0
-        congestion.on_measured = self._look
+        congestion.on_measured = self._adjust
 
     @property
     def waiting(self) -> int:
@@ -104,7 +104,7 @@ class Admission:
 
     @property
     def under_way(self) -> int:
-        return sum([intake.session.unanswered - intake.session.apart for intake in self._intakes])
+        return sum([intake.session.unanswered - intake.session.large_reads for intake in self._intakes])
 
     @property
     def requests(self) -> int:
@@ -167,7 +167,7 @@ class Admission:
         self.room -= begun
         self._begun += begun
 
-    def _look(self) -> None:
+    def _adjust(self) -> None:
         """Measure the rate, set the new limit, and check each queued client for overdue requests."""
         if self._turns:
             # Keep measuring, even if no client sends more.
@@ -189,7 +189,7 @@ class Admission:
         if self._turns:
             now_ms = now_ns // MS_NS
             for intake in list(self._turns):
-                intake.look(now_ms)
+                intake.check_overload(now_ms)
             self._arm()
 
 
@@ -341,7 +341,7 @@ class Intake:
             self._admission.queue(self)
         self.waiting_bytes += _taken_by(requests)
 
-    def look(self, now_ms: int) -> None:
+    def check_overload(self, now_ms: int) -> None:
         """Judge whether the client is open-loop, and shed its load if so. Called every ``ADMISSION_MS``."""
         is_overdue = bool(self._requests) and now_ms - self._requests[0][0] >= limits.OVERDUE_MS
         count = len(self._requests) + self.session.unanswered

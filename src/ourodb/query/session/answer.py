@@ -53,7 +53,7 @@ class Answer:
     """
 
     __slots__ = (
-        "_is_apart",
+        "_is_large_read",
         "_session",
         "_stream",
         "_waits",
@@ -90,7 +90,7 @@ class Answer:
         self.about: object = None
         self.noted_ns = session.noted_ns
         self._waits = 0
-        self._is_apart = False
+        self._is_large_read = False
         self.trace: Trace | None = None
         self.warnings: Sequence[str] = ()
         self.payload: Mapping[str, bytes | None] | None = None
@@ -140,9 +140,9 @@ class Answer:
         session = self._session
         session.in_flight += weight - self._waits
         self._waits = weight
-        if not self._is_apart:
-            self._is_apart = True
-            session.apart += 1
+        if not self._is_large_read:
+            self._is_large_read = True
+            session.large_reads += 1
 
     def __call__(self, error: RequestError | None) -> None:
         """Acknowledge the write, or report its error."""
@@ -252,5 +252,5 @@ class Answer:
         session = self._session
         session.in_flight -= self._waits
         session.unanswered -= 1
-        session.apart -= self._is_apart
+        session.large_reads -= self._is_large_read
         session.wake()

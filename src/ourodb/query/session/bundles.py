@@ -36,7 +36,7 @@ from ourodb.errors import (
 )
 from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.coordinator.fetches import AnyFetch
-from ourodb.query.coordinator.leader_hints import Signposts
+from ourodb.query.coordinator.leader_hints import LeaderHints
 from ourodb.query.coordinator.modifier import Modifier
 from ourodb.query.coordinator.read import tombstone_failure
 from ourodb.query.plan.modification import ModificationPlan
@@ -46,7 +46,7 @@ from ourodb.query.plan.select import SelectPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.compiler import Compiler
 from ourodb.query.session.plans import outdated
-from ourodb.query.session.preparation import Preparing
+from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.session import Session
 from ourodb.query.session.shapes import Queries, Shapes
 from ourodb.query.session.slices import read_slice
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 _SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
 
 
-class _Asked:
+class _AuditedRequest:
     """A QUERY or a BATCH, whose text the audit log decodes if it needs it."""
 
     def __init__(self, session: Session, request: Request) -> None:
@@ -202,7 +202,7 @@ class Bundle:
         self._noted += 1
 
     def _about(self, request: Request) -> object:
-        return self.statement if request[1] == codes.EXECUTE else _Asked(self.session, request)
+        return self.statement if request[1] == codes.EXECUTE else _AuditedRequest(self.session, request)
 
 
 class Bundles:
@@ -212,11 +212,11 @@ class Bundles:
         self,
         compiler: Compiler,
         prepared: PreparedStatements[Any],
-        preparing: Preparing,
+        preparing: Preparer,
         shapes: Shapes,
         coordinator: Coordinator,
         modifier: Modifier,
-        signposts: Signposts,
+        leader_hints: LeaderHints,
         rows: Rows,
         clock: Clock,
         random: Random,
@@ -228,7 +228,7 @@ class Bundles:
         self._coordinator = coordinator
         self._counters = modifier.counters
         self._alone = modifier.alone
-        self._signposts = signposts
+        self._leader_hints = leader_hints
         self._rows = rows
         self._clock = clock
         self._random = random
@@ -355,7 +355,7 @@ class Bundles:
             return []
         return (
             []
-            if connection.follows_leaders and self._signposts.has_any([part[0] for part in parts])
+            if connection.follows_leaders and self._leader_hints.has_any([part[0] for part in parts])
             else parts
         )
 

@@ -33,7 +33,7 @@ from ourodb.errors import (
     ServerError,
     internal_error,
 )
-from ourodb.query.session.access.audit import Several
+from ourodb.query.session.access.audit import BatchText
 from ourodb.query.session.admission import Admission, Intake
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.knowledge import AsksForAnother
@@ -102,7 +102,7 @@ class ServedSession(Session):
     def start(self, requests: list[Request], at: int) -> int:
         """Start at least one of the requests from ``at`` on. Returns where those begin that haven't started."""
         processor = self._processor
-        if requests[at][1] in _BUNDLED and self.begun_ns <= processor.vigil.until_ns:
+        if requests[at][1] in _BUNDLED and self.begun_ns <= processor.pause_detector.until_ns:
             end = processor.bundles.start(self, requests, at)
             if end > at:
                 self.requests += end - at
@@ -118,15 +118,15 @@ class ServedSession(Session):
         version, body = self.connection.version, request[3]
         if request[1] == codes.QUERY:
             return decode_query(version, body).statement
-        return Several(finish(decoding_batch(version, body)).statements, self._processor.prepared).text
+        return BatchText(finish(decoding_batch(version, body)).statements, self._processor.prepared).text
 
     def handle(self, request: Request) -> None:
         """Run one request; its answer goes to ``connection``, now or later."""
         self.requests += 1
         answer = Answer(self, request)
-        if self.begun_ns > self._processor.vigil.until_ns:
+        if self.begun_ns > self._processor.pause_detector.until_ns:
             answer.will_come()
-            self._processor.vigil.wake(partial(self._carry_out, answer))
+            self._processor.pause_detector.wake(partial(self._carry_out, answer))
         else:
             self._carry_out(answer)
 

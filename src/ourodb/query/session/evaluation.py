@@ -30,7 +30,7 @@ from ourodb.query.coordinator.read import Read as Select
 from ourodb.query.plan.batch import BatchPlan
 from ourodb.query.plan.modification import Changes, CounterDelta
 from ourodb.query.plan.options import ExecuteOptions
-from ourodb.query.plan.point_transaction import BriefPlan, NamedRow
+from ourodb.query.plan.point_transaction import NamedRow, PointTransaction
 from ourodb.query.plan.select import UNLIMITED, ReadCommand, SelectPlan
 from ourodb.query.plan.transaction import TransactionPlan, values_of
 from ourodb.query.session.plans import SchemaMismatch, is_current
@@ -431,7 +431,7 @@ class TransactionJob:
     """``BEGIN TRANSACTION ... COMMIT TRANSACTION``.
 
     Attributes:
-        named: the row of each key, if all are single rows (``BriefPlan``).
+        named: the row of each key, if all are single rows (``PointTransaction``).
     """
 
     def __init__(
@@ -449,15 +449,17 @@ class TransactionJob:
         self._options = options
         self._execution = Execution(((plan.source, values),), options, program)
         self.named: Sequence[NamedRow] = ()
-        if plan.brief is not None:
+        if plan.point_plan is not None:
             self.named = (
-                plan.brief.rows(values, options) if program is None else plan.brief.named(program.rows)
+                plan.point_plan.rows(values, options)
+                if program is None
+                else plan.point_plan.named(program.rows)
             )
 
     def command(self, *, names_reads: bool) -> Command:
         """As of ``Job``."""
         plan, values, options, named = self._plan, self._values, self._options, self.named
-        if plan.brief is None:
+        if plan.point_plan is None:
             footprint = Footprint()
             selects = [(let.plan, let.bind(values, options)) for let in plan.lets]
             if plan.returned is not None:
@@ -482,7 +484,7 @@ class TransactionJob:
         # A LET and an update often read the same row, by two markers.
         wanted = {
             (places[at], named[at].keys.table.incarnation, named[at].clustering_key)
-            for at in plan.brief.read_keys
+            for at in plan.point_plan.read_keys
         }
         reads = [Read(place, incarnation, row) for place, incarnation, row in sorted(wanted)]
         return Command(sorted(set(places)), reads, encode(program))
@@ -500,8 +502,8 @@ class TransactionJob:
         """As of ``Job``."""
         plan, values, options = self._plan, self._values, self._execution.at(now_s)
         source: RowsOf | None = None
-        if plan.brief is not None:
-            found = self._single_rows(plan.brief, reads, chunks)
+        if plan.point_plan is not None:
+            found = self._single_rows(plan.point_plan, reads, chunks)
         else:
             source = self._evaluator.source(reads, chunks, TOO_MUCH)
             selects = [let.plan for let in plan.lets] + ([] if plan.returned is None else [plan.returned])
@@ -520,7 +522,7 @@ class TransactionJob:
             result = (plan.shown(rows, known, options),)
         if not plan.updates or not plan.holds(rows, known, options):
             return Evaluation({}, result)
-        mutations = None if plan.brief is None else self._simple_changes(plan.brief, known)
+        mutations = None if plan.point_plan is None else self._simple_changes(plan.point_plan, known)
         if mutations is None:
             bound, ids = [Bound(update, known) for update in plan.updates], BallotCellIds(UNNAMED_US)
             made = self._evaluator.conditional.changes(bound, options, None, source, ids, in_order=True)
@@ -555,7 +557,7 @@ class TransactionJob:
         return found
 
     def _single_rows(
-        self, brief: BriefPlan, reads: Sequence[Read], chunks: Sequence[Chunk]
+        self, point_plan: PointTransaction, reads: Sequence[Read], chunks: Sequence[Chunk]
     ) -> list[Sequence[bytes]]:
         """The same for all SELECTs of a transaction of single rows, without a store around the records."""
         live: dict[bytes, LiveRow | None] = {}
@@ -568,16 +570,16 @@ class TransactionJob:
                 rows, chunks[at], position, key, self._options.now_s
             )
         found: list[Sequence[bytes]] = []
-        for number, point in brief.reads:
+        for number, point in point_plan.reads:
             named = self.named[number]
             row = live[named.keys.row_key(named.position, named.clustering_key)]
             found.append(() if row is None else (point.encode(row),))
         return found
 
-    def _simple_changes(self, brief: BriefPlan, known: Sequence[Value]) -> list[Mutation] | None:
+    def _simple_changes(self, point_plan: PointTransaction, known: Sequence[Value]) -> list[Mutation] | None:
         """The changes, joined from bytes; None: an update isn't that simple, or two are about one partition."""
         simple: dict[tuple[TableKeys, bytes], Mutation] = {}
-        for number, make in brief.updates:
+        for number, make in point_plan.updates:
             named = self.named[number]
             mutation = None if make is None else make(known, self._options, named)
             if mutation is None or (named.keys, named.position) in simple:

@@ -42,7 +42,7 @@ class AsksForAnother(Exception):
     """The client is about to prepare the same text for another id. The session retries the request afterwards."""
 
 
-class Asked:
+class UnpreparedId:
     """An id for which the client got UNPREPARED.
 
     Attributes:
@@ -73,7 +73,7 @@ class Knowledge:
         """For each turn that the client has prepared again, the connection's ``writes`` at that time."""
         self._told: dict[int, int] = {}
         """For each turn, when the client first got UNPREPARED, in monotonic milliseconds."""
-        self._asked: dict[bytes, Asked] = {}
+        self._asked: dict[bytes, UnpreparedId] = {}
         """The id for which the client last got UNPREPARED, by its stem."""
         self._outdated: dict[bytes, tuple[int, int]] = {}
         """For each id whose marker types have changed, the epoch and the connection's ``writes`` then."""
@@ -106,13 +106,13 @@ class Knowledge:
             self._asked[stem] = asked
             raise AsksForAnother
         if asked is None or asked.id != id or not asked.times:
-            asked = Asked(id, now_ms)
+            asked = UnpreparedId(id, now_ms)
         asked.times += 1
         asked.last_ms = now_ms
         self._asked[stem] = asked
         _bound(self._asked)
 
-    def asked(self, stems: Iterable[bytes], now_ms: int) -> Asked | None:
+    def asked(self, stems: Iterable[bytes], now_ms: int) -> UnpreparedId | None:
         """The pending UNPREPARED that a PREPARE with one of these stems responds to, if there is one."""
         for stem in stems:
             asked = self._asked.get(stem)

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from ourodb.base import limits
-from ourodb.base.ports import Aside
+from ourodb.base.ports import ThreadRunner
 from ourodb.base.time_slices import SlicedWork, computing, let_go
 from ourodb.cql.syntax.ast import Constant
 from ourodb.cql.syntax.lexer import count_words
@@ -22,11 +22,11 @@ from ourodb.errors import InvalidRequest
 from ourodb.query.session.compiler import Compiler
 from ourodb.query.session.knowledge import Knowledge
 from ourodb.query.session.plans import Plan, is_current
-from ourodb.query.session.preparation import Preparing
+from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.statements import PreparedStatement
 
 
-def take_apart(trees: list[Any]) -> None:
+def free_gradually(trees: list[Any]) -> None:
     """Free a list of syntax trees a few nodes at a time: freeing a large tree at once blocks every thread."""
     while trees:
         node = trees.pop()
@@ -42,10 +42,10 @@ def take_apart(trees: list[Any]) -> None:
 class LongStatements:
     """Compiles and prepares one node's long statements."""
 
-    def __init__(self, compiler: Compiler, preparing: Preparing, aside: Aside) -> None:
+    def __init__(self, compiler: Compiler, preparing: Preparer, in_thread: ThreadRunner) -> None:
         self._compiler = compiler
         self._preparing = preparing
-        self._aside = aside
+        self._in_thread = in_thread
 
     def compile(self, text: str, keyspace: str | None) -> SlicedWork[Plan]:
         """The plan of a statement. Raises as ``Compiler.compile``."""
@@ -59,20 +59,22 @@ class LongStatements:
 
         Each step copies a token of megabytes without interruption, so other requests run between the steps.
         """
-        tokens = [(yield from computing(self._aside, partial(tokens_of, text)))]
-        left: list[Any] = [(yield from computing(self._aside, lambda: read(tokens.pop())))]
-        plan = yield from computing(self._aside, lambda: self._compiler.plan_long(left[0], text, keyspace))
-        yield from computing(self._aside, partial(take_apart, left))
+        tokens = [(yield from computing(self._in_thread, partial(tokens_of, text)))]
+        left: list[Any] = [(yield from computing(self._in_thread, lambda: read(tokens.pop())))]
+        plan = yield from computing(
+            self._in_thread, lambda: self._compiler.plan_long(left[0], text, keyspace)
+        )
+        yield from computing(self._in_thread, partial(free_gradually, left))
         return plan
 
     def prepare(
         self, text: str, in_use: str | None, knowledge: Knowledge | None
     ) -> SlicedWork[PreparedStatement[Any]]:
-        """As ``Preparing.prepare``."""
+        """As ``Preparer.prepare``."""
         preparing = self._preparing
         compiled = None
         while preparing.known(text, in_use) is None:
-            compiled = yield from computing(self._aside, partial(preparing.compiled, text, in_use))
+            compiled = yield from computing(self._in_thread, partial(preparing.compiled, text, in_use))
             if is_current(compiled.plan, self._compiler.schema):
                 break
         return preparing.prepare(text, in_use, knowledge, compiled)
@@ -81,7 +83,7 @@ class LongStatements:
         """Raises:
         InvalidRequest: the statements of a batch have too many tokens in total.
         """
-        count = yield from computing(self._aside, lambda: sum(map(count_words, texts)))
+        count = yield from computing(self._in_thread, lambda: sum(map(count_words, texts)))
         if count > limits.STATEMENT_TOKENS_MAX:
             raise InvalidRequest(
                 f"The statements of the batch have {count} words and signs together; at most"

@@ -19,7 +19,7 @@ ASLEEP_NS: Final = 2_500_000_000
 ENDLESS: Final = 1 << 62
 
 
-class Vigil:
+class PauseDetector:
     """One node's pause detector.
 
     Attributes:
@@ -39,7 +39,7 @@ class Vigil:
         """Treat the node as paused, because it has restarted in a cluster with other nodes."""
         self.until_ns = 0
 
-    def look(self, round_ms: int) -> None:
+    def tick(self, round_ms: int) -> None:
         """Extend the deadline, or catch up if it has passed. Called in each gossip round, which a paused node misses.
 
         Args:

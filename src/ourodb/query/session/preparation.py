@@ -46,7 +46,7 @@ class MayBeBehind(Exception):
     """This node may have missed a schema change. The session retries the request after catching up."""
 
 
-class Preparing:
+class Preparer:
     """Attributes:
     has_former_peers: whether the cluster has nodes of the first release, which know only ids without types. The
     node sets it.

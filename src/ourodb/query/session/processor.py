@@ -42,14 +42,14 @@ from ourodb.errors import InvalidRequest, OuroError, Outdated, TruncateError
 from ourodb.query.analysis.ddl import analyse_ddl
 from ourodb.query.coordinator.cas import Bound, distinct_plans
 from ourodb.query.coordinator.coordinator import Coordinator
-from ourodb.query.coordinator.leader_hints import Signposts
-from ourodb.query.coordinator.schema_barrier import Spreading
+from ourodb.query.coordinator.leader_hints import LeaderHints
+from ourodb.query.coordinator.schema_barrier import SchemaBarrier
 from ourodb.query.plan.batch import BatchPlan, check_batch
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.select import SelectPlan
 from ourodb.query.plan.transaction import TransactionPlan
-from ourodb.query.session.access.audit import ALWAYS, Deed, Journal, Several
+from ourodb.query.session.access.audit import ALWAYS, AuditedStatement, BatchText, Journal
 from ourodb.query.session.access.roles import RoleStatements
 from ourodb.query.session.access.users import User
 from ourodb.query.session.answer import Answer
@@ -59,7 +59,7 @@ from ourodb.query.session.compiler import Compiler, against_schema, is_long
 from ourodb.query.session.events import Listeners
 from ourodb.query.session.long_statements import LongStatements
 from ourodb.query.session.modifications import Modifications
-from ourodb.query.session.pause_detector import Vigil
+from ourodb.query.session.pause_detector import PauseDetector
 from ourodb.query.session.plans import (
     MISCOUNTED_IN_BATCH,
     MISCOUNTED_IN_EXECUTE,
@@ -74,7 +74,7 @@ from ourodb.query.session.plans import (
     outdated,
     positional,
 )
-from ourodb.query.session.preparation import Preparing
+from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.reads import Reads
 from ourodb.query.session.session import Session
 from ourodb.query.session.shapes import Shapes
@@ -116,7 +116,7 @@ class QueryProcessor:
         roles: carries out statements on roles.
         users: those who have logged in.
         journal: notes who did what.
-        vigil: whether this node may have missed something.
+        pause_detector: whether this node may have missed something.
         listeners: clients that hear of changes.
         tallies: count what clients ask.
         clock: for ages and timestamps.
@@ -159,7 +159,7 @@ class QueryProcessor:
         self.random = ports.random
         self.rows = rows
         self.slicer = coordinator.slicer
-        self.index_builds = IndexBuilds(rows, rows.store, self.slicer, ports.aside, clock)
+        self.index_builds = IndexBuilds(rows, rows.store, self.slicer, ports.in_thread, clock)
         self._metadata = metadata
         self._coordinator = coordinator
         self._modifications = modifications
@@ -171,12 +171,12 @@ class QueryProcessor:
         self._shapes = Shapes(compiler, self._cache)
         self.scheduler = scheduler
         self.listeners = Listeners()
-        self.vigil = Vigil(clock, self.inquire)
+        self.pause_detector = PauseDetector(clock, self.inquire)
         self.index_builds.follow(self.schema)
-        self.preparing = Preparing(compiler, self.prepared, clock)
-        self._long = LongStatements(compiler, self.preparing, ports.aside)
-        self._spreading = Spreading(coordinator, scheduler)
-        self._signposts = Signposts(coordinator)
+        self.preparing = Preparer(compiler, self.prepared, clock)
+        self._long = LongStatements(compiler, self.preparing, ports.in_thread)
+        self._schema_barrier = SchemaBarrier(coordinator, scheduler)
+        self._leader_hints = LeaderHints(coordinator)
         self.bundles = Bundles(
             compiler,
             self.prepared,
@@ -184,7 +184,7 @@ class QueryProcessor:
             self._shapes,
             coordinator,
             modifications.modifier,
-            self._signposts,
+            self._leader_hints,
             rows,
             clock,
             ports.random,
@@ -251,7 +251,7 @@ class QueryProcessor:
         if session.user is not None:
             session.user.check_plan(plan, self.schema)
         if session.connection.follows_leaders and parameters.names is None:
-            answer.payload = self._signposts.to_leader(
+            answer.payload = self._leader_hints.to_leader(
                 plan.variables, plan.partition_key_indexes, parameters.values
             )
         answer.warnings = plan.warnings
@@ -273,7 +273,7 @@ class QueryProcessor:
         answer.tally = self.tallies.batch
         epoch = self.compiler.epoch
         request = yield from decoding_batch(session.connection.version, body)
-        answer.about = Several(request.statements, self.prepared)
+        answer.about = BatchText(request.statements, self.prepared)
         parameters = request.parameters
         keyspace = parameters.keyspace or session.keyspace
         if answer.trace is not None:
@@ -349,7 +349,7 @@ class QueryProcessor:
         elif isinstance(plan, TransactionPlan):
             self._run_transaction(session, plan, parameters, answer)
         elif isinstance(plan, RolePlan):
-            answer.about, answer.noted_ns = Deed("rights", plan.text), ALWAYS
+            answer.about, answer.noted_ns = AuditedStatement("rights", plan.text), ALWAYS
             self.roles.run(session.user, plan.statement, plan.keyspace, session.connection.version, answer)
         elif isinstance(plan, UsePlan):
             session.keyspace = plan.keyspace
@@ -440,7 +440,7 @@ class QueryProcessor:
         """Args:
         looks: how often the node has already waited for members to report the needed feature level.
         """
-        answer.about, answer.noted_ns = Deed("schema", plan.text), ALWAYS
+        answer.about, answer.noted_ns = AuditedStatement("schema", plan.text), ALWAYS
         data_centers = dict(Counter([member.data_center for member in self.compiler.view.members.values()]))
         with against_schema():
             checked = analyse_ddl(
@@ -495,7 +495,7 @@ class QueryProcessor:
                 else:
                     answer.result(encode_schema_change(outcome.events[-1]))
 
-            self._spreading.follow(change, before, tell)
+            self._schema_barrier.follow(change, before, tell)
 
         self._metadata.submit(change, done, "" if session.user is None else session.user.name, now_us)
 

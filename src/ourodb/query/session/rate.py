@@ -39,7 +39,7 @@ class RequestRate:
         self._looked_ns = clock.monotonic_ns()
         self._rate = 0.0
 
-    def look(self) -> dict[str, int]:
+    def measure(self) -> dict[str, int]:
         """Measure, at most about once a second, and return the values to gossip."""
         now_ns = self._clock.monotonic_ns()
         passed_ns = now_ns - self._looked_ns

@@ -336,7 +336,7 @@ class Reads:
         self, plan: SelectPlan, values: Sequence[Value], options: ExecuteOptions, answer: Answer
     ) -> SlicedWork[None]:
         """Bind on the worker thread, then run. Hashing thousands of keys would block the event loop."""
-        bound = yield from computing(self._ports.aside, partial(plan.bind, values, options))
+        bound = yield from computing(self._ports.in_thread, partial(plan.bind, values, options))
         self.run(plan, values, options, answer, bound)
 
     def _run_again(

@@ -27,7 +27,7 @@ class Session:
         knowledge: what the client knows of prepared statements.
         in_flight: the total weight of the requests that await their response.
         unanswered: the number of these requests.
-        apart: how many of them are large reads, of which a node runs only a few at a time.
+        large_reads: how many of them are large reads, of which a node runs only a few at a time.
         wake: signals that there is output, outside a loop pass that this client started.
         events: the event types that the client registered for.
         requests: counts the requests since the client connected.
@@ -41,7 +41,6 @@ class Session:
 
     __slots__ = (
         "answered",
-        "apart",
         "begun_ns",
         "connection",
         "events",
@@ -51,6 +50,7 @@ class Session:
         "is_unread",
         "keyspace",
         "knowledge",
+        "large_reads",
         "note",
         "noted_ns",
         "number",
@@ -79,7 +79,7 @@ class Session:
         self.keyspace: str | None = None
         self.user: User | None = None
         self.knowledge = Knowledge(connection)
-        self.in_flight = self.unanswered = self.apart = 0
+        self.in_flight = self.unanswered = self.large_reads = 0
         self.is_unread = False
         self.held_back: deque[Callable[[], None]] = deque()
         self.wake = wake

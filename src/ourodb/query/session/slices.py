@@ -14,7 +14,7 @@ from ourodb.cql.wire.requests import QueryParameters
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.select import SelectPlan, bind_limit
 from ourodb.storage.read.row import Pause
-from ourodb.storage.read.runs import RUN_BYTES_MAX, CopiedRows, Copying, rows_in
+from ourodb.storage.read.runs import RUN_BYTES_MAX, CopiedRows, CopySettings, rows_in
 from ourodb.storage.records.keys import ALL_ROWS
 from ourodb.storage.rows import TableRows
 
@@ -33,7 +33,7 @@ def read_slice(
     limit = bind_limit(checked.limit, parameters.values, options)
     slices = checked.restrictions.slices(parameters.values, options)
     most = min(limit, parameters.page_size) if parameters.page_size > 0 else limit
-    copying = None if copier is None else Copying(copier.run, most)
+    copying = None if copier is None else CopySettings(copier.run, most)
     watch = rows.watch()
     found: list[bytes] = []
     count, room = 0, RUN_BYTES_MAX

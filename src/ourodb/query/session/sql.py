@@ -38,7 +38,7 @@ from ourodb.query.coordinator.moments import ReadMoments
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.compiler import Compiler, is_long
 from ourodb.query.session.plans import SchemaMismatch, SqlPlan, metadata_of
-from ourodb.query.session.preparation import Preparing
+from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.session import Session
 from ourodb.query.session.statements import PreparedStatement, StatementCache
 from ourodb.query.sql_messages import DRIVER_NAME, Ask, Question, decode_answer, encode
@@ -51,7 +51,7 @@ from ourodb.replication.replica.writes import as_request_error
 
 _NODE: Final = struct.Struct(">I")
 _BEGINS: Final = re.compile(r"[\s(]*(SELECT|WITH|EXPLAIN|VALUES|TABLE)\b", re.IGNORECASE)
-_ASIDE: Final = re.compile(
+_QUOTED_OR_COMMENT: Final = re.compile(
     r"""'(?:[^']|'')*+(?:'|\Z)|"(?:[^"]|"")*+(?:"|\Z)|(?:--|//)[^\n]*|/\*(?:[^*]|\*(?!/))*+(?:\*/|\Z)"""
 )
 """Matches strings, comments and quoted names, in which keywords don't count."""
@@ -92,7 +92,7 @@ class SqlStatements:
         self,
         ports: Ports,
         compiler: Compiler,
-        preparing: Preparing,
+        preparing: Preparer,
         tallies: Tallies,
         peers: Peers,
         moments: ReadMoments,
@@ -288,17 +288,17 @@ class SqlStatements:
                 given.state = _NODE.pack(self._peers.me) + given.state
             done(given)
 
-        def look() -> None:
+        def check_client() -> None:
             if is_over or answer is None:
                 return
             if answer.is_wanted:
-                self._scheduler.after(LOOK_MS, look)
+                self._scheduler.after(LOOK_MS, check_client)
             else:
                 engine.drop(number, encode(Question(Ask.CANCEL)))
 
         engine.ask(number, encode(question), heard)
         if answer is not None and not is_over:
-            self._scheduler.after(LOOK_MS, look)
+            self._scheduler.after(LOOK_MS, check_client)
 
     def _on_page(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         """Give another node the next page of a result that this node keeps."""
@@ -318,15 +318,15 @@ class SqlStatements:
         self._ask(question, told, None)
 
 
-def _blank(aside: re.Match[str]) -> str:
-    return {"'": " '' ", '"': " q "}.get(aside[0][0], " ")
+def _blank(match: re.Match[str]) -> str:
+    return {"'": " '' ", '"': " q "}.get(match[0][0], " ")
 
 
 def _meant_as_cql(text: str, refusal: RequestError) -> RequestError | None:
     """CQL's error if it helps more than SQL's; None if the text is plainly SQL."""
     if _WITHOUT_TABLE.search(refusal.message) and not _STAR.match(text):
         return None
-    return None if _PLAINLY_SQL.search(_ASIDE.sub(_blank, text[:LOOKED_AT])) else refusal
+    return None if _PLAINLY_SQL.search(_QUOTED_OR_COMMENT.sub(_blank, text[:LOOKED_AT])) else refusal
 
 
 def _page(reply: single_request.Heard) -> Given | RequestError:

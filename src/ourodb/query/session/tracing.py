@@ -31,7 +31,7 @@ from ourodb.errors import OuroError, RequestError
 from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.session.access.audit import without_passwords
 from ourodb.replication.peers import witnessing
-from ourodb.replication.ranges.write_messages import Part
+from ourodb.replication.ranges.write_messages import RangeOutcome
 from ourodb.replication.witness import Witness
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.mutation import Mutation, MutationBuilder, RowBuilder
@@ -225,7 +225,7 @@ class Trace:
         return (self._traces.clock.monotonic_ns() - self._started_ns) // 1000
 
 
-def note_parts(trace: Trace, parts: Sequence[Part], tables: Sequence[TableKeys]) -> None:
+def note_parts(trace: Trace, parts: Sequence[RangeOutcome], tables: Sequence[TableKeys]) -> None:
     """Note what a command did at the leader of each of its ranges.
 
     Args:

@@ -10,7 +10,7 @@ from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, RequestError
 from ourodb.query.analysis.modifications import ModificationKind
 from ourodb.query.plan.options import ExecuteOptions
-from ourodb.query.plan.point_transaction import BriefPlan, NamedRow
+from ourodb.query.plan.point_transaction import NamedRow, PointTransaction
 from ourodb.query.plan.transaction import TransactionPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.evaluation import Evaluator, TransactionJob
@@ -57,7 +57,7 @@ class TransactionStatements:
 
         check_current((plan,), options, evaluator.coordinator.cluster)
         job = TransactionJob(evaluator, plan, values, options)
-        if plan.brief is None or _shares_partitions(plan.brief, job.named):
+        if plan.point_plan is None or _shares_partitions(plan.point_plan, job.named):
             check_reads(plan, values, options)
         answer.will_come()
         self._gateway.run(
@@ -70,10 +70,10 @@ class TransactionStatements:
         )
 
 
-def _shares_partitions(brief: BriefPlan, named: Sequence[NamedRow]) -> bool:
+def _shares_partitions(point_plan: PointTransaction, named: Sequence[NamedRow]) -> bool:
     """Whether two updates are about one partition of one table."""
-    partitions = {(named[number].keys, named[number].position) for number, _ in brief.updates}
-    return len(partitions) < len(brief.updates)
+    partitions = {(named[number].keys, named[number].position) for number, _ in point_plan.updates}
+    return len(partitions) < len(point_plan.updates)
 
 
 class _Changed:

@@ -151,10 +151,10 @@ class _Answers:
             elif is_plain:
                 self._replica.read(verb, body, self._epoch, self, number)
             else:
-                self._look_into(number, verb, body)
+                self._begin_decoded(number, verb, body)
         self._send_ready()
 
-    def _look_into(self, number: int, verb: int, body: bytes) -> None:
+    def _begin_decoded(self, number: int, verb: int, body: bytes) -> None:
         """Begin a read for which it matters which partitions and which moment it is about."""
         client, source = self._client, self._question.source
         read = partial(self._read, number, verb, body)

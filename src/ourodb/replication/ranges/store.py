@@ -30,8 +30,8 @@ from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipelines
-from ourodb.replication.ranges.placement.auto_merge import Merging
-from ourodb.replication.ranges.placement.auto_split import Splitting
+from ourodb.replication.ranges.placement.auto_merge import AutoMerge
+from ourodb.replication.ranges.placement.auto_split import AutoSplit
 from ourodb.replication.ranges.placement.leftovers import Leftovers
 from ourodb.replication.ranges.placement.load import Loads
 from ourodb.replication.ranges.placement.load_balancer import LoadBalancer
@@ -75,13 +75,13 @@ _RANGE: Final = struct.Struct(">I")
 _FORCED_RANGE: Final = struct.Struct(">II")
 _IS_FORCED: Final = 1 << 31
 
-LOOK_MS: Final = 1_000
+TICK_MS: Final = 1_000
 """The interval of the periodic work: load, leadership, splits, moves, scrubbing."""
 
 STARTED_AT_ONCE: Final = 16
 """Replicas started in one loop pass."""
 
-MOVING_LOOK_MS: Final = 100
+MOVING_TICK_MS: Final = 100
 """The interval between steps of a replica change."""
 
 
@@ -93,7 +93,7 @@ class RangeStore:
         loads: their request rates.
         quiescence: the idle ones.
         seals: those that are about to merge into their neighbours.
-        merging: begins merges.
+        auto_merge: begins merges.
         memory: whether the store was restored from a snapshot.
         contention: partitions that requests had to wait for.
         scrub: compares their rows with those of other replicas.
@@ -140,12 +140,12 @@ class RangeStore:
         self._sizes = RangeSizes(ports.store, replica.slicer, stored_keys)
         self._leftovers = Leftovers(ports.store, rows, ports.scheduler, lambda: self._held.values())
         self._split_replicas = SplitReplicas(self.replicas, lambda: ports.scheduler.soon(self._hear_early))
-        self._splitting = Splitting(
+        self._auto_split = AutoSplit(
             self.replicas, lambda: self._view, ports.store, replica.slicer, self._sizes, submit
         )
         self.seals = Seals(self.replicas, ports, submit)
         merges = MergeContext(lambda: self._view, self._census, submit, ports.scheduler)
-        self.merging = Merging(self.replicas, self.loads, merges, peers.now_ms)
+        self.auto_merge = AutoMerge(self.replicas, self.loads, merges, peers.now_ms)
         self._replica_changes = ReplicaChanges(self.replicas, lambda: peers.me, peers.up, submit)
         self.sampled = SampledKeys()
         self._load_balancer = LoadBalancer(
@@ -154,7 +154,7 @@ class RangeStore:
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
         self._full_disks = FullDisks(ports.store, peers)
         self._is_leaving = False
-        self._is_looking = False
+        self._is_step_scheduled = False
         self._starting: dict[int, RangeReplica] = {}
         """Replicas to be started in the next loop passes."""
         self._is_starting = False
@@ -246,7 +246,7 @@ class RangeStore:
                 replica.locks.on_wait = partial(self.contention.note, each.keyspace)
                 replica.timing = Timing(round_trips=self._peers.round_trips)
                 replica.epoch_wait.waiting = self._epoch_waits
-                replica.on_split = self._split_replicas.look
+                replica.on_split = self._split_replicas.start_ready
                 replica.is_awaited = partial(self._split_replicas.awaits, number)
                 replica.full_disks = self._full_disks
                 replica.has_forgotten = self.memory.is_lost
@@ -264,12 +264,12 @@ class RangeStore:
             self.seals.view_changed(view)
         if not self._is_starting:
             self._start_some()
-        self._split_replicas.look()
+        self._split_replicas.start_ready()
         self._hear_early()
         if self._timer is None and (self.replicas or self._truncated.incarnations):
             # The rows of a table may be gone without a note of it.
             self._truncated.forget(self._pasts)
-            self._timer = self._ports.scheduler.after(LOOK_MS, self._look)
+            self._timer = self._ports.scheduler.after(TICK_MS, self._tick)
 
     def _follow_ranks(self, view: ClusterView, numbers: list[int]) -> None:
         """Rank the nodes of each range by the data centres that it prefers for its leader."""
@@ -335,7 +335,7 @@ class RangeStore:
         if self._is_leaving:
             return
         self._start_some()
-        self._split_replicas.look()
+        self._split_replicas.start_ready()
         self._hear_early()
 
     def _hear_early(self) -> None:
@@ -374,7 +374,7 @@ class RangeStore:
         if range_.final_replicas[0] == self._peers.me != before.final_replicas[0]:
             self._preferred_leader.hurry(range_.id)
         if range_.target_replicas and not before.target_replicas:
-            self._look_closely()
+            self._schedule_changes()
 
     def fetch_anew(self, view: ClusterView, keyspace: str, gaps: Sequence[PositionRange]) -> None:
         """Have the replicas that lack the rows of some positions fetch theirs. Raises the store's errors.
@@ -397,15 +397,15 @@ class RangeStore:
 
     def split_past(self, size: int) -> None:
         """Split the ranges that this node leads when they exceed so many bytes."""
-        self._splitting.bytes_max = self.merging.split_bytes = size
+        self._auto_split.bytes_max = self.auto_merge.split_bytes = size
 
     def remember(self, done: Callable[[], None]) -> None:
         """Call ``done`` once every replica has recovered from a restore; the node knows all ranges by now."""
         self.memory.is_lost = False
         self._on_remembered = done
-        self._look_for_memories()
+        self._check_amnesia()
 
-    def _look_for_memories(self) -> None:
+    def _check_amnesia(self) -> None:
         done = self._on_remembered
         if done is not None and all(replica.remembers for replica in self.replicas.values()):
             self._on_remembered = None
@@ -439,11 +439,11 @@ class RangeStore:
         for replica in self.replicas.values():
             replica.stop()
 
-    def _look(self) -> None:
+    def _tick(self) -> None:
         # This runs without any replica, too: history and truncated tables have to expire.
-        self._timer = self._ports.scheduler.after(LOOK_MS, self._look)
-        stirred = self.quiescence.look()
-        self.loads.look(stirred)
+        self._timer = self._ports.scheduler.after(TICK_MS, self._tick)
+        stirred = self.quiescence.take_awake()
+        self.loads.tick(stirred)
         if not self.is_past_held:
             for past in self._pasts.values():
                 # If the store refuses writes, the next call tries again.
@@ -451,21 +451,21 @@ class RangeStore:
                     past.forget(self._ports.clock.wall_us())
             self._truncated.forget(self._pasts)
         self._save_space()
-        self._look_for_memories()
-        self._split_replicas.look()
+        self._check_amnesia()
+        self._split_replicas.start_ready()
         for replica in [self.replicas[number] for number in stirred if number in self.replicas]:
             if replica.lacks_split:
                 self._arm(replica)
             if replica.rests_at is None and (not replica.leader or self._peers.me not in replica.voters):
                 replica.wake()
         if not self._is_leaving:
-            self._preferred_leader.look(stirred)
-            self._splitting.look(stirred)
-            self.merging.look()
-            self._load_balancer.look()
-            self.scrub.look()
+            self._preferred_leader.tick(stirred)
+            self._auto_split.tick(stirred)
+            self.auto_merge.tick()
+            self._load_balancer.tick()
+            self.scrub.tick()
             if self._replica_changes.is_needed:
-                self._look_closely()
+                self._schedule_changes()
 
     def _save_space(self) -> None:
         """Compact the logs of idle ranges, which may hold deleted rows; on a full disk, let other nodes lead."""
@@ -484,18 +484,18 @@ class RangeStore:
                 log.warning("the leader hands over, since its disk is full", range=replica.range.id, node=to)
                 replica.hand_over(to)
 
-    def _look_closely(self) -> None:
+    def _schedule_changes(self) -> None:
         """Schedule the next step of the replica changes in progress."""
-        if not self._is_looking:
-            self._is_looking = True
-            self._ports.scheduler.after(MOVING_LOOK_MS, self._move_on)
+        if not self._is_step_scheduled:
+            self._is_step_scheduled = True
+            self._ports.scheduler.after(MOVING_TICK_MS, self._move_on)
 
     def _move_on(self) -> None:
-        self._is_looking = False
+        self._is_step_scheduled = False
         if not self._is_leaving:
-            self._replica_changes.look()
+            self._replica_changes.step()
             if self._replica_changes.is_needed:
-                self._look_closely()
+                self._schedule_changes()
 
     def _batch_ended(self, error: OuroError | None) -> None:
         if error is not None:

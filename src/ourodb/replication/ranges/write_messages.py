@@ -167,7 +167,7 @@ class RangeWrite(msgspec.Struct, array_like=True, gc=False):
     items: Sequence[bytes | Restore | Bundle | Command | Resolve | Status | Lock | Prepare]
 
 
-class Part(msgspec.Struct, array_like=True, gc=False):
+class RangeOutcome(msgspec.Struct, array_like=True, gc=False):
     """What a command did in one range.
 
     Attributes:
@@ -210,7 +210,7 @@ class Outcome(msgspec.Struct, array_like=True, gc=False):
     writes: dict[Place, bytes] = {}
     is_final: bool = True
     at_us: int = 0
-    parts: Sequence[Part] = ()
+    parts: Sequence[RangeOutcome] = ()
     has_intent: bool = False
     failure: bytes = b""
     error: bytes = b""

@@ -36,7 +36,7 @@ from ourodb.storage.engine.families import DATA, METADATA
 from ourodb.storage.rows import Rows
 from ourodb.storage.spans import EVERYTHING, joined, without
 from ourodb.storage.tokens import PositionRange
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 log = structlog.get_logger()
 
@@ -160,7 +160,7 @@ class Loaded:
     def _close(self, view: ClusterView, keyspace: Keyspace, tables: Sequence[Table]) -> None:
         held = holders(view, keyspace).get(self._me, [])
         gaps = joined(gap for table in tables for gap in self.missing(table.incarnation, held))
-        clearing = Clearing(self._store)
+        clearing = RangeDeletion(self._store)
         for table in tables:
             base, following = ((table.incarnation + more).to_bytes(4, "big") for more in (0, 1))
             for start, end in without((self._read(table.incarnation) or _NEW).begun, held):

@@ -171,7 +171,7 @@ class Batches:
         in_doubt = WriteTimeout(level, 0, max(needs), write_type)
         context.peers.check_room()
         batch_id = self._random.bytes(ID_BYTES)
-        keeping = _Keeping(context, level, self._choose_keepers())
+        keeping = _LogWrite(context, level, self._choose_keepers())
         written = partial(self._written, batch_id, keeping, in_doubt, done)
 
         def stored(error: RequestError | None) -> None:
@@ -200,7 +200,7 @@ class Batches:
     def _written(
         self,
         batch_id: bytes,
-        keeping: _Keeping,
+        keeping: _LogWrite,
         in_doubt: WriteTimeout,
         done: OnWritten,
         error: RequestError | None,
@@ -282,9 +282,9 @@ class Batches:
 
     def _arm(self) -> None:
         if self._timer is None and self._batches:
-            self._timer = self._scheduler.after(limits.BATCH_LOG_REPLAY_MS // 2, self._look)
+            self._timer = self._scheduler.after(limits.BATCH_LOG_REPLAY_MS // 2, self._check_due)
 
-    def _look(self) -> None:
+    def _check_due(self) -> None:
         self._timer = None
         self._arm()
         self._replay_next()
@@ -375,7 +375,7 @@ def _told_by_over(error: RequestError | None) -> None:
     """Ignore the first acknowledgement: a replay waits for the end of the whole operation."""
 
 
-class _Keeping:
+class _LogWrite:
     """Waits until enough keepers have a batch on disk.
 
     The failure detector needs seconds to notice a dead node, and can't notice one that sends but no longer receives. So

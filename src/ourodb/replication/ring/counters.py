@@ -52,7 +52,7 @@ from ourodb.replication.peers import RequestClass
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.replication.replica.writes import OnWritten, as_request_error, attempt, log_if_bug
 from ourodb.replication.ring.shards import Shards
-from ourodb.replication.ring.write import Together, WriteContext, WriteOperation
+from ourodb.replication.ring.write import WriteContext, WriteGroup, WriteOperation
 from ourodb.replication.routes import Route
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.mutation import Mutation
@@ -165,7 +165,7 @@ class Counters:
             self._context.writes.run_once(step, done, unknown, again)
             return
         self._context.peers.check_room()
-        together = Together(len(by_partition) + len(others), done, unknown, may_repeat=False)
+        together = WriteGroup(len(by_partition) + len(others), done, unknown, may_repeat=False)
         for (_, mutation), route, need in zip(others, other_routes, needs, strict=True):
             WriteOperation(self._context, mutation, route, need, "COUNTER", together).start(now_s)
         for key, partition in by_partition.items():
@@ -222,7 +222,7 @@ class Counters:
             else:
                 attempt(lambda: self._add_again(addition, done), done)
 
-        _Led(self._context, route, addition.level, done, again).start(addition.encode())
+        _LeaderRequest(self._context, route, addition.level, done, again).start(addition.encode())
 
     def _lead(self, addition: _Addition, route: Route, done: OnWritten, again: Callable[[], None]) -> None:
         """Add locally, then replicate. ``done`` gets Overloaded if this node refused and wrote nothing.
@@ -264,7 +264,7 @@ class Counters:
         except RequestError:
             done(unknown)
             return
-        together = Together(
+        together = WriteGroup(
             len(parts), lambda error: done(unknown if isinstance(error, UNDONE) else error), unknown
         )
         for (now, places), need in zip(parts.items(), needs, strict=True):
@@ -317,7 +317,7 @@ def _leaders(route: Route) -> list[tuple[NodeId, Link]]:
     return [remote for remote in route.remote if remote[0] in route.replicas.nodes]
 
 
-class _Led:
+class _LeaderRequest:
     """Sends increments to a leader and waits for its reply.
 
     The nearest reachable replica leads. The next one is tried only if nothing was added: the link refused the message,

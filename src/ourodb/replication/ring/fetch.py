@@ -265,9 +265,11 @@ class Fetch:
         answers[node] = body
         if len(answers) >= self._required:
             if self.command.is_long or (len(body) == DIGEST_BYTES and self._has_large_row()):
-                context.writes.slicer.add(self._looking(), lambda error: self._finish(None, self._failure()))
+                context.writes.slicer.add(
+                    self._check_in_slice(), lambda error: self._finish(None, self._failure())
+                )
             else:
-                self._look()
+                self._check_replies()
         return self.is_done
 
     def on_expired(self) -> None:
@@ -353,7 +355,7 @@ class Fetch:
                 self._digests[node] = digest
             del self._pending[node]
             self._answers[node] = chunk
-            self._look()
+            self._check_replies()
 
     def _digesting(self, chunk: Chunk) -> SlicedWork[bytes | None]:
         """The digest of a large chunk, if there will be others to compare it with."""
@@ -378,7 +380,7 @@ class Fetch:
         else:
             del self._pending[me]
             self._answers[me] = chunk
-            self._look()
+            self._check_replies()
 
     def _fetched(self, value: bytes | None | Exception) -> None:
         me = self._context.peers.me
@@ -511,7 +513,7 @@ class Fetch:
             sum(data_centers[node] == name for node in nodes) >= count for name, count in self._each.items()
         )
 
-    def _look(self) -> None:
+    def _check_replies(self) -> None:
         """Compare the replies if there are enough."""
         answers = self._answers
         if len(answers) < self._required or self.is_done or self._repair is not None:
@@ -539,9 +541,9 @@ class Fetch:
                 return True
         return False
 
-    def _looking(self) -> SlicedWork[None]:
-        """Run ``_look`` in a time slice, since many replies may arrive in one loop pass."""
-        self._look()
+    def _check_in_slice(self) -> SlicedWork[None]:
+        """Run ``_check_replies`` in a time slice, since many replies may arrive in one loop pass."""
+        self._check_replies()
         yield from ()
 
     def _weigh(self) -> None:
@@ -651,7 +653,7 @@ class Fetch:
             pending[node] = now_ns
         for node in asked:
             self._send(node)
-        self._look()
+        self._check_replies()
 
     def _merge(self) -> None:
         """Merge the replicas' chunks, and send each replica what it lacks."""

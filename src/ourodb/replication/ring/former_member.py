@@ -31,14 +31,14 @@ from ourodb.config import Config
 from ourodb.cql.schema.keyspaces import LOCAL
 from ourodb.cql.schema.model import Table
 from ourodb.errors import NodeRemoved, OuroError, RequestError, YetToHandOver
-from ourodb.replication.address_book import Whereabouts
+from ourodb.replication.address_book import AddressBook
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.batch_log import kept_batches
 from ourodb.replication.ring.handover import Giver
 from ourodb.replication.ring.hints import Hints
-from ourodb.replication.ring.streaming.row_forwarder import HandingOver
+from ourodb.replication.ring.streaming.row_forwarder import RowForwarder
 from ourodb.replication.ring.streaming.salvage import noted, present_table
 from ourodb.replication.ring.writer import write_each
 from ourodb.storage.engine.families import LOG
@@ -84,7 +84,7 @@ class FormerMember:
         self,
         ports: Ports,
         peers: Peers,
-        places: Whereabouts,
+        places: AddressBook,
         view: ClusterView,
         removed: Removed,
         host_id: UUID,
@@ -199,7 +199,7 @@ class FormerMember:
                 for table in keyspace.tables.values()
                 if not table.virtual
             ]
-        HandingOver(
+        RowForwarder(
             self._rows,
             self._ports.scheduler,
             self._pace,

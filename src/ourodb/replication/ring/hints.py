@@ -240,7 +240,7 @@ class Hints:
                 is_taken = False
                 self._count(node, -1, -size)
                 self._forget_copy(node, value)
-                self._put_aside(node, value, error)
+                self._buffer(node, value, error)
 
         self._count(node, 1, size)
         if self._writes is None:
@@ -250,7 +250,7 @@ class Hints:
             self._writes.run(step, settled)
         return is_taken
 
-    def _put_aside(self, node: NodeId, value: bytes, error: RequestError) -> None:
+    def _buffer(self, node: NodeId, value: bytes, error: RequestError) -> None:
         """Buffer a hint that the store refused."""
         if self._unkept_bytes + len(value) > limits.HINT_UNKEPT_BYTES_MAX:
             self._lose(node, 1)
@@ -471,7 +471,7 @@ class _Delivery:
         """Send batches, up to the limit of batches in flight."""
         hints = self._hints
         peers = hints.peers
-        while self._may_look():
+        while self._may_read():
             following = hints.next(self.node, self._after, self._last)
             if following is None:
                 self._failed = True
@@ -507,7 +507,7 @@ class _Delivery:
         self._failed = True
         self._end_if_over()
 
-    def _may_look(self) -> bool:
+    def _may_read(self) -> bool:
         """Whether the run may read more hints."""
         peers = self._hints.peers
         if self._is_complete or self._failed:

@@ -332,7 +332,7 @@ class WriteOperation:
             if not is_somewhere:
                 return
             # Some replica has taken it: then all get it, whatever becomes of the statement.
-        each = done if len(mutations) == 1 else Together(len(mutations), done, self._timeout())
+        each = done if len(mutations) == 1 else WriteGroup(len(mutations), done, self._timeout())
         for mutation in mutations:
             try:
                 table = context.writes.rows.known(mutation.incarnation).table
@@ -444,7 +444,7 @@ class WriteOperation:
         self._done(error)
 
 
-class Together:
+class WriteGroup:
     """The callback of several writes: calls ``done`` once, when all are acknowledged or the first one fails."""
 
     __slots__ = ("_count", "_done", "_left", "_may_repeat", "_unknown")
@@ -536,7 +536,7 @@ def writing_all(
         return
     groups = yield from _grouping(mutations, routes)
     unknown = WriteTimeout(level, 0, needs[routes[0]].required, write_type)
-    together = done if len(groups) == 1 else Together(len(groups), done, unknown)
+    together = done if len(groups) == 1 else WriteGroup(len(groups), done, unknown)
     for route, (first, *others) in groups:
         operation = WriteOperation(context, first, route, needs[route], write_type, together)
         yield from operation.starting_with(others, now_s)

@@ -134,7 +134,7 @@ class Overview:
             owned = dict.fromkeys(node.view.members, 0.0) | node.view.ring.placement(PRIMARY).ownership()
             self._owned = ring, owned
         leads = Counter(node.coordinator.range_client.leader_of(one) for one in node.view.ranges.values())
-        node.request_rate.look()
+        node.request_rate.measure()
         return [
             {**member, "ranges_led": leads[member["id"]], **self._busy(member["id"])}
             for member in members_report(node, owned)

@@ -325,7 +325,7 @@ def merge(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
     def tell(result: Progress | OuroError) -> None:
         done(result if isinstance(result, OuroError) else {"range": number, **result._asdict()})
 
-    node.range_store.merging.merge(number, tell)
+    node.range_store.auto_merge.merge(number, tell)
 
 
 def _bound_of(text: str, keyspace: Keyspace) -> bytes:

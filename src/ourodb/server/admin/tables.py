@@ -25,7 +25,7 @@ from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
 from ourodb.server.admin.metrics import sizes_of_tables
 from ourodb.server.admin.overview import held_tokens
 from ourodb.storage.engine.rocks import DataFile
-from ourodb.storage.read.contents import Contents, look, sample
+from ourodb.storage.read.contents import Contents, count_first, sample
 from ourodb.storage.read.estimates import TokenSlice, estimate, estimate_ordered
 from ourodb.storage.tokens import FIRST_BOUND, TOKENS, PositionRange, bound_of
 
@@ -128,7 +128,9 @@ class Tables:
         large: dict[int, Table] = {}
         """By their incarnations, and those of their indexes and views."""
         for table in schema.stored_tables():
-            contents, is_all = yield from look(self._node.rows.of(table), now_s, limits.TABLES_KEYS_MIN)
+            contents, is_all = yield from count_first(
+                self._node.rows.of(table), now_s, limits.TABLES_KEYS_MIN
+            )
             size = contents.bytes + contents.rows * INDEX_ENTRY_BYTES * len(table.indexed_by)
             measured[table.incarnation] = Measured(contents, size)
             if not is_all:
@@ -190,7 +192,7 @@ class _Large:
         store, keys = rows.store, rows.keys
         stored = self._stored[table.incarnation]
         if stored <= COUNTED_FACTOR * self._keys_max:
-            contents, is_all = yield from look(rows, self._now_s, COUNTED_FACTOR * self._keys_max)
+            contents, is_all = yield from count_first(rows, self._now_s, COUNTED_FACTOR * self._keys_max)
             if is_all:
                 return Measured(contents, contents.bytes)
 

@@ -40,7 +40,7 @@ def warnings_of_upgrade(node: Node) -> list[str]:
     held = [upgrade_report(node)["text"]] if node.upgrade.holders() else []
     return held + [
         f"node {id} is refused: it runs an older version, and the upgrade to {__version__} is finished; upgrade it"
-        for id in node.entrance.too_old
+        for id in node.peer_admission.too_old
         if id in node.view.members
     ]
 

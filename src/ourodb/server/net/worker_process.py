@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 class WorkerProcess:
-    """``ports.Apart``, one call after the other, in one process that is started when it is first needed."""
+    """``ports.ProcessRunner``, one call after the other, in one process that is started when it is first needed."""
 
     def __init__(self, scheduler: LoopScheduler) -> None:
         self._aside = WorkerThread(scheduler, lets_go=True)

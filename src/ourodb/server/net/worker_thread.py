@@ -22,7 +22,7 @@ _Job = tuple[Callable[[], None], Callable[[], None]]
 
 
 class WorkerThread:
-    """``ports.Aside`` on one thread, which is started when it is first needed."""
+    """``ports.ThreadRunner`` on one thread, which is started when it is first needed."""
 
     def __init__(self, scheduler: LoopScheduler, *, lets_go: bool = False) -> None:
         """

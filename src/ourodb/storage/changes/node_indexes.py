@@ -161,7 +161,7 @@ class ChangeIndexes:
             self._slicer.add(index.building(self._rows), failed)
 
     def _delete_ended(self) -> None:
-        """Void the notes of ended indexes, and delete their entries once that is on disk. ``look`` tries again."""
+        """Void the notes of ended indexes, and delete their entries once that is on disk. ``tick`` tries again."""
         ended = list(self._ended)
         if ended:
             try:
@@ -182,7 +182,7 @@ class ChangeIndexes:
                     return
                 del self._ended[incarnation]
 
-    def look(self, *, is_clock_checked: bool) -> None:
+    def tick(self, *, is_clock_checked: bool) -> None:
         """Drop what is too much or too old, and retry what has failed. The node calls this every few seconds."""
         for incarnation in list(self._failed):
             self._begin(self._rows.known(incarnation), is_first=False)

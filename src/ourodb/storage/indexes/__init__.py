@@ -22,8 +22,8 @@ coordinator dies.
 An index on vectors has no entries, but a graph in memory. It is updated on a thread and rebuilt at each start.
 
     entries     the entries of a record; ``texts`` and ``words`` analyze text
-    finding     a replica's answer to a lookup
+    search      a replica's answer to a lookup
     vectors     the graphs; ``nearest`` answers a search for nearest vectors
-    building    indexes the rows that are older than an index
-    verifying   checks entries against rows, and repairs them
+    builder     indexes the rows that are older than an index
+    verifier    checks entries against rows, and repairs them
 """

@@ -17,7 +17,7 @@ from typing import Any, Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import Aside, Clock, Store, Write, value_of
+from ourodb.base.ports import Clock, Store, ThreadRunner, Write, value_of
 from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import Schema, Table
@@ -70,16 +70,18 @@ class IndexBuilds:
         under_way: the progress of each running build, 0 to 1, by the index's incarnation.
     """
 
-    def __init__(self, rows: Rows, store: Store, slicer: Slicer, aside: Aside, clock: Clock) -> None:
+    def __init__(
+        self, rows: Rows, store: Store, slicer: Slicer, in_thread: ThreadRunner, clock: Clock
+    ) -> None:
         """
         Args:
-            aside: the thread that updates vector graphs.
+            in_thread: the thread that updates vector graphs.
         """
         self.under_way: dict[int, float] = {}
         self._rows = rows
         self._store = store
         self._slicer = slicer
-        self._aside = aside
+        self._in_thread = in_thread
         self._clock = clock
         self._known: dict[int, int] = {}
         """The table of each index, by their incarnations."""
@@ -215,7 +217,7 @@ class IndexBuilds:
         if not is_of_vectors(column, index):
             return False
         assert isinstance(column.type, VectorType)
-        graphs[incarnation] = VectorGraph(column.type.dimension, similarity_of(index), self._aside)
+        graphs[incarnation] = VectorGraph(column.type.dimension, similarity_of(index), self._in_thread)
         self._rows.follow_graphs(table)
         return True
 

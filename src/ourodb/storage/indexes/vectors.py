@@ -17,7 +17,7 @@ from functools import cache
 from operator import mul
 from typing import Any, Final
 
-from ourodb.base.ports import Aside
+from ourodb.base.ports import ThreadRunner
 from ourodb.base.time_slices import SlicedWork, computing
 from ourodb.cql.schema.model import Index
 
@@ -73,13 +73,13 @@ class VectorGraph:
         is_complete: the build has added all existing rows.
     """
 
-    def __init__(self, dimension: int, similarity: str, aside: Aside) -> None:
+    def __init__(self, dimension: int, similarity: str, in_thread: ThreadRunner) -> None:
         from usearch.index import Index as Hnsw
 
         self.is_complete = False
         self.similarity = similarity
         self.dimension = dimension
-        self._aside = aside
+        self._in_thread = in_thread
         self._graph: Any = Hnsw(
             ndim=dimension, metric=METRICS[similarity], dtype="f32", expansion_search=LOOKED_AT
         )
@@ -112,7 +112,7 @@ class VectorGraph:
         """Return the names of about ``count`` nearest rows, in any order."""
         fresh = dict(self._fresh)
         found = yield from computing(
-            self._aside, lambda: [*self._search(wanted, count), *self._nearest_of(fresh, wanted, count)]
+            self._in_thread, lambda: [*self._search(wanted, count), *self._nearest_of(fresh, wanted, count)]
         )
         names = [self._names.get(number) for number in dict.fromkeys(found)]
         return [name for name in names if name is not None]
@@ -146,7 +146,7 @@ class VectorGraph:
             if self._fresh:
                 self._learn()
 
-        self._aside(work, done)
+        self._in_thread(work, done)
 
     def _search(self, wanted: bytes, count: int) -> Sequence[int]:
         if not len(self._graph):

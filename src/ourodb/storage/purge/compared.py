@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from ourodb.base.ports import Store, Write
 from ourodb.errors import OuroError
 from ourodb.storage.engine.families import COMPARED, METADATA
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 Mark = tuple[bytes, bytes | None, int]
 """(start, end, since_s): the positions [start, end) as of a second; an end of None is the end of the table."""
@@ -57,7 +57,7 @@ class Compared:
             [*gone, *self._outside(incarnation, start, end), _write(prefix, (start, end, since_s))]
         )
 
-    def forget(self, clearing: Clearing, incarnation: int, start: bytes, end: bytes | None) -> None:
+    def forget(self, clearing: RangeDeletion, incarnation: int, start: bytes, end: bytes | None) -> None:
         """Add the marks of [start, end) to ``clearing``, so that they are deleted before the rows."""
         prefix, table_end = self._keys(incarnation)
         first = next(self._overlapping(incarnation, start, end), None)

@@ -1,6 +1,7 @@
 """Counts a table's live rows, expiring rows and tombstones; a large table is sampled.
 
-``look`` scans the first keys of a table. ``sample`` scans short runs spread over it, to estimate the proportions.
+``count_first`` scans the first keys of a table. ``sample`` scans short runs spread over it, to estimate the
+proportions.
 
 Tombstones are counted as reads count them (``storage.read.tombstones``): each deleted or expired cell or element, each
 deleted row without such a cell, and each range. Partition deletions count too, though they cost reads nothing. Data
@@ -63,7 +64,7 @@ class Contents:
         return found
 
 
-def look(rows: TableRows, now_s: int, keys_max: int) -> SlicedWork[tuple[Contents, bool]]:
+def count_first(rows: TableRows, now_s: int, keys_max: int) -> SlicedWork[tuple[Contents, bool]]:
     """Count the first keys of a table; also return whether these were all."""
     found = Contents()
     is_all = yield from _run(rows, rows.keys.incarnation, now_s, keys_max, found)

@@ -83,7 +83,7 @@ def estimate(
     counted = []
     left = keys_max
     for tokens in ranges:
-        part = yield from _look(store, keys, tokens, left, left)
+        part = yield from _sample_keys(store, keys, tokens, left, left)
         if part.has_cut or not part.has_all:
             break
         left -= part.keys
@@ -94,7 +94,7 @@ def estimate(
     parts = []
     total = Estimate()
     for tokens in ranges:
-        part = yield from _look(store, keys, tokens, each, each // PARTITIONS_LEAST)
+        part = yield from _sample_keys(store, keys, tokens, each, each // PARTITIONS_LEAST)
         parts.append(part)
         total.add(part)
     mean_bytes = total.mean_bytes
@@ -128,7 +128,7 @@ def estimate_ordered(
         keys_max: the most keys to read.
     """
     every = (TOKEN_MIN, TOKEN_MIN)
-    seen = yield from _look(store, keys, every, keys_max, keys_max // PARTITIONS_LEAST)
+    seen = yield from _sample_keys(store, keys, every, keys_max, keys_max // PARTITIONS_LEAST)
     partitions, mean_bytes = seen.partitions, seen.mean_bytes
     if seen.has_cut or not seen.has_all:
         stored = max(stored_keys(keys.incarnation, keys.end), seen.keys)
@@ -138,7 +138,7 @@ def estimate_ordered(
     return [(round(partitions / held * width(tokens) / TOKENS), mean_bytes) for tokens in ranges]
 
 
-def _look(
+def _sample_keys(
     store: Store, keys: TableKeys, tokens: TokenSlice, keys_max: int, partition_keys_max: int
 ) -> SlicedWork[Estimate]:
     """Sample the first partitions of a range.

@@ -1,8 +1,8 @@
 """Reads rows in runs: a copier turns a stretch of plainly live rows into one buffer of result rows, in one call.
 
-A stream that is given a ``Copying`` yields one ``CopiedRows`` for each run. Every other row is resolved and yielded by
-itself. The rows come in the same order as without it. A run ends where the reader would stop, so the read meets the
-same tombstones, and the stream pauses after the same number of keys.
+A stream that is given a ``CopySettings`` yields one ``CopiedRows`` for each run. Every other row is resolved and
+yielded by itself. The rows come in the same order as without it. A run ends where the reader would stop, so the read
+meets the same tombstones, and the stream pauses after the same number of keys.
 
 ``scan_plain`` is for readers that look at each row, and so may skip the rest of a partition.
 """
@@ -33,7 +33,7 @@ Run = Callable[
 """``query.plan.row_copier.RowCopier.run``."""
 
 
-class Copying:
+class CopySettings:
     """What a reader tells its streams so that they copy rows.
 
     Attributes:
@@ -54,7 +54,7 @@ class Copying:
 
 class CopiedRows(LiveRow):
     """Several live rows in a stream. As a ``LiveRow`` it has no cells; if the run reached a bound
-    of its ``Copying``, it is the place of the last one, and else of any.
+    of its ``CopySettings``, it is the place of the last one, and else of any.
 
     Attributes:
         live: their number.
@@ -78,7 +78,7 @@ def rows_in(row: LiveRow | Pause) -> int:
 def copied_rows(
     pairs: Pairs,
     view: ScanView,
-    copying: Copying,
+    copying: CopySettings,
     only: LivePartition | None,
     pause_every: int,
     pause_in: int,

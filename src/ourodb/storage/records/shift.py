@@ -43,7 +43,7 @@ UNNAMED_US: Final = -12_000_000_000_000_007
 """Stands for a ballot's time that isn't known yet; no list has elements of 1589."""
 
 
-def taking_place(mutation: Mutation, at_us: int) -> Mutation:
+def with_commit_time(mutation: Mutation, at_us: int) -> Mutation:
     """Return the mutation with its timestamps shifted to this commit time.
 
     Raises:

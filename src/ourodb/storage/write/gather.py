@@ -24,7 +24,7 @@ from ourodb.storage.records.mutation import KeyedRecord, Mutation
 from ourodb.storage.write.apply import Merged, TableUse
 
 
-class Gathering:
+class AtomicWrite:
     """Mutations that will be applied atomically."""
 
     def __init__(

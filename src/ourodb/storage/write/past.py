@@ -75,7 +75,7 @@ def merge_known_since(store: Store, number: int, absorbed: int, sealed_us: int) 
     return since_us
 
 
-def apart_where_ranges_meet(mutations: Sequence[Mutation]) -> Sequence[Sequence[Mutation]]:
+def split_at_range_tombstones(mutations: Sequence[Mutation]) -> Sequence[Sequence[Mutation]]:
     """Group mutations to apply, singly if any has a range tombstone: a read may ask for the state between two."""
     for mutation in mutations:
         for suffix, _ in mutation.writes:
@@ -345,7 +345,7 @@ class _Changes:
         self._high = prefix + (end[:-1] + _AFTER_ALL if end.endswith(b"\x00") else end)
         self._entry: Entry | None = None
         """The next entry."""
-        self._look(self._low, self._high)
+        self._seek(self._low, self._high)
 
     @property
     def next_key(self) -> bytes | None:
@@ -365,7 +365,7 @@ class _Changes:
             if first is not None and self._start <= changed < self._end:
                 yield first
 
-    def _look(self, low: bytes, high: bytes) -> None:
+    def _seek(self, low: bytes, high: bytes) -> None:
         self._names = self._store.scan(PAST, low, high, reverse=self._reverse)
         self._step()
 
@@ -390,7 +390,7 @@ class _Changes:
                 self._step()
             else:
                 rest = _time(self._at_us + 1) if first is None else _AFTER_ALL
-                self._look(self._prefix + key + rest, self._high)
+                self._seek(self._prefix + key + rest, self._high)
         return first
 
     def _last_to_first(self, key: bytes) -> Entry | None:
@@ -407,7 +407,7 @@ class _Changes:
             name = self._prefix + key
             if entry[1] > self._at_us and (found := _first_after(self._store, name, self._at_us)) is not None:
                 first = key, *found
-            self._look(self._low, name + b"\x00")
+            self._seek(self._low, name + b"\x00")
         return first
 
 

@@ -39,7 +39,7 @@ def is_empty(store: Store, family: int, start: bytes, end: bytes) -> bool:
         return False
 
 
-class Clearing:
+class RangeDeletion:
     """Ranges to delete together. All are checked first, because each range deletion slows the engine's next scan."""
 
     def __init__(self, store: Store) -> None:

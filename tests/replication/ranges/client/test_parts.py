@@ -9,7 +9,14 @@ import pytest
 
 from ourodb.base import limits
 from ourodb.errors import InvalidRequest, Overloaded, RequestError, ServerError, WriteTimeout
-from ourodb.replication.ranges.client.parts import CHANGE_BYTES, Parts, apart, check_size, leaderless, unknown
+from ourodb.replication.ranges.client.parts import (
+    CHANGE_BYTES,
+    Parts,
+    check_size,
+    leaderless,
+    split_into_parts,
+    unknown,
+)
 from ourodb.storage.records.mutation import Mutation, encoded_bytes
 
 LEVEL = 4
@@ -40,7 +47,7 @@ def test_what_needs_not_take_place_together_is_cut() -> None:
     sizes = [100, CHANGE_BYTES // 2, CHANGE_BYTES // 2, 5, limits.LED_CHANGE_BYTES_MAX - 100, 7]
     mutations = [Mutation(1, b"position", [(b"row", bytes(size))]) for size in sizes]
     assert all(encoded_bytes(mutation) == len(mutation.encode()) for mutation in mutations)
-    parts = apart(mutations)
+    parts = split_into_parts(mutations)
     assert [mutation for part in parts for mutation in part] == mutations
     assert [len(part) for part in parts] == [2, 2, 1, 1]
     for part in parts:
@@ -54,4 +61,4 @@ def test_what_is_larger_than_an_entry_is_refused() -> None:
         check_size((half, half))
     whole = Mutation(1, b"position", [(b"a", bytes(limits.LED_CHANGE_BYTES_MAX))])
     with pytest.raises(InvalidRequest, match="Cannot write"):
-        apart((half, whole))
+        split_into_parts((half, whole))

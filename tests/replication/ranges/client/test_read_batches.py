@@ -188,7 +188,7 @@ def test_only_those_wait_whose_partition_has_a_promise() -> None:
     readers.led.world.run_for(0.2)
     assert [number for number, fetch in enumerate(readers.fetches) if not fetch.is_done] == [3, 4]
     intents.promises.clear()
-    readers.group.read_gate.look_again()
+    readers.group.read_gate.recheck()
     assert readers.led.world.run_until(readers.are_done, 1)
     assert readers.found() == ALL
 

@@ -77,7 +77,7 @@ class Scene:
 
     def resolve(self) -> None:
         self.replica.intents.promises.clear()
-        self.replica.read_gate.look_again()
+        self.replica.read_gate.recheck()
 
     def hold(self, *verbs: Verb) -> None:
         self.ring.fate = lambda one: HOLD if one.verb in verbs and not one.is_reply else PASS

@@ -87,7 +87,7 @@ def test_the_borders_of_a_span_stay() -> None:
     *_, before, inside, after = sorted(ring.node(0).view.ranges.values(), key=lambda one: one.start)
     for one in inside, after:
         with pytest.raises(InvalidRequest, match="a span of keyspace ks begins or ends"):
-            ring.node(0).range_store.merging.merge(one.id, lambda _: None)
+            ring.node(0).range_store.auto_merge.merge(one.id, lambda _: None)
     if not ring.answer(merge, {"range": before.id})["is_merged"]:
         assert ring.world.run_until(lambda: not ring.node(0).view.ranges[before.id].target_replicas, 30)
         assert ring.answer(merge, {"range": before.id})["is_merged"]

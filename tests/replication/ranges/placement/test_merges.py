@@ -33,7 +33,7 @@ ROWS: dict[int, int | None] = {key: key for key in (LEFT, RIGHT, FAR)}
 @pytest.fixture(autouse=True)
 def without_scrubs(monkeypatch: pytest.MonkeyPatch) -> None:
     """A scrub would mend the rows that a merge has got wrong."""
-    monkeypatch.setattr(Scrub, "look", lambda self: None)
+    monkeypatch.setattr(Scrub, "tick", lambda self: None)
 
 
 def prepared(ring: Neighbours) -> FinishMerge:

@@ -44,10 +44,10 @@ def split_soon(patch: pytest.MonkeyPatch, past: int) -> None:
     """Have ranges split that have more than so many bytes."""
 
     def split_past(self: RangeStore, usual: int) -> None:
-        self._splitting.bytes_max = past
+        self._auto_split.bytes_max = past
 
     patch.setattr(RangeStore, "split_past", split_past)
-    patch.setattr(auto_split, "LOOKS", 1)
+    patch.setattr(auto_split, "TICKS", 1)
 
 
 def test_a_range_that_has_grown_is_split_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -42,7 +42,7 @@ def test_after_a_split_only_what_is_left_is_waited_for() -> None:
     assert list(intents.promises) == [b"a"]
     assert not intents.records
     intents.promises.clear()
-    gate.look_again()
+    gate.recheck()
     assert told["left"] is None
 
 
@@ -51,7 +51,7 @@ def test_reads_that_wait_at_a_halted_replica_ask_another_node() -> None:
     told: list[Exception | None] = []
     gate.when(b"a", b"b", 0, told.append)
     gate.refuse()
-    gate.look_again()
+    gate.recheck()
     assert [type(error) for error in told] == [NotLeading]
 
 
@@ -67,5 +67,5 @@ def test_a_moment_is_asked_anew_if_a_split_takes_an_intent_along() -> None:
     gate.keep(replica.range)
     assert not told
     del intents.promises[b"a"]
-    gate.look_again()
+    gate.recheck()
     assert [type(error) for error in told] == [NotLeading]

@@ -166,7 +166,7 @@ def test_a_node_that_cant_forget_the_past_goes_on_looking_after_its_ranges(
         raise StoreReadOnly("the disk is full")
 
     monkeypatch.setattr(Past, "forget", refuse)
-    monkeypatch.setattr(PreferredLeader, "look", lambda self, stirred: looks.append(1))
+    monkeypatch.setattr(PreferredLeader, "tick", lambda self, stirred: looks.append(1))
     led.world.run_for(3)
     assert len(looks) >= 2 * len(led.machines)
 

@@ -19,7 +19,7 @@ from ourodb.errors import WriteTimeout
 from ourodb.replication.ranges.replica.intents import Intents, noted
 from ourodb.replication.ranges.replica.transaction_records import Promise, Record
 from ourodb.replication.ranges.write_messages import Resolve, Status, decode_write
-from ourodb.storage.records.shift import taking_place
+from ourodb.storage.records.shift import with_commit_time
 
 pytestmark = pytest.mark.slow
 
@@ -153,7 +153,7 @@ def test_a_replica_that_fetches_its_rows_keeps_the_record_that_replaced_an_inten
     changes = [(Promise(("first", b""), b"changes"), 10), (record, 20)]
     for entry, at_us in changes[::order]:
         assert (
-            node.rows.apply_many([taking_place(noted(ledger, position, transaction, entry), at_us)], 0)
+            node.rows.apply_many([with_commit_time(noted(ledger, position, transaction, entry), at_us)], 0)
             is None
         )
     ring.run_for(0.1)

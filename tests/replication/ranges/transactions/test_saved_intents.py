@@ -14,7 +14,7 @@ from tests.replication.ranges.transactions.test_schedules import replica
 
 from ourodb.backup.range_replicas import settle
 from ourodb.cluster.metadata.commands import PlaceRanges, SplitRange
-from ourodb.cluster.metadata.range_placement import Placing
+from ourodb.cluster.metadata.range_placement import RangePlacer
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.ranges.placement.split_point import bound_at
@@ -135,7 +135,7 @@ def test_a_parent_that_lags_stores_no_intent_among_rows_that_were_fetched(
     """The range with the intent is split off, once or twice, and moves off the node and back meanwhile."""
     monkeypatch.setattr(recovery.Recovery, "committed", lambda *_: None)
     monkeypatch.setattr(recovery, "LEFT_MS", 1_000_000)
-    monkeypatch.setattr(Placing, "_plan", lambda *_: None)
+    monkeypatch.setattr(RangePlacer, "_plan", lambda *_: None)
     ring = Ring(4)
     ring.done(
         0,

@@ -10,7 +10,7 @@ from tests.replication.ring.repair.test_crossings import TABLE, dead, has_row, l
 from tests.replication.ring.repair.test_repair import Ring
 
 from ourodb.base import limits
-from ourodb.replication.ring.repair.comparison import Comparing
+from ourodb.replication.ring.repair.comparison import Comparisons
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine
 from ourodb.storage.purge.compared import Compared
@@ -107,14 +107,14 @@ def test_a_comparison_that_began_under_a_clock_that_was_ahead_vouches_for_no_tim
 ) -> None:
     """The node learns the right time before the first replica answers, so that no clock seems to be off."""
     ring = Ring(TABLE)
-    ahead_s, now_s, note = [8 * HOUR_S], Comparing._now_s, Compared.note
+    ahead_s, now_s, note = [8 * HOUR_S], Comparisons._now_s, Compared.note
     noted_s: list[int] = []
 
     def noting(self: Compared, incarnation: int, start: bytes, end: bytes | None, since_s: int) -> None:
         noted_s.append(since_s)
         note(self, incarnation, start, end, since_s)
 
-    monkeypatch.setattr(Comparing, "_now_s", lambda self: now_s(self) + (ahead_s.pop() if ahead_s else 0))
+    monkeypatch.setattr(Comparisons, "_now_s", lambda self: now_s(self) + (ahead_s.pop() if ahead_s else 0))
     monkeypatch.setattr(Compared, "note", noting)
     ring.compare()
     assert max(noted_s) <= ring.now_s()

@@ -13,7 +13,7 @@ from tests.harness.virtual_ring import LOSE, PASS, Doorkeeper, Ring, as_int, eve
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
-from ourodb.replication.ring.streaming.cleanup import Cleaning
+from ourodb.replication.ring.streaming.cleanup import Cleanup
 from ourodb.sim.faults.paths import between
 from ourodb.sim.ouro import build_unwatched
 
@@ -193,7 +193,7 @@ def test_rows_stay_that_are_all_that_is_left_of_a_range(monkeypatch: pytest.Monk
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
     for key in KEYS:
         ring.done(0, f"INSERT INTO ks.t (k, v) VALUES ({key}, {key})", Consistency.ALL)
-    monkeypatch.setattr(Cleaning, "_arm", lambda self: None)
+    monkeypatch.setattr(Cleanup, "_arm", lambda self: None)
     alter(ring, 0, 1)
     assert ring.world.run_until(partial(has_copies, ring, 0, 1), 60)
     dead = next(index for index in (1, 2) if not ring.node(index).metadata.leads)

@@ -23,7 +23,7 @@ from ourodb.cql.schema.changes import AlterKeyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import StoreReadOnly, WriteTimeout
 from ourodb.query.session.changes import put_off
-from ourodb.replication.ring.streaming.range_reset import Emptying
+from ourodb.replication.ring.streaming.range_reset import RangeReset
 from ourodb.replication.ring.streaming.source import Question, StreamRows, read_chunk
 from ourodb.sim.ouro import build_unwatched
 from ourodb.storage.read.scan import SKIP_KEYS_MAX
@@ -737,10 +737,10 @@ def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
     leaver = next(index for index in range(4) if ring.id(index) not in view(ring).voters)
     ring.machines[leaver].may_be_refused = True
     is_broken = True
-    refused: list[Emptying] = []
-    empty = Emptying._empty
+    refused: list[RangeReset] = []
+    empty = RangeReset._empty
 
-    def broken(emptying: Emptying, *arguments: Any) -> None:
+    def broken(emptying: RangeReset, *arguments: Any) -> None:
         if not is_broken:
             empty(emptying, *arguments)
             return
@@ -751,7 +751,7 @@ def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
         machine = next(one for one in ring.machines if one.program.node.copying._emptying is emptying)
         machine.disk.conditions.refuses_settle_one_in = 1
 
-    monkeypatch.setattr(Emptying, "_empty", broken)
+    monkeypatch.setattr(RangeReset, "_empty", broken)
     ring.node(0).send_away(ring.id(leaver), is_dead=False)
     staying = [index for index in range(4) if index != leaver]
     until(ring, lambda: len({id(emptying) for emptying in refused}) == 3)

@@ -29,13 +29,13 @@ from ourodb.replication.ranges.transactions.decision import checked_mutations
 from ourodb.replication.ranges.transactions.gateway import OnOutcome, routes_of
 from ourodb.replication.ranges.transactions.participant import Participants
 from ourodb.replication.ranges.transactions.reads import slices_command
-from ourodb.replication.ranges.write_messages import Command, Job, Outcome, Part
+from ourodb.replication.ranges.write_messages import Command, Job, Outcome, RangeOutcome
 from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import as_request_error
 from ourodb.storage.read.chunk import Chunk, decode_chunk
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.mutation import decode_mutations
-from ourodb.storage.records.shift import taking_place
+from ourodb.storage.records.shift import with_commit_time
 
 
 @dataclass(slots=True)
@@ -177,7 +177,7 @@ class OlderTransaction:
             assert range_.route.range is not None
             has_changes = any(place in self._writes for place in range_.places)
             parts.append(
-                Part(range_.route.range.id, range_.done.index, range_.done.term, has_changes, None, 0)
+                RangeOutcome(range_.route.range.id, range_.done.index, range_.done.term, has_changes, None, 0)
             )
         self._done(Outcome(self._rows, parts=parts, warnings=self._warnings))
 
@@ -214,7 +214,7 @@ class OlderTransaction:
         changes = [struck(range_.ledger, position, self._id) for _, position in places]
         if at_us:
             changes += [each for place in places for each in decode_mutations(self._writes.get(place, b""))]
-            changes = [taking_place(change, at_us) for change in changes]
+            changes = [with_commit_time(change, at_us) for change in changes]
         step = self._step(range_, Intent.SETTLE, encode_mutations(changes))
         step.keeps_times = bool(at_us)
         return step

@@ -112,7 +112,7 @@ def field(operand: Selectable, type: UserType, name: str, index: int) -> Selecta
 
 
 @dataclass(slots=True, eq=False)
-class Part:
+class CellPath:
     """What of a column ``writetime`` or ``ttl`` is asked of: an element, a slice or a field; by default all of it.
 
     Attributes:
@@ -133,7 +133,7 @@ def _bound_value(term: BoundTerm | None, values: Sequence[Value], environment: E
 
 
 def _chosen(
-    type: CqlType, target: Part, values: Sequence[Value], environment: Environment
+    type: CqlType, target: CellPath, values: Sequence[Value], environment: Environment
 ) -> Callable[[LiveElement], bool]:
     """Whether an element is one that is asked for."""
     if target.field is not None:
@@ -153,7 +153,7 @@ def _chosen(
 
 
 def _moments(
-    column: Column, target: Part, values: Sequence[Value], environment: Environment
+    column: Column, target: CellPath, values: Sequence[Value], environment: Environment
 ) -> Callable[[LiveRow], list[Moment | None]]:
     if not column.type.is_multicell:
         get = cell_of(column)
@@ -182,7 +182,7 @@ def _moments(
     return lambda row: [each[2:5] for each in elements(row) or () if chosen(each)]
 
 
-def cell_property(property: CellProperty, column: Column, target: Part, operand_name: str) -> Selectable:
+def cell_property(property: CellProperty, column: Column, target: CellPath, operand_name: str) -> Selectable:
     """``writetime(...)``, ``maxwritetime(...)``, ``ttl(...)``."""
     name = f"{property}({operand_name})"
     is_ttl = property is CellProperty.TTL

@@ -43,7 +43,7 @@ from ourodb.query.analysis.functions.core import (
 )
 from ourodb.query.analysis.row_values import key_type, row_value
 from ourodb.query.analysis.selection import cells
-from ourodb.query.analysis.selection.cells import Part
+from ourodb.query.analysis.selection.cells import CellPath
 from ourodb.query.analysis.selection.selectable import Selectable, aggregate, call, of_term
 from ourodb.query.analysis.tables import find_column
 from ourodb.query.analysis.terms import prepare
@@ -288,7 +288,7 @@ def _cannot_infer(expression: ast.Selectable) -> InvalidRequest:
     )
 
 
-class _Part:
+class _Element:
     """An element of a collection or tuple: prepared at once where it has a type of its own, so that nested ones aren't
     prepared again and again.
     """
@@ -312,7 +312,7 @@ class _Part:
         return self.prepared or select(self.expression, table, context, type)
 
 
-def _first_type(parts: Sequence[_Part]) -> CqlType | None:
+def _first_type(parts: Sequence[_Element]) -> CqlType | None:
     return next((part.type for part in parts if part.type is not None), None)
 
 
@@ -323,7 +323,7 @@ def _select_collection(
     expected: CqlType | None,
 ) -> Selectable:
     type: CqlType | None = expected
-    flat = [_Part(part, table, context) for part in operands(expression)]
+    flat = [_Element(part, table, context) for part in operands(expression)]
     if isinstance(expression, ast.MapLiteral):
         key = _first_type(flat[::2])
         value = _first_type(flat[1::2])
@@ -389,7 +389,7 @@ def _select_fields(
 
 
 def _select_tuple(expression: ast.TupleLiteral, table: Table, context: Context) -> Selectable:
-    parts = [_Part(part, table, context) for part in expression.elements]
+    parts = [_Element(part, table, context) for part in expression.elements]
     known = [part.type for part in parts if part.type is not None]
     if len(known) < len(parts):
         raise _cannot_infer(expression)
@@ -404,7 +404,7 @@ def _select_tuple(expression: ast.TupleLiteral, table: Table, context: Context) 
 def _composed(
     expression: ast.Selectable,
     type: CqlType,
-    parts: Sequence[_Part],
+    parts: Sequence[_Element],
     wanted: Sequence[CqlType],
     execute: Execute,
     table: Table,
@@ -455,21 +455,21 @@ def _key(
 
 def _select_part(
     expression: ast.FieldSelection | ast.ElementSelection | ast.SliceSelection, table: Table, context: Context
-) -> tuple[Selectable, Part]:
+) -> tuple[Selectable, CellPath]:
     """The selector of a field, an element or a slice, and which one that is."""
     operand = select(expression.operand, table, context)
     if isinstance(expression, ast.FieldSelection):
         user_type, index = _field(operand, expression.field)
-        return cells.field(operand, user_type, expression.field, index), Part(field=index)
+        return cells.field(operand, user_type, expression.field, index), CellPath(field=index)
     if isinstance(expression, ast.ElementSelection):
         type = _collection(operand, "Element")
         key = _key(expression.key, operand, type, table, context)
-        return cells.element(operand, type, key, str(expression.key)), Part(key=key)
+        return cells.element(operand, type, key, str(expression.key)), CellPath(key=key)
     type = _collection(operand, "Slice")
     low = None if expression.low is None else _key(expression.low, operand, type, table, context)
     high = None if expression.high is None else _key(expression.high, operand, type, table, context)
     text = f"[{expression.low or ''}..{expression.high or ''}]"
-    return cells.piece(operand, type, low, high, text), Part(low=low, high=high)
+    return cells.piece(operand, type, low, high, text), CellPath(low=low, high=high)
 
 
 def _select_property(expression: ast.CellPropertySelection, table: Table, context: Context) -> Selectable:
@@ -479,7 +479,7 @@ def _select_property(expression: ast.CellPropertySelection, table: Table, contex
         if not isinstance(operand.operand, ast.ColumnRef):
             raise NotSupported(f"A write time or TTL of {operand}")
     else:
-        selected, part = select(operand, table, context), Part()
+        selected, part = select(operand, table, context), CellPath()
     (column,) = selected.columns
     if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
         raise InvalidRequest(f"Cannot use selection function {property} on PRIMARY KEY part {column.name}")

@@ -44,7 +44,7 @@ _PASSWORD: Final = re.compile(
 )
 
 
-class Deed(NamedTuple):
+class AuditedStatement(NamedTuple):
     """A statement that is audited however quick it is.
 
     Attributes:
@@ -56,7 +56,7 @@ class Deed(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Several:
+class BatchText:
     """The statements of a batch. Joins them into one text only on demand."""
 
     _statements: Sequence[BatchStatement]
@@ -143,9 +143,13 @@ class Journal:
         audited.
 
         Args:
-            about: the statement's text, an object with a ``text``, or a ``Deed``.
+            about: the statement's text, an object with a ``text``, or a ``AuditedStatement``.
         """
-        kind, text = about if isinstance(about, Deed) else ("statement", getattr(about, "text", about) or "")
+        kind, text = (
+            about
+            if isinstance(about, AuditedStatement)
+            else ("statement", getattr(about, "text", about) or "")
+        )
         if error is not None and error.code == ErrorCode.UNAUTHORIZED:
             kind = "refusal"
         text = without_passwords(str(text)[:TEXT_MAX])

@@ -21,7 +21,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from ourodb.base.ports import Apart, Random, Scheduler
+from ourodb.base.ports import ProcessRunner, Random, Scheduler
 from ourodb.cql.auth import passwords
 from ourodb.cql.auth.model import Access
 from ourodb.errors import BadCredentials, Overloaded, RequestError
@@ -47,7 +47,7 @@ class Logins:
     def __init__(
         self,
         access: Callable[[], Access],
-        apart: Apart,
+        in_worker_process: ProcessRunner,
         scheduler: Scheduler,
         random: Random,
         secret: bytes,
@@ -59,7 +59,7 @@ class Logins:
         self.refused = 0
         """Counts the refused logins."""
         self._access = access
-        self._apart = apart
+        self._in_worker_process = in_worker_process
         self._scheduler = scheduler
         self._random = random
         self._key = random.bytes(32)
@@ -156,7 +156,7 @@ class Logins:
         if is_costly:
             self._line_up(passwords.fits, (password, kept), judged_by_all)
         else:
-            self._apart(passwords.fits, (password, kept), judged_by_all)
+            self._in_worker_process(passwords.fits, (password, kept), judged_by_all)
 
     def hash(self, password: str, done: Callable[[str], None]) -> None:
         """Hash a new password for storage."""
@@ -167,13 +167,13 @@ class Logins:
     ) -> None:
         self._behind.append((function, arguments, done))
         if len(self._behind) == 1:
-            self._apart(function, arguments, self._move_up)
+            self._in_worker_process(function, arguments, self._move_up)
 
     def _move_up(self, outcome: object) -> None:
         _, _, done = self._behind.popleft()
         if self._behind:
             function, arguments, _ = self._behind[0]
-            self._apart(function, arguments, self._move_up)
+            self._in_worker_process(function, arguments, self._move_up)
         done(outcome)
 
     def _refuse(self, reason: str, done: OnLogin, kind: type[RequestError] = BadCredentials) -> None:

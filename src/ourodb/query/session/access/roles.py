@@ -31,7 +31,7 @@ from ourodb.cql.types import BOOLEAN, TEXT, CqlType, MapType
 from ourodb.cql.wire.columns import ColumnSpec, RowsMetadata, encode_row
 from ourodb.errors import CqlSyntaxError, InvalidRequest, NotSupported, OuroError, Unauthorized
 from ourodb.query.session.access.logins import Logins
-from ourodb.query.session.access.users import Anybody, User
+from ourodb.query.session.access.users import AnonymousUser, User
 from ourodb.query.session.answer import Answer
 from ourodb.replication.replica.writes import as_request_error
 
@@ -92,7 +92,7 @@ class RoleStatements:
             RequestError: the statement is refused.
         """
         if user is None and self._are_open:
-            user = Anybody(self._access)
+            user = AnonymousUser(self._access)
         if user is None:
             raise Unauthorized(
                 "You have to be logged in and not anonymous to perform this request: start nodes with --auth password"

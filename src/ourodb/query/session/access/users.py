@@ -135,7 +135,7 @@ class User:
             self._check_read(table)
 
 
-class Anybody(User):
+class AnonymousUser(User):
     """The anonymous superuser that creates roles while logins are still optional."""
 
     __slots__ = ()

@@ -57,7 +57,7 @@ class Baselines:
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._client.scheduler.after(LOOK_MS, self._look)
+        self._client.scheduler.after(LOOK_MS, self._tick)
 
     def note(self) -> bytes:
         """Encode the note for the node's next start. Its replicas will answer before they apply their logs again."""
@@ -75,7 +75,7 @@ class Baselines:
                     )
         return b"".join(noted)
 
-    def _look(self) -> None:
+    def _tick(self) -> None:
         self.start()
         client = self._client
         replicas, staleness, view = client.range_store.replicas, client.staleness, client.range_store.view

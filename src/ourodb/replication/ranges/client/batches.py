@@ -16,7 +16,7 @@ from ourodb.replication.witness import Witness, shared
 T = TypeVar("T")
 
 
-class Gathering(Generic[T]):
+class Batcher(Generic[T]):
     """Collects one node's requests of one kind."""
 
     def __init__(self, client: RangeClient) -> None:

@@ -73,16 +73,16 @@ class NearestRequest(ReadRequest):
         if self._request and waited_ms >= min(
             self._client.fetches.patience_ms(self._left[0].command), PATIENCE_MS_MAX
         ):
-            self._look_on(0)
+            self._try_next(0)
         return True
 
     def _choose_node(self) -> NodeId:
         return self._node
 
     def _refused(self, numbers: Sequence[int], reason: int, text: str) -> None:
-        self._look_on(0)
+        self._try_next(0)
 
-    def _look_on(self, leader: int) -> None:
+    def _try_next(self, leader: int) -> None:
         fetch = self._left[0]
         try:
             self._route.check(fetch.level, write=False)
@@ -139,11 +139,11 @@ class PastRequest(ReadRequest):
     def _choose_node(self) -> NodeId:
         return self._replicas[0] if self._replicas else super()._choose_node()
 
-    def _look_on(self, leader: int) -> None:
+    def _try_next(self, leader: int) -> None:
         if self._replicas:
             self._ask_next()
         else:
-            super()._look_on(leader)
+            super()._try_next(leader)
 
     def _refused(self, numbers: Sequence[int], reason: int, text: str) -> None:
         if reason == Reason.NOT_KEPT:

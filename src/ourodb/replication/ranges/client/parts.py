@@ -76,7 +76,7 @@ def check_size(mutations: Sequence[Mutation], bytes_max: int = 0) -> int:
     return size
 
 
-def apart(mutations: Sequence[Mutation]) -> list[Sequence[Mutation]]:
+def split_into_parts(mutations: Sequence[Mutation]) -> list[Sequence[Mutation]]:
     """Cut mutations of one range that needn't commit together into parts. Raises as ``check_size``."""
     parts: list[Sequence[Mutation]] = []
     part: list[Mutation] = []

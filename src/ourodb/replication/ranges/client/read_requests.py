@@ -153,7 +153,7 @@ class ReadRequest:
 
     def on_lost(self, node: NodeId) -> bool:
         if node == self._asked:
-            self._look_on(0)
+            self._try_next(0)
         return not self._request
 
     def on_expired(self) -> None:
@@ -193,7 +193,7 @@ class ReadRequest:
             self._verb, body = self._dialect.encode(question, self._range.start)
         link = peers.links.get(node)
         if link is None or not link.send(DATA, peers.message(self._verb, body, self._request)):
-            self._look_on(0)
+            self._try_next(0)
 
     def _reroute(self) -> None:
         """The metadata log has moved: the range may have been split, or the schema changed."""
@@ -225,7 +225,7 @@ class ReadRequest:
         else:
             self._route, self._range = present, present.range
 
-    def _look_on(self, leader: int) -> None:
+    def _try_next(self, leader: int) -> None:
         """The node that was asked won't answer. It names the leader, or 0."""
         client, before = self._client, self._asked
         client.heard(self._range, leader)
@@ -298,7 +298,7 @@ class ReadRequest:
     def _failed(self, numbers: Sequence[int], failure: bytes) -> None:
         reason, text = decode_failure(failure)
         if reason in ASK_ELSEWHERE:
-            self._look_on(int(text) if text.isdecimal() else 0)
+            self._try_next(int(text) if text.isdecimal() else 0)
         else:
             self._refused(numbers, reason, text)
 

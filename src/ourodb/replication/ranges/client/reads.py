@@ -14,7 +14,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cql.wire.codes import Consistency
 from ourodb.replication.consistency import quorum
 from ourodb.replication.peers import RequestClass
-from ourodb.replication.ranges.client.batches import Gathering
+from ourodb.replication.ranges.client.batches import Batcher
 from ourodb.replication.ranges.client.follower_reads import (
     NearestRequest,
     PastRequest,
@@ -34,7 +34,7 @@ BATCH_READS_MAX: Final = 256
 """A message takes no further read once it has so many requests: the leader carries them out without a pause."""
 
 
-class RangeReads(Gathering[RangeFetch]):
+class RangeReads(Batcher[RangeFetch]):
     """Begins all reads of ranges that this node coordinates."""
 
     def read(self, command: ReadCommand, route: Route, level: int) -> RangeFetch:

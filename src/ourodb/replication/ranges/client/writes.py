@@ -37,8 +37,15 @@ from ourodb.errors import (
 )
 from ourodb.replication.messages import Aborted, Reason, client_code, decode_failure
 from ourodb.replication.peers import RequestClass
-from ourodb.replication.ranges.client.batches import Gathering
-from ourodb.replication.ranges.client.parts import CHANGE_BYTES, Parts, apart, check_size, leaderless, unknown
+from ourodb.replication.ranges.client.batches import Batcher
+from ourodb.replication.ranges.client.parts import (
+    CHANGE_BYTES,
+    Parts,
+    check_size,
+    leaderless,
+    split_into_parts,
+    unknown,
+)
 from ourodb.replication.ranges.client.requests import RETRY_MS, RangeClient
 from ourodb.replication.ranges.replica.queue import GAVE_WAY
 from ourodb.replication.ranges.routes import RangeRoute
@@ -144,7 +151,7 @@ class Request:
         return self.command is not None and self.command.is_outdated(schema, self.job)
 
 
-class RangeWrites(Gathering[Request]):
+class RangeWrites(Batcher[Request]):
     """The writes that one node asks of leaders.
 
     Attributes:
@@ -193,12 +200,14 @@ class RangeWrites(Gathering[Request]):
         request.may_restart = True
         self._submit(request)
 
-    def write_apart(
+    def write_independently(
         self, changes: Mapping[RangeRoute, Sequence[Mutation]], level: int, done: OnWritten
     ) -> None:
         """Write mutations of several ranges; some may take place without the others. Raises as ``write``."""
         self.admit(changes, level)
-        parts = [(route, part) for route, mutations in changes.items() for part in apart(mutations)]
+        parts = [
+            (route, part) for route, mutations in changes.items() for part in split_into_parts(mutations)
+        ]
         told = done if len(parts) == 1 else Parts(len(parts), level, done)
         for route, part in parts:
             self._write(route, part, level, told)

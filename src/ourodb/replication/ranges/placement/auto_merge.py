@@ -17,7 +17,7 @@ from ourodb.replication.ranges.placement.range_merge import MergeContext, OnProg
 from ourodb.replication.ranges.replica.replica import RangeReplica
 
 
-class Merging:
+class AutoMerge:
     """Begins the merges of one node.
 
     Attributes:
@@ -44,7 +44,7 @@ class Merging:
         """Merge a range into the one before it for an operator, whatever their load. Raises as ``RangeMerge``."""
         RangeMerge(self._context, number, self.split_bytes, done, needs_cold=False).start()
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Make the attempt that is due longest; called about once a second."""
         view, now_ms = self._context.view(), self._now_ms()
         if self._is_busy or view.backups.run is not None or view.restores.run is not None:

@@ -25,11 +25,11 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 
 log = structlog.get_logger()
 
-LOOKS: Final = 10
-"""Sizes are estimated at every so many calls of ``look``."""
+TICKS: Final = 10
+"""Sizes are estimated at every so many calls of ``tick``."""
 
 
-class Splitting:
+class AutoSplit:
     """Splits the large ranges that one node leads.
 
     Attributes:
@@ -52,24 +52,24 @@ class Splitting:
         self._slicer = slicer
         self._sizes = sizes
         self._submit = submit
-        self._looks = 0
+        self._ticks = 0
         self._written: dict[int, None] = {}
         """Ranges that were active since their sizes were last estimated."""
         self._is_busy = False
         self._again: dict[int, int] = {}
         """For each range that was scanned and not split: the estimate at which it is scanned again."""
 
-    def look(self, stirred: Sequence[int]) -> None:
+    def tick(self, stirred: Sequence[int]) -> None:
         """Estimate sizes if that is due; called about once a second.
 
         Args:
             stirred: ranges whose replicas here were active since the last call.
         """
         self._written.update(dict.fromkeys(stirred))
-        self._looks += 1
-        if self._looks < LOOKS or self._is_busy or len(self._view().ranges) >= limits.RANGES_MAX:
+        self._ticks += 1
+        if self._ticks < TICKS or self._is_busy or len(self._view().ranges) >= limits.RANGES_MAX:
             return
-        self._looks = 0
+        self._ticks = 0
         led = [number for number in self._written if self._can_split(number)]
         # A range that is moving is measured once the move has ended.
         self._written = {number: None for number in self._written if self._waits(number)}

@@ -26,7 +26,7 @@ from ourodb.replication.ranges.replica.snapshot_fetch import mark_of
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.rows import Rows
 from ourodb.storage.spans import uncovered
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 log = structlog.get_logger()
 
@@ -111,7 +111,7 @@ class Leftovers:
         self._is_armed = False
         held = self._held()
         lost = self._lost(held)
-        clearing = Clearing(self._store)
+        clearing = RangeDeletion(self._store)
         try:
             for note in [self._notes[number] for number in lost if self._notes[number].keyspace in self._led]:
                 ours = [(one.start, one.end) for one in held if one.keyspace == note.keyspace]

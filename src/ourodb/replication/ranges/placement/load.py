@@ -66,7 +66,7 @@ class Loads:
         """``warm`` for all of this node's ranges."""
         self._all_warm_ns = self._clock.monotonic_ns()
 
-    def look(self, stirred: Iterable[int]) -> None:
+    def tick(self, stirred: Iterable[int]) -> None:
         """Update the rates; called about once a second.
 
         Args:

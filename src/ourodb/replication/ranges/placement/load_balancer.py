@@ -28,13 +28,13 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 
 log = structlog.get_logger()
 
-LOOKS: Final = 5
-"""The other nodes are asked at every so many calls of ``look``."""
+TICKS: Final = 5
+"""The other nodes are asked at every so many calls of ``tick``."""
 STEADY: Final = 2
 """A node must be the busiest so many times in a row before it acts."""
-REST_LOOKS: Final = 15
+REST_TICKS: Final = 15
 """Seconds to wait after a step, whose effect shows only once the rates have adapted."""
-UNCUT_LOOKS: Final = 600
+UNCUT_TICKS: Final = 600
 """Seconds before the node tries again to split a range that had no split point."""
 
 TELLING: Final = 64
@@ -118,23 +118,23 @@ class LoadBalancer:
         self._loads = loads
         self._asked = asked
         self._submit = submit
-        self._looks = 0
-        self._next_look = LOOKS
+        self._ticks = 0
+        self._next_tick = TICKS
         self._steady = 0
         """How often in a row this node was the busiest."""
         self._uncut: dict[int, int] = {}
-        """Ranges that can't be split, each with the call of ``look`` at which that expires."""
+        """Ranges that can't be split, each with the call of ``tick`` at which that expires."""
         self._is_busy = False
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Compare loads if that is due; called about once a second."""
-        self._looks += 1
+        self._ticks += 1
         if self._asked.range:
             # A sample ends after a second, however few requests it has.
             self._asked.end()
-        if self._looks < self._next_look or self._is_busy:
+        if self._ticks < self._next_tick or self._is_busy:
             return
-        self._next_look = self._looks + LOOKS
+        self._next_tick = self._ticks + TICKS
         rates = self._rates()
         if sum(rates.values()) < BUSY:
             self._steady = 0
@@ -175,7 +175,7 @@ class LoadBalancer:
             for node, told in states.items()
             if told is not None
         }
-        self._uncut = {number: until for number, until in self._uncut.items() if until > self._looks}
+        self._uncut = {number: until for number, until in self._uncut.items() if until > self._ticks}
         rates = self._rates()
         replicas = {number: [node for node in self._heirs(number) if node in loads] for number in rates}
         sites = self._view().sites()
@@ -198,7 +198,7 @@ class LoadBalancer:
         at = bound_between(view.schema.keyspaces[range_.keyspace], range_.start, positions)
         if at is None:
             if len(positions) >= TELLING:
-                self._uncut[number] = self._looks + UNCUT_LOOKS
+                self._uncut[number] = self._ticks + UNCUT_TICKS
         else:
             log.info("a busy range is split", range=number, keyspace=range_.keyspace)
             self._take(SplitRange(number, at, is_automatic=True))
@@ -209,7 +209,7 @@ class LoadBalancer:
 
         def decided(outcome: Any) -> None:
             self._is_busy = False
-            self._next_look = self._looks + REST_LOOKS
+            self._next_tick = self._ticks + REST_TICKS
             if isinstance(outcome, OuroError):
                 log.info("a busy node can't shed load yet", reason=str(outcome))
 

@@ -26,7 +26,7 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 
 log = structlog.get_logger()
 
-CALM_LOOKS: Final = 3
+CALM_TICKS: Final = 3
 """A replica must be ready at so many checks in a row, a second apart, before it asks to lead."""
 CALM_LOOKS_MAX: Final = 96
 ENTRIES_BEHIND_MAX: Final = 16
@@ -46,7 +46,7 @@ class _Turn:
     """
 
     calm: int = 0
-    needs: int = CALM_LOOKS
+    needs: int = CALM_TICKS
     led: int = 0
 
 
@@ -68,7 +68,7 @@ class PreferredLeader:
         self._ask = ask
         self._turns: dict[int, _Turn] = {}
 
-    def look(self, stirred: Iterable[int]) -> None:
+    def tick(self, stirred: Iterable[int]) -> None:
         """Ask to lead the ranges whose replicas are ready; called about once a second.
 
         Args:
@@ -89,7 +89,7 @@ class PreferredLeader:
             if replica.leads:
                 turn.calm = 0
                 turn.led += 1
-                if turn.led > CALM_LOOKS_MAX or turn.needs <= CALM_LOOKS:
+                if turn.led > CALM_LOOKS_MAX or turn.needs <= CALM_TICKS:
                     # Nothing is left to watch until the replica is active again.
                     del self._turns[number]
                 continue

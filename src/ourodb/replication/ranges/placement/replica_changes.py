@@ -45,7 +45,7 @@ class ReplicaChanges:
         """Whether a range that this node leads has a replica change in progress."""
         return any(map(_is_on_its_way, self._replicas.values()))
 
-    def look(self) -> None:
+    def step(self) -> None:
         """Take the next step of each range that this node leads."""
         for replica in self._replicas.values():
             if _is_on_its_way(replica):

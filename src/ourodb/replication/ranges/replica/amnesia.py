@@ -97,7 +97,7 @@ class Amnesia:
         self._run = 0
         self._looks = 0
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Check which of the two cases holds, and retry until one does."""
         self._run += 1
         self._looks += 1
@@ -131,7 +131,7 @@ class Amnesia:
     def _later(self, run: int) -> None:
         """Schedule the next check, unless this one was cancelled."""
         if run == self._run:
-            self._scheduler.after(limits.REFILL_RETRY_MS, lambda: self.look() if run == self._run else None)
+            self._scheduler.after(limits.REFILL_RETRY_MS, lambda: self.check() if run == self._run else None)
 
     def _answered(self, run: int, node: NodeId, body: bytes) -> None:
         given = decode_given(body)

@@ -143,18 +143,18 @@ class Locks:
         self.freed_ms = min(self.freed_ms, lock.until_ms)
         return True
 
-    def await_freed(self, scheduler: Scheduler, look_again: Callable[[], None]) -> None:
-        """Call ``look_again`` when a lock that a request waits for is too old."""
+    def await_freed(self, scheduler: Scheduler, recheck: Callable[[], None]) -> None:
+        """Call ``recheck`` when a lock that a request waits for is too old."""
         until_ms, self.freed_ms = self.freed_ms, ENDLESS
         if until_ms == ENDLESS or self._is_awaiting:
             return
         self._is_awaiting = True
 
-        def look() -> None:
+        def wake() -> None:
             self._is_awaiting = False
-            look_again()
+            recheck()
 
-        scheduler.after(max(until_ms - self.now_ms(), 1), look)
+        scheduler.after(max(until_ms - self.now_ms(), 1), wake)
 
     def take(self, holder: Holder) -> None:
         """Lock these partitions for a transaction, and give the holder the number of the grant."""

@@ -12,7 +12,7 @@ from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.ranges.replica.entries import BACKDATED, FORMAT, Head, encode_changes
 from ourodb.replication.ranges.replica.locks import Holder, Intent, Locks
 from ourodb.storage.records.mutation import Mutation, encoded_bytes
-from ourodb.storage.records.shift import taking_place
+from ourodb.storage.records.shift import with_commit_time
 from ourodb.storage.records.times import latest_of
 
 ENTRY_BYTES: Final = 256 * 1024
@@ -352,7 +352,7 @@ def entry_of(changes: list[Change], head: Head) -> tuple[bytes, int, list[Mutati
                 if change.holder is None:
                     format_ = BACKDATED
             else:
-                mutation = taking_place(mutation, stamp)
+                mutation = with_commit_time(mutation, stamp)
             # When it was made isn't in the log.
             mutation.stamped_at = -1
             made.append(mutation)

@@ -44,7 +44,7 @@ class Quiescence:
         self._timer: Timer | None = None
         self._at_rest: dict[int, None] = {}
         self._stirred: dict[int, None] = {}
-        """Replicas that began or ended a rest since the last ``look``."""
+        """Replicas that began or ended a rest since the last ``take_awake``."""
         self._answers: dict[NodeId, Heard] = {}
         """Acknowledgements that leave with the next heartbeat, since a send costs more than its bytes."""
         self._tired: dict[int, None] = {}
@@ -54,7 +54,7 @@ class Quiescence:
         """The message handlers, by verb."""
         return {Verb.VOUCH: self._on_message}
 
-    def look(self) -> list[int]:
+    def take_awake(self) -> list[int]:
         """Return the ranges whose replicas here were awake at some time since the last call.
 
         Periodic work that looks only at these costs nothing for idle ranges.

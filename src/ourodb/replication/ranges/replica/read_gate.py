@@ -30,7 +30,7 @@ class ReadGate:
         else:
             done(None)
 
-    def look_again(self) -> None:
+    def recheck(self) -> None:
         """Release the reads that need wait no longer, after an intent was resolved."""
         waiting, self._waiting = self._waiting, []
         for start, end, at_us, done in waiting:

@@ -69,7 +69,7 @@ from ourodb.replication.ranges.replica.snapshot_fetch import (
 from ourodb.replication.ranges.replica.startup import began_late, is_untouched, open_log, state_of
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.past import Past, apart_where_ranges_meet, known_since, merge_known_since
+from ourodb.storage.write.past import Past, known_since, merge_known_since, split_at_range_tombstones
 
 log = structlog.get_logger()
 
@@ -132,7 +132,7 @@ class RangeReplica:
         self._past = past
         self.locks = Locks(intents, lambda: self._now_ms)
         self._changes = Changes(self.locks)
-        self._look_again: Callable[[], None] = lambda: arm(self)
+        self._recheck: Callable[[], None] = lambda: arm(self)
         self._reads: list[OnCommitted] = []
         self._confirming: deque[tuple[int, int, list[OnCommitted]]] = deque()
         """(term, round, reads) that wait for a majority to confirm the leadership."""
@@ -230,7 +230,7 @@ class RangeReplica:
             self._task = amnesia = Amnesia(
                 node.peers, node.scheduler, node.memory, lambda: self.range, if_all_forgot, self._catch_up
             )
-            amnesia.look()
+            amnesia.check()
         else:
             self._take_part()
 
@@ -418,7 +418,7 @@ class RangeReplica:
         self.epoch_wait.cancel()
         self.at_index.stop()
         self._retention.hold(-self._retention.bytes)
-        self._look_at_rest()
+        self._check_quiescence()
         self._changes.forget_proposed()
         self._refuse()
         self.read_gate.refuse()
@@ -440,7 +440,7 @@ class RangeReplica:
         if self._raft is not None:
             self._driver.feed(self._raft.wake(self._now_ms, self.range.holders))
 
-    def _look_at_rest(self) -> None:
+    def _check_quiescence(self) -> None:
         rests_at = None if self._raft is None else self._raft.rests_at
         if rests_at != self.rests_at:
             self.rests_at = rests_at
@@ -625,7 +625,7 @@ class RangeReplica:
             return
         if self._epoch_noted > self._epoch():
             # The previous leader knew a newer metadata epoch, which may have split the range.
-            self._ports.scheduler.after(limits.METADATA_TICK_MS, self._look_again)
+            self._ports.scheduler.after(limits.METADATA_TICK_MS, self._recheck)
             return
         self.locks.follow(raft.term)
         chosen = self._changes.choose()
@@ -633,7 +633,7 @@ class RangeReplica:
             chosen = self.full_disks.admit(chosen, raft.voters)
             if not chosen:
                 self._arm(self)
-        self.locks.await_freed(self._ports.scheduler, self._look_again)
+        self.locks.await_freed(self._ports.scheduler, self._recheck)
         if chosen:
             stamp = max(self._ports.clock.wall_us(), self._stamp + 1, self._past.schema_us + 1)
             payload, stamp, made = entry_of(chosen, Head(raft.least_match, stamp, self._epoch()))
@@ -769,7 +769,7 @@ class RangeReplica:
             self._arm(self)
         if self.can_give:
             self._forget_up_to(raft, self._retention.needless(raft, self.applied, self._now_ms))
-        self._look_at_rest()
+        self._check_quiescence()
 
     def _note(self, entry: Entry) -> None:
         """Remember the timestamp, epoch and floor of a new entry: the next leader continues from them."""
@@ -811,7 +811,7 @@ class RangeReplica:
         if not self._rows.apply_plain_keeping_past(merged):
             wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
             if wait is not None:
-                self.is_midway = len(apart_where_ranges_meet(merged)) > 1
+                self.is_midway = len(split_at_range_tombstones(merged)) > 1
                 self._ports.store.fetch(DATA, wait.key, self._driver.pause())
                 return False
         self.is_midway = False
@@ -820,7 +820,7 @@ class RangeReplica:
             # A range that is split off starts from the store.
             self.save_intents()
         if has_resolved:
-            self.read_gate.look_again()
+            self.read_gate.recheck()
         self._moments.note(self.applied_us, head.stamp, merged)
         self.applied_us = max(self.applied_us, head.stamp)
         before, self.epoch_applied = self.epoch_applied, max(self.epoch_applied, head.epoch)

@@ -176,7 +176,7 @@ class Scrub:
         if text or gossip.states[self._peers.me].text(UNEQUAL):
             gossip.update(**{UNEQUAL: text})
 
-    def look(self) -> None:
+    def tick(self) -> None:
         """Compare the next slice if it is due; called about once a second."""
         now_ms = self._peers.now_ms()
         for number in [

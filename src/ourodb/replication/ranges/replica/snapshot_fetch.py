@@ -56,7 +56,7 @@ from ourodb.storage.records.mutation import Mutation, in_pieces
 from ourodb.storage.records.record import CorruptRecord
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.past import past_key
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 log = structlog.get_logger()
 
@@ -246,7 +246,7 @@ class SnapshotFetch:
 
     def _empty(self) -> None:
         shared, range_ = self._shared, self._range
-        clearing = Clearing(shared.store)
+        clearing = RangeDeletion(shared.store)
         for table, _ in list(shared.rows.registered()):
             if table.keyspace == range_.keyspace:
                 shared.rows.clear(clearing, table, range_.start, range_.end)

@@ -39,7 +39,7 @@ class SplitReplicas:
             if each.parent:
                 self._parts.setdefault(each.parent, []).append((each.start, each.id))
 
-    def look(self) -> None:
+    def start_ready(self) -> None:
         """Start the unborn replicas whose parents are ready."""
         numbers = sorted(number for parts in self._parts.values() for _, number in parts)
         for replica in [one for one in map(self._replicas.get, numbers) if one is not None and one.is_unborn]:

@@ -25,7 +25,7 @@ from ourodb.replication.ranges.transactions.notice_messages import Vote, Wound
 from ourodb.replication.ranges.transactions.notices import Notices
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.transactions.reads import RowReader
-from ourodb.replication.ranges.write_messages import Grant, Lock, Outcome, Part, Prepare
+from ourodb.replication.ranges.write_messages import Grant, Lock, Outcome, Prepare, RangeOutcome
 from ourodb.storage.records.mutation import Mutation
 
 LOST: Final = "the transaction has lost its locks, since a range or its leader has changed"
@@ -112,7 +112,7 @@ class Branch:
         self._waited_ms = 0
         self._mark: CommitMark | None = None
         self._prepare: Prepare | None = None
-        self._votes: dict[int, Part] = {}
+        self._votes: dict[int, RangeOutcome] = {}
         self._latest_us = 0
         """Of the intents in ``_votes``."""
         self._is_writing = self._has_ended = False
@@ -245,11 +245,11 @@ class Branch:
         """Nothing changes. What was read counts, since this node has led from then until after the last read."""
         self._end(error or self._refusal() or Outcome(parts=[self._part(False)]))
 
-    def _part(self, has_changes: bool) -> Part:
+    def _part(self, has_changes: bool) -> RangeOutcome:
         index, term = self._replica.position
         waited_for = (self._own[0][0], self._waited_for) if self._waited_for else None
         mark = sent(self._mark, self._shared.client.peers.now_ms())
-        return Part(self._lock.range, index, term, has_changes, waited_for, self._waited_ms, mark)
+        return RangeOutcome(self._lock.range, index, term, has_changes, waited_for, self._waited_ms, mark)
 
     # The end
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ourodb.replication.ranges.write_messages import Part
+from ourodb.replication.ranges.write_messages import RangeOutcome
 
 
 class Heartbeat(msgspec.Struct, array_like=True, gc=False, tag=0):
@@ -29,7 +29,7 @@ class Vote(msgspec.Struct, array_like=True, gc=False, tag=2):
 
     transaction: bytes
     first: int
-    part: Part | None
+    part: RangeOutcome | None
     at_us: int = 0
 
 

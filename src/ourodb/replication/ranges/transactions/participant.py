@@ -30,7 +30,7 @@ from ourodb.replication.ranges.transactions.gateway import command_request
 from ourodb.replication.ranges.transactions.heartbeats import Heartbeats
 from ourodb.replication.ranges.transactions.reads import RowReader
 from ourodb.replication.ranges.transactions.recovery import Recovery
-from ourodb.replication.ranges.write_messages import Command, Job, Outcome, Part
+from ourodb.replication.ranges.write_messages import Command, Job, Outcome, RangeOutcome
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.chunk import Chunk, decode_chunk
 from ourodb.storage.read.row import Wait
@@ -413,7 +413,9 @@ class Participant:
         first = self._own[0]
         index, term = self._replica.position
         waited_for = (first[0], self._waited_for) if self._waited_for else None
-        part = Part(self._replica.range.id, index, term, self._has_changes, waited_for, self._waited_ms)
+        part = RangeOutcome(
+            self._replica.range.id, index, term, self._has_changes, waited_for, self._waited_ms
+        )
         part.mark = sent(self._mark, self._shared.client.peers.now_ms())
         writes = {} if self._is_first else {at: each for at, each in behind.writes.items() if at < first}
         at_us = self._at_us if self._is_first else max(self._at_us, behind.at_us)

@@ -28,7 +28,7 @@ from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.transactions.gateway import OnOutcome, routes_of
 from ourodb.replication.ranges.write_messages import Outcome, Resolve, Status
 from ourodb.storage.records.mutation import Mutation, decode_mutations
-from ourodb.storage.records.shift import taking_place
+from ourodb.storage.records.shift import with_commit_time
 
 LOOK_MS: Final = 250
 LEFT_MS: Final = 750
@@ -61,8 +61,8 @@ class Recovery:
 
     def start(self) -> None:
         """Look again and again."""
-        self._client.scheduler.after(LOOK_MS, self._look_at_intents)
-        self._client.scheduler.after(RECORDS_MS, self._look_at_records)
+        self._client.scheduler.after(LOOK_MS, self._check_intents)
+        self._client.scheduler.after(RECORDS_MS, self._check_records)
 
     # The first leader
 
@@ -133,7 +133,7 @@ class Recovery:
         self._needless.setdefault(replica, []).append((position, transaction))
 
     def _delete_records(self) -> None:
-        """After a split or a change of the leader some stay, for ``_look_at_records``."""
+        """After a split or a change of the leader some stay, for ``_check_records``."""
         needless, self._needless = self._needless, {}
         for replica, records in needless.items():
             ledger, has = replica.intents.incarnation, replica.range.has
@@ -145,10 +145,10 @@ class Recovery:
 
     # When the first leader doesn't
 
-    def _look_at_intents(self) -> None:
+    def _check_intents(self) -> None:
         """Nearly all intents are gone before they are due, and cost no more than their entry in ``_due_ms``."""
         client = self._client
-        client.scheduler.after(LOOK_MS, self._look_at_intents)
+        client.scheduler.after(LOOK_MS, self._check_intents)
         now_ms, before, self._due_ms = client.peers.now_ms(), self._due_ms, {}
         due: dict[tuple[RangeReplica, bytes, Place], list[Noted]] = {}
         for replica in client.range_store.replicas.values():
@@ -183,8 +183,8 @@ class Recovery:
             positions = [intent.position for intent in intents]
             resolve(self, replica, Resolve(transaction, positions, status.at_us), lambda error: None)
 
-    def _look_at_records(self) -> None:
-        self._client.scheduler.after(RECORDS_MS, self._look_at_records)
+    def _check_records(self) -> None:
+        self._client.scheduler.after(RECORDS_MS, self._check_records)
         before, self._records = self._records, set()
         for replica in self._client.range_store.replicas.values():
             if replica.intents.records and replica.leads:
@@ -216,7 +216,7 @@ def _resolution(replica: RangeReplica, item: Resolve, done: OnCommitted) -> list
         intent = ledger.promises.get(position, {}).get(transaction)
         if intent is not None:
             changes = decode_mutations(intent.promise.changes) if at_us else []
-            made += [taking_place(change, at_us) for change in changes]
+            made += [with_commit_time(change, at_us) for change in changes]
             # A record replaces the intent. At a replica that fetches its rows, a deletion would hide both.
             if not changes or changes[-1].incarnation != ledger.incarnation:
                 made.append(struck(ledger.incarnation, position, transaction, replica.last_us))

@@ -44,7 +44,7 @@ from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import LAST
 from ourodb.storage.records.mutation import Mutation, decode_mutation
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 Answer = Callable[[bytes | RequestError], None]
 """Called with the reply's body, or with an error."""
@@ -216,7 +216,7 @@ class Acceptor:
             writes.append((METADATA, key, encode(merged)))
         self._store.apply(writes)
 
-    def forget(self, clearing: Clearing, incarnation: int, start: bytes, end: bytes | None) -> None:
+    def forget(self, clearing: RangeDeletion, incarnation: int, start: bytes, end: bytes | None) -> None:
         """Delete the states of partitions that this node no longer holds."""
         clearing.add(METADATA, *_keys(incarnation, start, end))
 

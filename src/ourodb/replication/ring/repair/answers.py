@@ -17,10 +17,10 @@ from ourodb.replication.replica.replica import Acknowledgement, Handler, encode_
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.repair.messages import (
     Begin,
+    ComparePart,
     Differing,
     Finish,
     Give,
-    Part,
     Question,
     Ready,
     decode_question,
@@ -142,7 +142,7 @@ class Answers:
             self._written[incarnation] = now_s
         return self._written.get(incarnation, now_s)
 
-    def _differing(self, part: Part) -> SlicedWork[bytes]:
+    def _differing(self, part: ComparePart) -> SlicedWork[bytes]:
         rows = self._rows.known(part.incarnation)
         chunk = yield from reading_part(rows, part, ROOM)
         dropped = dropped_from(rows.keys)

@@ -57,9 +57,9 @@ from ourodb.replication.ring import bulk
 from ourodb.replication.ring.repair.answers import Answers, NotComparable, Unfit
 from ourodb.replication.ring.repair.messages import (
     Begin,
+    ComparePart,
     Finish,
     Give,
-    Part,
     Question,
     Ready,
     decode_differing,
@@ -140,11 +140,11 @@ class Tally:
 
 
 @dataclass(slots=True)
-class _Theirs:
+class _RemotePart:
     """What the leader knows of another replica's rows in a part.
 
     Attributes:
-        confirmed: the ``_Ours.version`` whose digest the replica confirmed last.
+        confirmed: the ``_LocalPart.version`` whose digest the replica confirmed last.
         summary: of its rows; None as long as it confirms.
         taken: the position and name of each row that the leader has asked it for.
     """
@@ -165,7 +165,7 @@ class _Theirs:
         return new
 
 
-class Comparing:
+class Comparisons:
     """Leads the comparisons of one node."""
 
     def __init__(
@@ -272,19 +272,19 @@ class Comparing:
 
     def _reading(
         self, unit: Unit, moved: int, compared_s: int, place: _Place, up_to: End | None
-    ) -> SlicedWork[_Ours]:
+    ) -> SlicedWork[_LocalPart]:
         """Read this node's rows of the part that begins at ``place``, at most up to ``up_to``."""
         yield self._pace.add
         self._answers.check(moved)
         rows, now_s = self._rows.known(unit.incarnation), self._now_s()
         age_s = _compared_age_s(rows.use, now_s - compared_s)
-        part = Part(unit.incarnation, *place, unit.end, up_to, now_s, age_s, b"")
+        part = ComparePart(unit.incarnation, *place, unit.end, up_to, now_s, age_s, b"")
         chunk = yield from reading_part(rows, part)
         self._tally.rows += sum([len(partition.writes) for partition in chunk.partitions])
-        return _Ours(rows, chunk, part)
+        return _LocalPart(rows, chunk, part)
 
     def _comparing_whole(
-        self, unit: Unit, moved: int, compared_s: int, place: _Place, ours: _Ours
+        self, unit: Unit, moved: int, compared_s: int, place: _Place, ours: _LocalPart
     ) -> SlicedWork[None]:
         """Compare all up to the end of ``ours``, where the next part has begun, even if a replica shortens this one."""
         up_to = ours.chunk.end
@@ -300,7 +300,7 @@ class Comparing:
             self._parts -= 1
 
     def _trying(
-        self, unit: Unit, moved: int, compared_s: int, place: _Place, ours: _Ours, up_to: End | None
+        self, unit: Unit, moved: int, compared_s: int, place: _Place, ours: _LocalPart, up_to: End | None
     ) -> SlicedWork[End | None]:
         """``_comparing_part``, which starts over a few times if a replica's rows change."""
         for _ in range(PART_TRIES_MAX - 1):
@@ -310,9 +310,9 @@ class Comparing:
                 ours = yield from self._reading(unit, moved, compared_s, place, up_to)
         return (yield from self._comparing_part(unit, ours))
 
-    def _comparing_part(self, unit: Unit, ours: _Ours) -> SlicedWork[End | None]:
+    def _comparing_part(self, unit: Unit, ours: _LocalPart) -> SlicedWork[End | None]:
         """Compare a part, or its beginning; return where that ends, or None at the end of the range."""
-        others = [_Theirs(node) for node in unit.others]
+        others = [_RemotePart(node) for node in unit.others]
         while (yield from self._gathering(ours, others)):
             pass
         if ours.learned:
@@ -326,7 +326,7 @@ class Comparing:
                 self._tally.given += sum(map(len, lacking.values()))
         return ours.chunk.end
 
-    def _gathering(self, ours: _Ours, others: list[_Theirs]) -> SlicedWork[bool]:
+    def _gathering(self, ours: _LocalPart, others: list[_RemotePart]) -> SlicedWork[bool]:
         """Run one round; return whether this node learned anything."""
         before = ours.version
         for theirs in others:
@@ -337,7 +337,7 @@ class Comparing:
                 yield from self._taking(ours, theirs, at_once=at_once)
         return ours.version != before
 
-    def _meeting(self, ours: _Ours, theirs: _Theirs) -> SlicedWork[None]:
+    def _meeting(self, ours: _LocalPart, theirs: _RemotePart) -> SlicedWork[None]:
         """Get a replica's confirmation or summary, after it has the deletions above its rows."""
         summary = yield from self._summarizing(ours, theirs.node)
         if summary and (deletions := deletions_to_give(ours.chunk.partitions, ours.summary(), summary)):
@@ -348,7 +348,7 @@ class Comparing:
             theirs.confirmed = ours.version
         theirs.summary = summary
 
-    def _summarizing(self, ours: _Ours, node: NodeId) -> SlicedWork[Summary | None]:
+    def _summarizing(self, ours: _LocalPart, node: NodeId) -> SlicedWork[Summary | None]:
         """Send a replica the digest; return its summary, or None if it confirms."""
         answer = yield from self._asking(node, ours.part())
         if not answer:
@@ -357,7 +357,7 @@ class Comparing:
         ours.shorten(differing.up_to)
         return differing.rows
 
-    def _taking(self, ours: _Ours, theirs: _Theirs, *, at_once: bool) -> SlicedWork[None]:
+    def _taking(self, ours: _LocalPart, theirs: _RemotePart, *, at_once: bool) -> SlicedWork[None]:
         """Merge the rows of a replica's summary that this node may lack; ``at_once`` as in ``to_take``."""
         if theirs.summary is None:
             return
@@ -391,7 +391,7 @@ class Comparing:
             )
             self._row_bytes = len(answer) // max(rows, 1)
             return answer
-        if isinstance(question, Part):
+        if isinstance(question, ComparePart):
             answer = yield from self._sending(node, Verb.COMPARE, body, lambda: self._summary_bytes)
             self._summary_bytes = len(answer)
         else:
@@ -476,7 +476,7 @@ def _are_resting(known: Mapping[NodeId, Ready], now_s: int) -> bool:
     return is_resting and now_s // DAY_S % READ_EVERY_DAYS != 0
 
 
-class _Ours:
+class _LocalPart:
     """This node's records of a part, merged with those received so far.
 
     Attributes:
@@ -484,7 +484,7 @@ class _Ours:
         learned: the received rows of the partitions that changed.
     """
 
-    def __init__(self, rows: TableRows, chunk: Chunk, part: Part) -> None:
+    def __init__(self, rows: TableRows, chunk: Chunk, part: ComparePart) -> None:
         self.chunk = chunk
         self.version = 0
         self.learned: Names = {}
@@ -493,7 +493,7 @@ class _Ours:
         self._dropped = dropped_from(rows.keys)
         self._part = part
 
-    def part(self) -> Part:
+    def part(self) -> ComparePart:
         """Return the request for this part, with the current digest."""
         part, chunk = self._part, self.chunk
         meaning = digest(chunk.partitions, None, part.now_s, part.gc_grace_s, self._dropped)

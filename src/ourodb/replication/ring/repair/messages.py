@@ -42,7 +42,7 @@ class Ready(msgspec.Struct, array_like=True):
     written_s: int
 
 
-class Part(msgspec.Struct, array_like=True, tag=2):
+class ComparePart(msgspec.Struct, array_like=True, tag=2):
     """Compares one part. The reply is empty if the digests match, else ``Differing``.
 
     Attributes:
@@ -66,7 +66,7 @@ class Part(msgspec.Struct, array_like=True, tag=2):
 class Give(msgspec.Struct, array_like=True, tag=3):
     """Requests the stored records of some rows of a part."""
 
-    part: Part
+    part: ComparePart
     names: Names
 
 
@@ -88,7 +88,7 @@ class Finish(msgspec.Struct, array_like=True, tag=4):
 
 
 class Differing(msgspec.Struct, array_like=True):
-    """The reply to a ``Part`` whose digest differs.
+    """The reply to a ``ComparePart`` whose digest differs.
 
     Attributes:
         up_to: where the summary ends; None: at the end of the range.
@@ -99,7 +99,7 @@ class Differing(msgspec.Struct, array_like=True):
     rows: Summary
 
 
-Question = Begin | Part | Give | Finish
+Question = Begin | ComparePart | Give | Finish
 
 encode = msgspec.msgpack.Encoder().encode
 decode_question = msgspec.msgpack.Decoder(Question).decode

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.replication.ring.repair.messages import Part
+from ourodb.replication.ring.repair.messages import ComparePart
 from ourodb.replication.ring.streaming.source import reading_chunk
 from ourodb.storage.read.chunk import Chunk, cut, shortest
 from ourodb.storage.records.keys import next_position
 from ourodb.storage.rows import TableRows
 
 
-def reading_part(rows: TableRows, part: Part, room: int = 1) -> SlicedWork[Chunk]:
+def reading_part(rows: TableRows, part: ComparePart, room: int = 1) -> SlicedWork[Chunk]:
     """Read the records of a part, or of its beginning, in time slices; the chunk says where it ends.
 
     Args:

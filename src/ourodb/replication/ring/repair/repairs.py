@@ -32,7 +32,7 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.repair.answers import Answers, Unfit
-from ourodb.replication.ring.repair.comparison import Comparing, Tally, Unit
+from ourodb.replication.ring.repair.comparison import Comparisons, Tally, Unit
 from ourodb.replication.ring.repair.missed import Missed
 from ourodb.replication.ring.repair.requests import Progress, Wish
 from ourodb.replication.ring.repair.task_group import TaskGroup
@@ -108,7 +108,7 @@ class Repairs:
         self.compared_s = 0
         self.waits = self.obstacle = ""
         self.members_without: Callable[[int], list[str]] = lambda level: []
-        self._comparing = Comparing(self.answers, writes, peers, clock, pace, self.tally)
+        self._comparing = Comparisons(self.answers, writes, peers, clock, pace, self.tally)
         self._view = view
         self._rows = writes.rows
         self._slicer = writes.slicer

@@ -31,13 +31,13 @@ from ourodb.errors import OuroError
 from ourodb.replication.pace import Pace
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.paxos.acceptor import Acceptor
-from ourodb.replication.ring.streaming.row_forwarder import HandingOver, TableRange
+from ourodb.replication.ring.streaming.row_forwarder import RowForwarder, TableRange
 from ourodb.replication.ring.writer import Writer
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.rows import Rows
 from ourodb.storage.tokens import PositionRange
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 log = structlog.get_logger()
 
@@ -58,7 +58,7 @@ def _read(store: Store, key: bytes) -> int:
     return int.from_bytes(value_of(store, METADATA, key) or b"", "big")
 
 
-class Cleaning:
+class Cleanup:
     """Deletes this node's lost ranges shortly after the end of a move.
 
     Attributes:
@@ -93,7 +93,7 @@ class Cleaning:
         """This node has lost ranges that nobody copied from it, or is about to."""
         self._last: ClusterView | None = None
         """The last view in which a move was under way."""
-        self._handing_over: tuple[HandingOver, int] | None = None
+        self._handing_over: tuple[RowForwarder, int] | None = None
         """The running handover, and the log entry that ended its move."""
 
     @property
@@ -171,7 +171,7 @@ class Cleaning:
         if is_settled(self._store, view.moved):
             self._drop(view, lost)
         elif self._handing_over is None or self._handing_over[1] != view.moved:
-            run = HandingOver(
+            run = RowForwarder(
                 self._rows,
                 self._scheduler,
                 self._pace,
@@ -218,7 +218,7 @@ class Cleaning:
     def _drop(self, view: ClusterView, lost: list[TableRange]) -> None:
         self._is_due = False
         try:
-            clearing = Clearing(self._store)
+            clearing = RangeDeletion(self._store)
             for table, start, end in lost:
                 drop_range(self._rows, clearing, self._acceptor, table, start, end)
             clearing.carry_out()
@@ -226,7 +226,7 @@ class Cleaning:
         except OuroError as error:
             log.warning("rows that have moved stay on disk", reason=str(error))
 
-    def _is_current(self, run: HandingOver) -> bool:
+    def _is_current(self, run: RowForwarder) -> bool:
         """Whether the ranges are still those that this node has lost."""
         view, present = self._view, self._handing_over
         if present is None or present[0] is not run:
@@ -238,7 +238,7 @@ class Cleaning:
 
 
 def drop_range(
-    rows: Rows, clearing: Clearing, acceptor: Acceptor, table: Table, start: bytes, end: bytes | None
+    rows: Rows, clearing: RangeDeletion, acceptor: Acceptor, table: Table, start: bytes, end: bytes | None
 ) -> None:
     """Add the rows and Paxos states of the partitions in [start, end) to ``clearing``."""
     if rows.clear(clearing, table, start, end):

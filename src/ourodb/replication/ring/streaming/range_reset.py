@@ -36,11 +36,11 @@ from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring import bulk
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.streaming.cleanup import drop_range, is_settled
-from ourodb.replication.ring.streaming.row_forwarder import HandingOver, TableRange
+from ourodb.replication.ring.streaming.row_forwarder import RowForwarder, TableRange
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.rows import Rows
-from ourodb.storage.write.range_deletion import Clearing
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 log = structlog.get_logger()
 
@@ -52,7 +52,7 @@ Longer keys hold the progress of the tasks of ``copying``.
 """
 
 
-class Emptying:
+class RangeReset:
     """Empties the gained ranges of one move at a time.
 
     Attributes:
@@ -86,7 +86,7 @@ class Emptying:
         self._pace = pace
         self._gains = gains
         self._move: Move | None = None
-        self._run: HandingOver | None = None
+        self._run: RowForwarder | None = None
         self._is_handed_over = False
         self._is_marking = False
         """The mark isn't in the store yet."""
@@ -137,7 +137,7 @@ class Emptying:
     def _empty(self, mark: bytes, gained: list[TableRange]) -> None:
         if gained:
             self._gains()
-        clearing = Clearing(self._store)
+        clearing = RangeDeletion(self._store)
         for table, start, end in gained:
             drop_range(self._rows, clearing, self._acceptor, table, start, end)
         clearing.carry_out()
@@ -186,7 +186,7 @@ class Emptying:
             return False
         log.info("this node gains ranges whose rows it has yet to hand over, and does that first")
         self._close("it first hands over its old rows of these ranges", Overloaded)
-        self._run = HandingOver(
+        self._run = RowForwarder(
             self._rows,
             self._scheduler,
             self._pace,

@@ -44,7 +44,7 @@ from ourodb.replication.pipeline import Pipeline, Pipelines
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring import bulk
 from ourodb.replication.ring.paxos.acceptor import Acceptor
-from ourodb.replication.ring.streaming.range_reset import MARK, Emptying
+from ourodb.replication.ring.streaming.range_reset import MARK, RangeReset
 from ourodb.replication.ring.streaming.source import (
     Question,
     StreamRows,
@@ -181,7 +181,7 @@ class _Session:
     is_told: bool = False
 
 
-class Copying:
+class StreamReceiver:
     """Copies the ranges that this node gains.
 
     Attributes:
@@ -214,7 +214,7 @@ class Copying:
         self._peers = peers
         self._clock = ports.clock
         self._scheduler = ports.scheduler
-        self._emptying = Emptying(ports, writes.rows, acceptor, peers, pace, begun)
+        self._emptying = RangeReset(ports, writes.rows, acceptor, peers, pace, begun)
         self._copied = copied
         self._pipelines = Pipelines(peers, Verb.STREAM)
         self._bytes_per_second = bytes_per_second

@@ -43,7 +43,7 @@ _Place = tuple[int, bytes, tuple[Slice, ...] | None]
 """Where a chunk begins: the index of its range, and ``start`` and ``slices`` as ``read_chunk`` takes them."""
 
 
-class HandingOver:
+class RowForwarder:
     """One handover, chunk by chunk."""
 
     def __init__(
@@ -56,7 +56,7 @@ class HandingOver:
         over: Callable[[int], None],
         *,
         now_s: Callable[[], int],
-        is_current: Callable[[HandingOver], bool] = lambda run: True,
+        is_current: Callable[[RowForwarder], bool] = lambda run: True,
         skips_damage: bool = False,
     ) -> None:
         """
@@ -68,7 +68,7 @@ class HandingOver:
         """
         self._scheduler = scheduler
         self._pace = pace
-        self._known = rows
+        self._rows = rows
         self._ranges = list(ranges)
         self._write = write
         self._over = over
@@ -81,7 +81,7 @@ class HandingOver:
         self._failed: tuple[int, _Place, int] | None = None
         """The number and the place of the first chunk that failed, and the rows before it."""
         self._is_scheduled = False
-        self._rows = 0
+        self._rows_written = 0
         self._told: dict[str, None] = {}
 
     @property
@@ -106,9 +106,9 @@ class HandingOver:
         elif self._in_flight:
             return
         elif self._failed is None:
-            self._over(self._rows)
+            self._over(self._rows_written)
         else:
-            (_, self._place, self._rows), self._failed = self._failed, None
+            (_, self._place, self._rows_written), self._failed = self._failed, None
             self._scheduler.after(limits.STREAM_RETRY_MS, self.go_on)
 
     def _send(self) -> None:
@@ -118,7 +118,7 @@ class HandingOver:
         now_s = self._now_s()
         self._sent += 1
         try:
-            rows = self._known.known(table.incarnation)
+            rows = self._rows.known(table.incarnation)
             chunk = read_chunk(rows, start, end, slices, now_s, self._window.chunk_bytes)
         except UnknownIncarnation:
             self._next_range()
@@ -130,9 +130,9 @@ class HandingOver:
         young = [one for partition in chunk.partitions if (one := fresh(partition, oldest_us))]
         if young:
             reservation = self._window.reserve(sum(map(encoded_bytes, young)))
-            written = partial(self._written, reservation, (self._sent, self._place, self._rows))
+            written = partial(self._written, reservation, (self._sent, self._place, self._rows_written))
             self._in_flight += 1
-            self._rows += sum(len(mutation.writes) for mutation in young)
+            self._rows_written += sum(len(mutation.writes) for mutation in young)
             write_each(young, lambda mutation, done: self._write(table, mutation, now_s, done), written)
         rest = rest_after(start, end, slices, chunk.end)
         self._place = self._start_of(index + 1) if rest is None else (index, *rest)
@@ -155,7 +155,7 @@ class HandingOver:
             )
             self._next_range()
         else:
-            self._put_off((self._sent, self._place, self._rows), error)
+            self._put_off((self._sent, self._place, self._rows_written), error)
 
     def _next_range(self) -> None:
         self._place = self._start_of(self._place[0] + 1)
