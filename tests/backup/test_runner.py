@@ -22,7 +22,7 @@ from ourodb.backup.runner.cluster import Cluster
 from ourodb.backup.runner.runner import run_backup
 from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets.target import Target
-from ourodb.client.admin import candidates
+from ourodb.cli.admin import candidates
 from ourodb.client.credentials import CA, SECRET, Credentials, current
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.testing import cluster

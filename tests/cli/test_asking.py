@@ -87,11 +87,10 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody is waited for long."""
     real = admin.call
 
-    def call(address: str, path: str, body: Any = None, *, timeout_s: float = 0) -> dict[str, Any]:
+    def call(address: str, path: str, body: Any = None, **options: object) -> dict[str, Any]:
         return real(address, path, body, timeout_s=PATIENCE_S)
 
-    for module in (admin, metadata):
-        monkeypatch.setattr(module, "call", call)
+    monkeypatch.setattr(admin, "call", call)
     for module in (admin, removal):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(removal, "IDLE_SECONDS_MAX", 0.2)
@@ -112,7 +111,7 @@ def changed(node: FakeNode) -> list[str]:
 
 def recover(addresses: list[str]) -> int:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(metadata, "candidates", lambda admin, data: addresses)
+        patch.setattr("ourodb.cli.admin.candidates", lambda admin, data: addresses)
         return metadata.recover(SimpleNamespace(obj=(None, None, True)), yes=True)
 
 
@@ -123,7 +122,9 @@ QUIET = {"/metadata": {"leader": 0, "nodes": {}}}
 @pytest.mark.parametrize(
     "change",
     [
-        lambda addresses: removal.leave(addresses, [3], is_dead=False, wait=False, as_json=True),
+        lambda addresses: removal.leave(
+            admin.AdminClient(addresses), [3], is_dead=False, wait=False, as_json=True
+        ),
         recover,
     ],
 )
@@ -141,7 +142,9 @@ def test_what_changes_something_is_asked_of_one_node_alone(
 def test_who_is_to_leave_must_be_named_where_there_are_several(make_node: Callable[[Say], FakeNode]) -> None:
     one, two = make_node(partial(slow, QUIET)), make_node(partial(slow, QUIET))
     with pytest.raises(admin.AdminError, match="which node is to leave"):
-        removal.leave([one.address, two.address], [], is_dead=False, wait=False, as_json=True)
+        removal.leave(
+            admin.AdminClient([one.address, two.address]), [], is_dead=False, wait=False, as_json=True
+        )
     assert not one.seen
     assert not two.seen
 
@@ -150,7 +153,7 @@ def test_options_before_the_subcommand_count(make_node: Callable[[Say], FakeNode
     node = make_node(lambda path: (200, {"leader": 1, "nodes": {"1": {"up": True}}}))
     result = CliRunner().invoke(application, ["metadata", "--admin", node.address, "recover", "--yes"])
     assert "node 1 leads the metadata log" in result.output
-    assert node.seen == [("/metadata", None)] * 2
+    assert node.seen == [("/metadata", None)]
 
 
 class Ring:
@@ -185,7 +188,7 @@ def test_who_stops_answering_says_nothing_about_another(make_node: Callable[[Say
     threading.Timer(0.1, node._server.shutdown).start()
     threading.Timer(0.2, node._server.server_close).start()
     with pytest.raises(admin.AdminError, match="whether node 3 has left can't be told"):
-        removal.leave([node.address], [3], is_dead=False, wait=True, as_json=True)
+        removal.leave(admin.AdminClient([node.address]), [3], is_dead=False, wait=True, as_json=True)
 
 
 @pytest.mark.usefixtures("impatient")
@@ -197,7 +200,7 @@ def test_who_was_asked_to_leave_and_answers_no_more_has_left(
     node = make_node(ring.say)
     threading.Timer(0.1, node._server.shutdown).start()
     threading.Timer(0.2, node._server.server_close).start()
-    assert removal.leave([node.address], [], is_dead=False, wait=True, as_json=True) == 0
+    assert removal.leave(admin.AdminClient([node.address]), [], is_dead=False, wait=True, as_json=True) == 0
     assert json.loads(capsys.readouterr().out) == {"node": 3, "is_gone": True}
 
 
@@ -210,7 +213,7 @@ def test_who_stays_is_said_to_stay(
 ) -> None:
     """Undone, or never decided on: nobody waits for ever."""
     node = make_node(Ring(*movements).say)
-    assert removal.leave([node.address], [3], is_dead=False, wait=True, as_json=False) == 1
+    assert removal.leave(admin.AdminClient([node.address]), [3], is_dead=False, wait=True, as_json=False) == 1
     assert "node 3 stays" in capsys.readouterr().out
 
 

@@ -14,7 +14,7 @@ from tests.cli import ouro, refused, said
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base.contact import CONTACT
-from ourodb.client import admin
+from ourodb.cli import admin
 from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.residents import Resident

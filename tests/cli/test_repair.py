@@ -16,5 +16,6 @@ def test_it_gives_up_when_no_node_answers_any_more(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(admin, "SILENCE_SECONDS_MAX", 0)
     with pytest.raises(NoAnswerError):
         repair._watch(
-            [f"127.0.0.1:{free_port()}"], {"keyspace": None, "waits": "rows change hands", "nodes": {}}
+            admin.AdminClient([f"127.0.0.1:{free_port()}"]),
+            {"keyspace": None, "waits": "rows change hands", "nodes": {}},
         )

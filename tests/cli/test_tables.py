@@ -12,9 +12,10 @@ import pytest
 from rich.console import Console
 
 from ourodb.cli import gossip, metadata, operations, ranges, ring, status, tables, up
+from ourodb.cli.admin import candidates
 from ourodb.cli.console import console
 from ourodb.cli.up import Asked, planned
-from ourodb.client.admin import AdminError, NoAnswerError, ask, candidates, split
+from ourodb.client.admin import AdminClient, AdminError, NoAnswerError, split
 from ourodb.client.local import layout
 from ourodb.client.local.ring import LocalRing
 
@@ -241,7 +242,7 @@ def test_where_to_ask(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(
         NoAnswerError, match=r"none of 127.0.0.1:1, 127.0.0.2:1 answers; name a node with --admin"
     ):
-        ask(["127.0.0.1:1", "127.0.0.2:1"], "/status")
+        AdminClient(["127.0.0.1:1", "127.0.0.2:1"]).ask("/status")
 
 
 @pytest.mark.parametrize(

@@ -24,8 +24,9 @@ from cassandra.cluster import Cluster
 from tests.cli import COMMAND, WHICH, environment, free_ports, ouro, refused, said
 
 from ourodb.base.contact import CONTACT
+from ourodb.cli.admin import candidates
 from ourodb.cli.up import Asked, up
-from ourodb.client.admin import AdminError, call, candidates
+from ourodb.client.admin import AdminError, call
 from ourodb.client.credentials import current
 from ourodb.client.local.process import started_at
 from ourodb.client.local.ring import LocalRing

@@ -13,15 +13,8 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from ourodb.base import limits
-from ourodb.client.admin import (
-    UNAUTHORIZED,
-    AdminError,
-    candidates,
-    connection_to,
-    not_admitted,
-    response_to,
-    split,
-)
+from ourodb.cli.admin import candidates
+from ourodb.client.admin import UNAUTHORIZED, AdminError, connection_to, not_admitted, response_to, split
 from ourodb.client.credentials import current
 from ourodb.connectors.following.sink import Away, FollowProblem, Say, Table
 from ourodb.cql.types.identifiers import quote_identifier

@@ -7,16 +7,16 @@ from typing import Any
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import fitted, print_report, sentence, size, up_or_down
-from ourodb.client.admin import ask, candidates
 
 SINCE = "process since (UTC)"
 
 
 def gossip(admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:
     """Show a node's gossip state: what it knows of the other nodes."""
-    return print_report(ask(candidates(admin, data), "/gossip"), rendered, as_json=as_json)
+    return print_report(client_of(admin, data).ask("/gossip"), rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int = 80) -> RenderableType:

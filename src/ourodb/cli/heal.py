@@ -4,10 +4,10 @@ from typing import Annotated, Any
 
 import typer
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.output import nodes_are, refuse, say_result
 from ourodb.cli.removal import watch
-from ourodb.client.admin import candidates, change
 
 
 def heal(
@@ -26,10 +26,10 @@ def heal(
     asked = {name: True for name in flags if flags[name]}
     if len(asked) > 1:
         return refuse("ouro heal: one of --pause, --resume and --now")
-    addresses = candidates(admin, data)
-    report = change(addresses, "/heal", asked or None)
+    client = client_of(admin, data)
+    report = client.change("/heal", asked or None)
     healed = report["nodes"] if now and wait else []
-    stayed = [node for node in healed if not watch(addresses, node)]
+    stayed = [node for node in healed if not watch(client, node)]
     lines = _now(report, is_over=wait and not stayed) if now else _standing(report)
     say_result(report, *lines, as_json=as_json)
     is_refused = now and report["obstacles"] and not report["nodes"]

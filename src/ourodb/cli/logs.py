@@ -15,9 +15,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from ourodb.cli.admin import tell_which
 from ourodb.cli.output import refuse, say
 from ourodb.cli.shell.output import harmless
-from ourodb.client.admin import tell_which
 from ourodb.client.local.layout import DEFAULT_FOLDER, LayoutError
 from ourodb.client.local.numbers import chosen, numbers_of
 from ourodb.client.local.ring import LocalRing, shown

@@ -8,10 +8,11 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import plain_table, print_report, sentence, up_or_down
 from ourodb.cli.output import say_result
-from ourodb.client.admin import AdminError, ask, call, candidates, first_up
+from ourodb.client.admin import AdminError
 
 
 def metadata(context: typer.Context, admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:
@@ -20,7 +21,7 @@ def metadata(context: typer.Context, admin: Admin = None, data: Data = None, as_
         context.obj = (admin, data, as_json)
         return 0
     return print_report(
-        ask(candidates(admin, data), "/metadata"), lambda report, _: rendered(report), as_json=as_json
+        client_of(admin, data).ask("/metadata"), lambda report, _: rendered(report), as_json=as_json
     )
 
 
@@ -64,15 +65,15 @@ def recover(
     # What stands before the subcommand counts as well.
     outer_admin, outer_data, outer_json = context.obj
     admin, data, as_json = admin or outer_admin, data or outer_data, as_json or outer_json
-    address = first_up(candidates(admin, data))
-    known = call(address, "/metadata")
+    client = client_of(admin, data)
+    known = client.ask("/metadata")
     leader = str(known["leader"])
     if known["nodes"].get(leader, {}).get("up"):
         raise AdminError(f"node {leader} leads the metadata log: there is nothing to recover")
     if not yes:
         # Without a confirmation the node says what may be lost.
         try:
-            call(address, "/metadata/recover", {})
+            client.call("/metadata/recover", {})
         except AdminError as error:
             if not sys.stdin.isatty():
                 raise AdminError(f"{error} with --yes") from error
@@ -80,7 +81,7 @@ def recover(
             sys.stderr.flush()
             if sys.stdin.readline().strip().lower() != "yes":
                 raise AdminError("nothing was done") from error
-    report = call(address, "/metadata/recover", {"confirm": True})
+    report = client.call("/metadata/recover", {"confirm": True})
     voters = ", ".join(map(str, report["voters"]))
     say_result(report, f"node {voters} decides from now on, at epoch {report['epoch']}", as_json=as_json)
     return 0

@@ -1,25 +1,26 @@
 """``ouro operations`` and ``ouro rebalance``: moves of rows that are under way, and those that have ended."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar, fitted, news, print_report, size
 from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.output import say_result
-from ourodb.client.admin import POLL_SECONDS, ask, ask_patiently, candidates, change
+from ourodb.client.admin import POLL_SECONDS, AdminClient
 
 COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "how it stands")
 
 
 def operations(admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:
     """Show running and finished moves of rows between nodes."""
-    return print_report(ask(candidates(admin, data), "/operations"), rendered, as_json=as_json)
+    return print_report(client_of(admin, data).ask("/operations"), rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int = 80) -> RenderableType:
@@ -82,10 +83,10 @@ def _seconds(count: float | None) -> str:
 
 def rebalance(admin: Admin = None, data: Data = None, wait: Wait = True, as_json: AsJson = False) -> int:
     """Even out the nodes' shares of the ring, changing the tokens of as few nodes as possible."""
-    addresses = candidates(admin, data)
-    answer = change(addresses, "/rebalance", {})
+    client = client_of(admin, data)
+    answer = client.change("/rebalance", {})
     nodes = answer["nodes"]
-    is_done = not (nodes and wait) or _watch(addresses)
+    is_done = not (nodes and wait) or _watch(client)
     ratio = f"the node that owns most has {answer['ratio']:.2f} times its fair share"
     if not nodes:
         text = f"nothing to do: {ratio}"
@@ -99,17 +100,17 @@ def rebalance(admin: Admin = None, data: Data = None, wait: Wait = True, as_json
     return 0 if is_done else 1
 
 
-def _watch(addresses: Sequence[str]) -> bool:
-    """Draw a bar until the rebalancing is over; whether it was done. Raises as ``ask_patiently``."""
+def _watch(client: AdminClient) -> bool:
+    """Draw a bar until the rebalancing is over; whether it was done. Raises as ``AdminClient.poll``."""
     with Bar("waits for its turn") as bar:
         progress = MoveBar(bar)
         while True:
-            report = ask_patiently(addresses, "/moves")
+            report = client.poll("/moves")
             move = report["move"]
             if move is not None and move["kind"] == "rebalance":
                 progress.show(move)
             elif all(wish["kind"] != "rebalance" for wish in report["wishes"]):
-                ended = ask_patiently(addresses, "/operations")["ended"]
+                ended = client.poll("/operations")["ended"]
                 last = next((one for one in ended if one["kind"] == "rebalance"), None)
                 return last is None or bool(last["is_done"])
             time.sleep(POLL_SECONDS)

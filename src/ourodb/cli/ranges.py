@@ -10,10 +10,11 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb.cli.admin import client_of, names, number_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import console, fitted, news, print_report, sentence, size
 from ourodb.cli.output import say_result
-from ourodb.client.admin import POLL_SECONDS, ask, candidates, change, names, number_of
+from ourodb.client.admin import POLL_SECONDS, AdminClient
 
 ON_THEIR_WAY: Final = 16
 """Log entries by which a replica of a busy range may lag without being shown as behind."""
@@ -30,7 +31,7 @@ def ranges(
 ) -> int:
     """Show the ranges of keyspaces with leaders: their size, their leader, and how far their replicas lag."""
     asked = None if keyspace is None else {"keyspace": keyspace}
-    return print_report(ask(candidates(admin, data), "/ranges", asked), rendered, as_json=as_json)
+    return print_report(client_of(admin, data).ask("/ranges", asked), rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int) -> RenderableType:
@@ -138,9 +139,9 @@ def lead(
     as_json: AsJson = False,
 ) -> int:
     """Make another node the leader of a range; no request fails meanwhile."""
-    addresses = candidates(admin, data)
-    heir = number_of(addresses, node, names(admin, data))
-    answer = change(addresses, "/lead", {"range": number, "node": heir})
+    client = client_of(admin, data)
+    heir = number_of(client, node, names(admin, data))
+    answer = client.change("/lead", {"range": number, "node": heir})
     when = "" if answer["leads"] else " as soon as it has caught up; ouro ranges shows how far it is"
     say_result(answer, f"node {heir} leads range {number}{when}", as_json=as_json)
     return 0
@@ -158,13 +159,13 @@ def move(
     as_json: AsJson = False,
 ) -> int:
     """Move a replica of a range to another node; no request fails meanwhile."""
-    addresses, known = candidates(admin, data), names(admin, data)
-    giver, receiver = number_of(addresses, source, known), number_of(addresses, target, known)
+    client, known = client_of(admin, data), names(admin, data)
+    giver, receiver = number_of(client, source, known), number_of(client, target, known)
     asked = {"range": number, "from": giver, "to": receiver}
-    answer = change(addresses, "/move", asked)
+    answer = client.change("/move", asked)
     if wait:
         with console(sys.stderr).status(f"range {number} is on its way from node {giver} to node {receiver}"):
-            one = _moved(addresses, number)
+            one = _moved(client, number)
         answer["is_there"] = one is not None and any(copy["node"] == receiver for copy in one["copies"])
     if not wait:
         text = f"range {number} is on its way to node {receiver}; ouro ranges shows when it is there"
@@ -176,17 +177,17 @@ def move(
     return 0 if answer.get("is_there", True) else 1
 
 
-def _moved(addresses: Sequence[str], number: int) -> Mapping[str, Any] | None:
+def _moved(client: AdminClient, number: int) -> Mapping[str, Any] | None:
     """Wait until a range doesn't move, and return its report."""
-    one = _range(addresses, number)
+    one = _range(client, number)
     while one is not None and one["moves_to"]:
         time.sleep(POLL_SECONDS)
-        one = _range(addresses, number)
+        one = _range(client, number)
     return one
 
 
-def _range(addresses: Sequence[str], number: int) -> Mapping[str, Any] | None:
-    found = ask(addresses, "/ranges", {"range": number})["ranges"]
+def _range(client: AdminClient, number: int) -> Mapping[str, Any] | None:
+    found = client.ask("/ranges", {"range": number})["ranges"]
     return next(iter(found), None)
 
 
@@ -202,7 +203,7 @@ def split(
 ) -> int:
     """Split a range in two, so that two nodes can lead them. Large ranges split automatically."""
     asked = {"range": number} if at is None else {"range": number, "at": at}
-    answer = change(candidates(admin, data), "/split", asked)
+    answer = client_of(admin, data).change("/split", asked)
     say_result(answer, f"range {answer['new']} begins at {answer['at']}", as_json=as_json)
     return 0
 
@@ -214,14 +215,14 @@ def merge(
     as_json: AsJson = False,
 ) -> int:
     """Merge a range into the one before it. Ranges that split automatically also merge automatically."""
-    addresses = candidates(admin, data)
-    answer = change(addresses, "/merge", {"range": number})
+    client = client_of(admin, data)
+    answer = client.change("/merge", {"range": number})
     if not answer["is_merged"]:
         with console(sys.stderr).status(
             f"range {number} is on its way to the nodes of range {answer['into']}"
         ):
-            _moved(addresses, number)
-        answer = change(addresses, "/merge", {"range": number})
+            _moved(client, number)
+        answer = client.change("/merge", {"range": number})
     if answer["is_merged"]:
         text = f"range {number} is now part of range {answer['into']}"
     else:

@@ -8,20 +8,12 @@ from typing import Annotated, Any
 
 import typer
 
+from ourodb.cli.admin import client_of, names, number_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
 from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.output import nodes_are, say_result
-from ourodb.client.admin import (
-    POLL_SECONDS,
-    AdminError,
-    NoAnswerError,
-    ask_patiently,
-    candidates,
-    change,
-    names,
-    number_of,
-)
+from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError, NoAnswerError
 
 IDLE_SECONDS_MAX = 15.0
 """Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""
@@ -38,9 +30,9 @@ def decommission(
     as_json: AsJson = False,
 ) -> int:
     """Move a live node's rows to the other nodes, and take it out of the cluster."""
-    addresses = candidates(admin, data)
-    numbers = [] if node is None else [number_of(addresses, node, names(admin, data))]
-    return leave(addresses, numbers, is_dead=False, wait=wait, as_json=as_json)
+    client = client_of(admin, data)
+    numbers = [] if node is None else [number_of(client, node, names(admin, data))]
+    return leave(client, numbers, is_dead=False, wait=wait, as_json=as_json)
 
 
 def remove(
@@ -54,13 +46,13 @@ def remove(
     as_json: AsJson = False,
 ) -> int:
     """Remove nodes that are gone for good; their rows are copied from the replicas that remain."""
-    addresses = candidates(admin, data)
-    numbers = list(dict.fromkeys(number_of(addresses, one, names(admin, data)) for one in node))
-    return leave(addresses, numbers, is_dead=True, wait=wait, as_json=as_json, is_forced=force)
+    client = client_of(admin, data)
+    numbers = list(dict.fromkeys(number_of(client, one, names(admin, data)) for one in node))
+    return leave(client, numbers, is_dead=True, wait=wait, as_json=as_json, is_forced=force)
 
 
 def leave(
-    addresses: Sequence[str],
+    client: AdminClient,
     nodes: Sequence[int],
     *,
     is_dead: bool,
@@ -77,7 +69,7 @@ def leave(
     Raises:
         AdminError: no node responds, or a node can't leave.
     """
-    if not nodes and len(addresses) > 1:
+    if not nodes and len(client.addresses) > 1:
         raise AdminError(
             "which node is to leave? Say its number (ouro status shows them), or name it with --admin HOST:PORT"
         )
@@ -86,13 +78,13 @@ def leave(
     if nodes:
         # One that runs an earlier version knows no others.
         asked |= {"node": nodes[0]} if len(nodes) == 1 else {"nodes": nodes}
-    answer = change(addresses, path, asked)
+    answer = client.change(path, asked)
     _warn(answer.get("awaits", ()), nodes)
     for loss in answer.get("losses", ()):
         sys.stderr.write(textwrap.fill(f"ouro: {loss}", 80, subsequent_indent="  ") + "\n")
     stays = False
     for going in nodes or [answer["node"]]:
-        done = not wait or watch(addresses, going, is_asked=not nodes)
+        done = not wait or watch(client, going, is_asked=not nodes)
         stays |= not done
         if not wait:
             text = f"node {going} is leaving; ouro status shows how far it is"
@@ -114,7 +106,7 @@ def _warn(awaited: Sequence[int], nodes: Sequence[int]) -> None:
         )
 
 
-def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> bool:
+def watch(client: AdminClient, node: int, *, is_asked: bool = False) -> bool:
     """Show progress until the node is gone; False if it stays: its move failed, or ranges with leaders still need it.
 
     Args:
@@ -128,7 +120,7 @@ def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> boo
         progress = MoveBar(bar)
         while True:
             try:
-                report = ask_patiently(addresses, "/status", may_end=is_asked)
+                report = client.poll("/status", may_end=is_asked)
             except AdminError as error:
                 if is_asked and isinstance(error, NoAnswerError):
                     return True
@@ -139,7 +131,7 @@ def watch(addresses: Sequence[str], node: int, *, is_asked: bool = False) -> boo
                 return True
             if member.get("lingers"):
                 return False
-            is_asked = len(addresses) == 1 and bool(member.get("is_this_node"))
+            is_asked = len(client.addresses) == 1 and bool(member.get("is_this_node"))
             move: dict[str, Any] | None = report["move"]
             if member["movement"] is not None or move is not None:
                 idle_since = now

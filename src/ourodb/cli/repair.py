@@ -1,22 +1,16 @@
 """``ouro repair``: compares the ring's replicas now, and makes them equal."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 import typer
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
 from ourodb.cli.output import nodes_are, say_result
-from ourodb.client.admin import (
-    POLL_SECONDS,
-    AdminError,
-    ask_patiently,
-    call,
-    candidates,
-    first_up,
-)
+from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError
 
 
 def repair(
@@ -28,16 +22,15 @@ def repair(
     as_json: AsJson = False,
 ) -> int:
     """Compare the ring's replicas now, and make them equal. Nodes also do this automatically, once a day."""
-    addresses = candidates(admin, data)
-    address = first_up(addresses)
-    report = call(address, "/repair", {"keyspace": keyspace, "table": table})
+    client = client_of(admin, data)
+    report = client.change("/repair", {"keyspace": keyspace, "table": table})
     if wait:
-        report = _watch([address, *addresses], report)
+        report = _watch(client, report)
     say_result(report, _told(report, is_over=wait), as_json=as_json)
     return 1 if wait and not _is_equal(report) else 0
 
 
-def _watch(addresses: Sequence[str], report: dict[str, Any]) -> dict[str, Any]:
+def _watch(client: AdminClient, report: dict[str, Any]) -> dict[str, Any]:
     """Draw a bar until it is over.
 
     Raises:
@@ -46,7 +39,7 @@ def _watch(addresses: Sequence[str], report: dict[str, Any]) -> dict[str, Any]:
     with Bar(f"comparing {_whose(report)}") as bar:
         while not _is_over(report):
             time.sleep(POLL_SECONDS)
-            report = ask_patiently(addresses, "/repair")
+            report = client.poll("/repair")
             if report["asked_s"] is None:
                 raise AdminError("the nodes were started anew meanwhile; ask again: ouro repair")
             done, ranges = _count(report, "done"), _count(report, "ranges")

@@ -13,10 +13,11 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import console, fitted, news, plain_table, room_for, sentence, up_or_down
 from ourodb.cli.output import nodes_are, say_json, width
-from ourodb.client.admin import AdminError, ask, candidates
+from ourodb.client.admin import AdminError
 
 TOKENS: Final = 1 << 64
 TOKEN_MIN: Final = -(1 << 63)
@@ -39,7 +40,7 @@ def ring(
     as_json: AsJson = False,
 ) -> int:
     """Show which nodes hold which token ranges, or one key."""
-    addresses = candidates(admin, data)
+    client = client_of(admin, data)
     if table is not None and not key:
         raise AdminError(f"which key of {keyspace}.{table}? One value for each column of its partition key")
     asked: dict[str, Any] = {}
@@ -47,7 +48,7 @@ def ring(
         asked["keyspace"] = keyspace
     if table is not None:
         asked |= {"table": table, "key": key}
-    report = ask(addresses, "/ring", asked)
+    report = client.ask("/ring", asked)
     if as_json:
         say_json(report)
         return 0

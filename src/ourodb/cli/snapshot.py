@@ -13,10 +13,11 @@ from typing import Annotated, Any, NamedTuple, Self
 
 import typer
 
+from ourodb.cli.admin import candidates, names
 from ourodb.cli.arguments import Admins, AsJson, Data
 from ourodb.cli.console import console, plain_table, size
 from ourodb.cli.output import refuse, say, say_json, say_result
-from ourodb.client.admin import AdminError, ask, call_all, candidates, names
+from ourodb.client.admin import AdminClient, AdminError, call_all
 from ourodb.client.local import layout
 from ourodb.client.local.ring import ring_around, shown
 
@@ -61,7 +62,7 @@ def snapshot(
     nodes = Nodes.of(admin, data)
     if nodes.are_several:
         return _make_all(nodes.addresses, name, as_json=as_json)
-    reply = ask(nodes.addresses, "/snapshot", {"name": name}, timeout_s=REQUEST_SECONDS_MAX)
+    reply = AdminClient(nodes.addresses).ask("/snapshot", {"name": name}, timeout_s=REQUEST_SECONDS_MAX)
     if (ring := ring_around(Path(reply["path"]).parent.parent)) and layout.load(ring).is_of_cores:
         warning = f"it has only the rows of one process of ouro serve; --data {shown(ring)} takes all"
         reply = {**reply, "warnings": [*reply.get("warnings", ()), warning]}
@@ -130,7 +131,7 @@ def snapshots(
         return _discard(nodes.addresses, delete, as_json=as_json)
     if nodes.are_several:
         return _show_all(nodes.addresses, as_json=as_json)
-    reply = ask(nodes.addresses, "/snapshots", timeout_s=REQUEST_SECONDS_MAX)
+    reply = AdminClient(nodes.addresses).ask("/snapshots", timeout_s=REQUEST_SECONDS_MAX)
     if as_json:
         say_json(reply)
     else:

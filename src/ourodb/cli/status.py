@@ -9,10 +9,10 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb.cli.admin import client_of, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
 from ourodb.cli.output import INDENT, nodes_are
-from ourodb.client.admin import ask, candidates, names
 
 MOVEMENTS: Final = {
     "join": "joining",
@@ -53,7 +53,7 @@ def status(
 ) -> int:
     """Show the nodes of the ring, and what needs attention."""
     asked = None if keyspace is None else {"keyspace": keyspace}
-    report = ask(candidates(admin, data), "/status", asked)
+    report = client_of(admin, data).ask("/status", asked)
     return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
 
 

@@ -9,9 +9,9 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, print_report, size
-from ourodb.client.admin import ask, candidates
 
 ANSWER_SECONDS_MAX = 60.0
 """The timeout is long because a busy node measures thousands of tables between its other work."""
@@ -34,7 +34,7 @@ def tables(
     """Show each table's size, rows, tombstones and last repair on a node."""
     keyspace, _, table = (name or "").partition(".")
     asked = {key: value for key, value in (("keyspace", keyspace), ("table", table)) if value}
-    report = ask(candidates(admin, data), "/tables", asked or None, timeout_s=ANSWER_SECONDS_MAX)
+    report = client_of(admin, data).ask("/tables", asked or None, timeout_s=ANSWER_SECONDS_MAX)
     return print_report(report, partial(rendered, now_s=time.time()), as_json=as_json)
 
 

@@ -30,7 +30,7 @@ from ourodb.base.contact import is_running
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.output import refuse, say, say_json, say_result
 from ourodb.cli.serve import parser
-from ourodb.client.admin import AdminError, ask
+from ourodb.client.admin import AdminClient, AdminError
 from ourodb.client.credentials import CA, current
 from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look
@@ -411,7 +411,7 @@ def _why_ended(ring: LocalRing, ended: Sequence[tuple[NodePlan, int]]) -> str:
 def _status(ring: LocalRing) -> Mapping[str, Any]:
     """What the first node that answers says of the ring."""
     try:
-        return ask([node.admin for node in ring.nodes], "/status")
+        return AdminClient([node.admin for node in ring.nodes]).ask("/status")
     except AdminError:
         return {}
 

@@ -4,9 +4,9 @@ from typing import Annotated
 
 import typer
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.output import say_result
-from ourodb.client.admin import candidates, change
 
 
 def upgrade(
@@ -18,6 +18,6 @@ def upgrade(
     as_json: AsJson = False,
 ) -> int:
     """Show how far an upgrade is, or finish one that nodes hold with --upgrade hold."""
-    report = change(candidates(admin, data), "/upgrade", {"finish": True} if finish else None)
+    report = client_of(admin, data).change("/upgrade", {"finish": True} if finish else None)
     say_result(report, report["text"], as_json=as_json)
     return 0

@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
+from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson
 from ourodb.cli.output import refuse, say_result
-from ourodb.client.admin import ask, candidates
 from ourodb.client.credentials import ask_password, current, read_password
 from ourodb.client.local.ring import data_option
 
@@ -26,7 +26,7 @@ def add(
     as_json: AsJson = False,
 ) -> int:
     """Create a superuser, or make an existing user one with a new password."""
-    addresses = candidates(admin, data)
+    client = client_of(admin, data)
     try:
         chosen = read_password(password) if password else ask_password(f"New password of {name}: ")
     except OSError as error:
@@ -35,7 +35,7 @@ def add(
         return refuse("ouro user add: these were two different passwords")
     if not chosen:
         return refuse("ouro user add: the password must not be empty")
-    answer = ask(addresses, "/user", {"name": name, "password": chosen})
+    answer = client.ask("/user", {"name": name, "password": chosen})
     what = "is a user now" if answer["is_new"] else "has another password now"
     where = data_option(Path(current.folder)) if current.folder else ""
     text = f"{name} {what}, and may do everything. Others: CREATE ROLE, in"

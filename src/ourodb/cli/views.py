@@ -6,9 +6,10 @@ from typing import Annotated, Any
 
 import typer
 
+from ourodb.cli.admin import candidates
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.output import say, say_json
-from ourodb.client.admin import AdminError, call_all, candidates
+from ourodb.client.admin import AdminError, call_all
 
 VERIFY_SECONDS_MAX = 24 * 3600
 

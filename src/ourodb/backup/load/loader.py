@@ -42,7 +42,8 @@ from ourodb.backup.merge.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, C
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.base.machine import usable_cores
-from ourodb.client.admin import AdminError, beside
+from ourodb.cli.admin import beside
+from ourodb.client.admin import AdminError
 from ourodb.client.credentials import current as credentials
 from ourodb.errors import OuroError, StoreDamaged
 from ourodb.storage.spans import without

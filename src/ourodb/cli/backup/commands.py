@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 from typer.core import TyperGroup
 
+from ourodb.cli.admin import candidates
 from ourodb.cli.arguments import Admins, AsJson, Data, options_of
 from ourodb.cli.backup.amounts import bytes_a_second, seconds
 from ourodb.cli.output import refuse
-from ourodb.client.admin import AdminError, candidates
+from ourodb.client.admin import AdminError
 from ourodb.errors import OuroError
 
 if TYPE_CHECKING:

@@ -14,6 +14,7 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
 from ourodb.base.contact import is_running
+from ourodb.cli.admin import beside, meant
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.report import milliseconds, render, report
@@ -22,7 +23,6 @@ from ourodb.cli.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.console import console
 from ourodb.cli.output import refuse
 from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
-from ourodb.client.admin import beside, meant
 from ourodb.config import host_and_port
 
 

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from ourodb.backup.load.messages import Begin, Begun, Roles, State
 from ourodb.backup.merge.delivery import POLL_SECONDS, Courier, RetryError
 from ourodb.backup.plan.options import Asked, RestoreError
-from ourodb.client.admin import AdminError, NoAnswerError, beside, call, meant, split
+from ourodb.cli.admin import beside, meant
+from ourodb.client.admin import AdminError, NoAnswerError, call, split
 from ourodb.client.credentials import current
 from ourodb.config import expanded
 

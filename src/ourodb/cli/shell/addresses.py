@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ourodb.client.admin import beside, meant, split
+from ourodb.cli.admin import beside, meant
+from ourodb.client.admin import split
 
 DEFAULT_PORT: Final = 9042
 

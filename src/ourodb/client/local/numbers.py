@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ourodb.base.contact import is_running
-from ourodb.client.admin import AdminError, ask
+from ourodb.client.admin import AdminClient, AdminError
 from ourodb.client.credentials import current
 from ourodb.client.local.layout import LayoutError, NodePlan
 from ourodb.client.local.residents import residents
@@ -24,7 +24,7 @@ def numbers_of(ring: LocalRing) -> dict[str, int]:
         nodes = residents(ring.folder)
         current.turn_to(ring.folder, nodes)
         with suppress(AdminError):
-            members = ask([node.admin for node in nodes], "/status")["members"]
+            members = AdminClient([node.admin for node in nodes]).ask("/status")["members"]
             told = {member["address"]: member["id"] for member in members}
             numbers |= {node.name: numbers[node.name] or told.get(node.peer, 0) for node in ring.nodes}
     return numbers
