@@ -31,6 +31,13 @@ def test_a_group_without_its_command_shows_only_its_help(capsys: pytest.CaptureF
     assert not err
 
 
+def test_every_command_stands_in_a_group(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["--help"]) == 0
+    printed = capsys.readouterr().out
+    assert "Commands" not in printed
+    assert printed.index("Start and stop") < printed.index("Work with data") < printed.index(" import ")
+
+
 def test_serve_is_among_the_commands(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--help"]) == 0
     assert "Start a node and run it in the foreground" in capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Lists the commands of ``ouro``, in the order of its help.
+"""Lists the commands of ``ouro``; ``arguments.GROUPS`` orders them for the help.
 
 A command that asks a node's admin API is a function of its own module, with its options and help. The others are
 declared here, and import what they need when they run, so that their libraries don't slow down another command. A
@@ -245,14 +245,14 @@ def shell(
     port: Annotated[int | None, typer.Argument(min=1, max=65535, help="The port, as cqlsh takes it.")] = None,
     execute: Annotated[
         list[str] | None,
-        typer.Option("--execute", "-e", metavar="CQL", help="Run this and exit. May be repeated."),
+        typer.Option("--execute", "-e", "-c", metavar="CQL", help="Run this and exit. May be repeated."),
     ] = None,
     file: Annotated[
         list[str] | None,
         typer.Option("--file", "-f", metavar="FILE", help="Run this file and exit; - is standard input."),
     ] = None,
     keyspace: Annotated[
-        str, typer.Option("--keyspace", "-k", metavar="NAME", help="Default keyspace for table names.")
+        str, typer.Option("--keyspace", "-k", "-d", metavar="NAME", help="Default keyspace for table names.")
     ] = "",
     format: Annotated[
         Literal["table", "json", "csv"], typer.Option(help="Output: a table, a JSON object per line, or CSV.")

@@ -29,8 +29,18 @@ SERVE: Final = ("serve",)
 WORDS: Final = {"help": "--help", "-h": "--help", "version": "--version"}
 """First words that stand for an option."""
 
-CQLSH: Final = {"-u": "--user", "--username": "--user", "-p": "--password"}
-"""Options of cqlsh that ``ouro shell`` takes, too."""
+CQLSH: Final = {"-u": "--user", "--username": "--user", "-p": "--password", "-U": "--user"}
+"""Options of cqlsh and psql that ``ouro shell`` takes, too."""
+
+GROUPS: Final = {
+    "Start and stop": "demo up down serve logs start stop",
+    "Work with data": "shell import export follow bench",
+    "Inspect a cluster": "status tables ring ranges operations gossip metadata",
+    "Change a cluster": "decommission remove rebalance heal upgrade lead move split merge",
+    "Keep data safe": "backup snapshot snapshots restore repair views user certificates",
+}
+"""The commands, as the help lists them."""
+_GROUP_OF: Final = {name: group for group, names in GROUPS.items() for name in names.split()}
 
 
 class Commands(TyperGroup):
@@ -45,6 +55,15 @@ class Commands(TyperGroup):
                     # Else the help shows a value for it.
                     option.metavar = ""
         return super().parse_args(ctx, _arranged(self, args))
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        return [name for name in _GROUP_OF | self.commands if name in self.commands]
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        commands: Mapping[str, Any] = self.commands
+        for name, command in commands.items():
+            command.rich_help_panel = _GROUP_OF.get(name)
+        super().format_help(ctx, formatter)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         name = args[0]
@@ -88,6 +107,10 @@ def _as_command(
         if word == "--" and not awaited:
             after += [word, *rest]
             break
+        if path == ("shell",) and word == "-h" and not awaited:
+            # psql's host is an argument here.
+            after.append(rest.pop(0) if rest else "--help")
+            continue
         name, has_value, value = word.partition("=")
         if path == ("shell",) and name in CQLSH:
             name = CQLSH[name]

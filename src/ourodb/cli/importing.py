@@ -59,7 +59,10 @@ def import_(
         bool, typer.Option("--accept-loss", help="With --switch: although rows were rejected or differ.")
     ] = False,
     mend: Annotated[
-        bool, typer.Option("--mend", help="Make copied tables equal to the source again; deletes other rows.")
+        bool,
+        typer.Option(
+            "--overwrite", "--mend", help="Make copied tables equal to the source again; deletes other rows."
+        ),
     ] = False,
     report: Annotated[bool, typer.Option("--report", help="Check a plan, and only show its report.")] = False,
     plan: Annotated[
@@ -105,7 +108,7 @@ def import_(
     from ourodb.cli.shell.output import harmless
     from ourodb.connectors.importing.sources import needing_libraries
 
-    mode = _mode(yes=yes, follow=follow, switch=switch, mend=mend, report=report)
+    mode = _mode(yes=yes, follow=follow, switch=switch, overwrite=mend, report=report)
     if accept_loss and not switch:
         raise typer.BadParameter("it goes with --switch", param_hint="--accept-loss")
     access = cache(partial(_access, hosts, data))
@@ -181,7 +184,7 @@ def _mode(**flags: bool) -> Mode | None:
     given = [name for name, is_given in flags.items() if is_given and (name != "yes" or flags["report"])]
     if len(given) > 1:
         raise typer.BadParameter(f"it doesn't go with --{given[1]}", param_hint=f"--{given[0]}")
-    modes: dict[str, Mode] = {"follow": "follow", "switch": "switch", "mend": "mend", "yes": "copy"}
+    modes: dict[str, Mode] = {"follow": "follow", "switch": "switch", "overwrite": "mend", "yes": "copy"}
     return next((mode for name, mode in modes.items() if flags[name]), None)
 
 

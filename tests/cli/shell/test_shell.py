@@ -194,7 +194,7 @@ def test_commands(address: str, tmp_path: Path) -> None:
         EXPAND on
         SELECT id FROM shelled.things WHERE id = 3;
         CONSISTENCY many
-        \\d
+        \\watch
     """
     done = ouro("shell", address, cwd=tmp_path, answer=lines)
     assert done.stdout.splitlines() == [
@@ -210,7 +210,7 @@ def test_commands(address: str, tmp_path: Path) -> None:
     ]
     level, psql = done.stderr.splitlines()
     assert level.startswith("stdin:8: there is no level many; ANY, ONE, TWO")
-    assert "DESCRIBE TABLES lists the tables" in psql
+    assert "HELP lists all" in psql
 
 
 def test_tracing(address: str, tmp_path: Path) -> None:

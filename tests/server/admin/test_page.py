@@ -85,6 +85,11 @@ def test_it_shows_the_ring_as_it_is(runner: asyncio.Runner, browser: Browser, ri
         await browser.until(f"{VERDICT} === 'All 3 nodes are up; nothing needs attention'")
         await browser.until("document.querySelectorAll('#ring path').length === 9")
         await browser.until("document.querySelector('#keyspaces').innerText.includes('orders')")
+        await browser.run("document.querySelector('#keyspaces summary').click()")
+        await browser.until("document.querySelector('#keyspaces').innerText.includes('who int PRIMARY KEY')")
+        await browser.until(
+            f"/port={ring.port}[^]*centre is datacenter1/.test(document.querySelector('#connect').innerText)"
+        )
         sizes = rf"/[1-9][\d.,]* .iB\t[1-9][\d.,]* MiB\t.*\t{__version__}/g"
         await browser.until(f"document.querySelector('#nodes').innerText.match({sizes})?.length === 3")
         await browser.until("document.querySelector('#hour').innerText.includes('Requests a second')")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -19,6 +20,8 @@ def with_way_in(reason: str, command: str) -> str:
     """
     if not reason.startswith("can't connect"):
         return reason
+    if command.startswith("ouro shell") and re.match(r"can't connect to (?!localhost)[a-zA-Z_]\w*:", reason):
+        command += "; a keyspace goes after -k"
     return f"{reason}; start a ring here with ouro up, or name a node that runs: {command}"
 
 

@@ -30,7 +30,10 @@ with their line:
                                wider than the terminal
   SOURCE 'file'                run the statements of a file
   SHOW VERSION | HOST          show the node that the shell is connected to
-  CLEAR, EXIT                  or Ctrl-L, Ctrl-D; Ctrl-C stops a statement"""
+  CLEAR, EXIT                  or Ctrl-L, Ctrl-D; Ctrl-C stops a statement
+
+As in psql: \\dt lists tables, \\d t describes one, \\l lists keyspaces, \\c k uses
+one, \\i runs a file, \\x expands, and \\q leaves."""
 
 SCREEN_ROWS: Final = 100
 _MISSING: Final = {
@@ -38,7 +41,6 @@ _MISSING: Final = {
     "CAPTURE": "send the output to a file: ouro shell -e '...' > file",
     "LOGIN": "leave, and come back with ouro shell --user NAME",
     "HISTORY": "use the arrow keys, or Ctrl-R to search",
-    "\\": "that is psql's; DESCRIBE TABLES lists the tables, HELP all commands, EXIT leaves",
 }
 _SERIAL_LEVELS: Final = (Consistency.SERIAL, Consistency.LOCAL_SERIAL)
 
@@ -76,8 +78,7 @@ def run(controls: Controls, text: str) -> str:
         Exit: it was EXIT.
     """
     name, *words = text.split()
-    name = name.upper().replace("\\COPY", "COPY")
-    name = name if name[0] != "\\" else "\\"
+    name = name.upper()
     if name in _MISSING:
         raise CommandError(f"{name} isn't a command here: {_MISSING[name]}")
     return _COMMANDS[name](controls, words)

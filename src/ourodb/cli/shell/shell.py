@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from io import BufferedIOBase
 from typing import Final, cast
 
@@ -16,13 +17,15 @@ from ourodb import __version__
 from ourodb.cli.output import say, width
 from ourodb.cli.shell.commands import SCREEN_ROWS, CommandError, Controls
 from ourodb.cli.shell.commands import run as run_command
+from ourodb.cli.shell.hints import hint
 from ourodb.cli.shell.output import Csv, CsvOfTexts, JsonLines, Output, Table, folded_cql, harmless
+from ourodb.cli.shell.psql import translated
 from ourodb.cli.shell.script_files import decoded, file_text
 from ourodb.cli.shell.session import Session
 from ourodb.cli.shell.statements import SQL_ENDS, Splitter, Statement, first_words, is_sql_begin
 from ourodb.cql.wire.client_messages import Rows
 from ourodb.cql.wire.columns import ColumnSpec
-from ourodb.errors import RequestError
+from ourodb.errors import CqlSyntaxError, InvalidRequest, RequestError
 
 SPREADSHEET: Final = "spreadsheet"
 _ONE_STATEMENT: Final = (
@@ -99,16 +102,21 @@ class Shell:
     def _run(self, statement: Statement, name: str) -> None:
         place = f"{name}:{statement.line}: " if name else ""
         try:
-            if statement.is_own and not statement.text.upper().startswith("DESC"):
-                told = run_command(self._controls, statement.text)
+            text = translated(statement.text, self._controls) if statement.text[0] == "\\" else statement.text
+            if statement.is_own and not text.upper().startswith(("DESC", "SELECT", "USE")):
+                told = run_command(self._controls, text)
                 if told:
                     say(told, sys.stdout if self._form == "table" else sys.stderr)
             else:
-                self._refuse_sql_transaction(first_words(statement.text))
-                self._ask(statement.text)
+                self._refuse_sql_transaction(first_words(text))
+                self._ask(text)
         except RequestError as error:
             self.has_failed = True
             self.tell(f"{place}{type(error).__name__}: {error.message}")
+            if isinstance(error, CqlSyntaxError | InvalidRequest):
+                with suppress(RequestError):
+                    if found := hint(statement.text, self.session):
+                        self.tell(found)
         except CommandError as error:
             self.has_failed = True
             self.tell(f"{place}{error}")

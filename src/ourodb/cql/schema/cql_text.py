@@ -119,6 +119,12 @@ def create_table(table: Table, *, virtual: bool, internals: bool) -> str:
     return text + _drops(table, name) if internals else text
 
 
+def table_outline(table: Table) -> str:
+    """Return a table's CREATE statement with its columns, key and order, but no other option."""
+    order = "".join(f" WITH {clause}" for clause in _order(table))
+    return f"CREATE TABLE {qualified(table.keyspace, table.name)} (\n{_body(table, False)}){order};"
+
+
 def create_function(keyspace: str, function: UserFunction) -> str:
     given = zip(function.argument_names, function.argument_types, strict=True)
     arguments = ", ".join(f"{quote_identifier(name)} {part}" for name, part in given)

@@ -19,6 +19,7 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.state import NodeState
 from ourodb.cluster.topology.placement import Placement
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.cql_text import table_outline
 from ourodb.cql.schema.keyspaces import LOCAL
 from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.names import is_system_keyspace
@@ -236,6 +237,7 @@ class Overview:
                     {
                         "name": table.name,
                         "key": [(column.name, column.type.cql_name) for column in table.partition_key],
+                        "definition": table_outline(table),
                         "size": self._sizes.get(table.incarnation),
                     }
                     for table in sorted(keyspace.tables.values(), key=lambda table: table.name)

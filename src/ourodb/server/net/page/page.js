@@ -161,6 +161,7 @@ function show() {
   showMoves(latest.moves);
   showBackups(latest.backups?.texts ?? []);
   showNodes(nodes);
+  showConnection(nodes);
   showRing(nodes);
   showChosen(nodes);
   showRanges();
@@ -463,7 +464,18 @@ function offer(select, options) {
 
 let hasChosenKeyspace = false;
 
+function showConnection(nodes) {
+  const { cql, dc } = nodes.find((node) => node.is_this_node) ?? nodes[0];
+  const [, host, port] = cql.match(/^\[?(.*?)\]?:(\d+)$/);
+  fill($("connect-shell"), `ouro shell ${host} ${port}`);
+  fill($("connect-python"), `from cassandra.cluster import Cluster\nsession = Cluster([${JSON.stringify(host)}], port=${port}).connect()`);
+  fill($("connect-dc"), dc);
+}
+
 function showKeyspaces() {
+  const opened = new Set([...$("keyspaces").querySelectorAll("details[open] pre")].map((one) => one.textContent));
+  const definitionOf = ({ name, definition }) =>
+    make("details", { open: opened.has(definition) }, make("summary", {}, name), make("pre", {}, definition));
   const option = (name, text = name) => make("option", { value: name, textContent: text });
   offer($("keyspace"), [...keyspaces.map((one) => option(one.name)), option("", "the whole ring, first copies")]);
   if (!hasChosenKeyspace && keyspaces.length) $("keyspace").value = keyspaces[0].name;
@@ -480,7 +492,7 @@ function showKeyspaces() {
       make("tr", {}, make("th", { scope: "rowgroup", textContent: one.name }), make("td", { colSpan: 2, className: "number quiet", textContent: replicationOf(one) })),
       ...one.tables.map((table) => {
         const [keys, size] = table.size ?? [null, null];
-        return make("tr", {}, cell(table.name, ""), cell(keys == null ? "?" : plural(keys, "key")), cell(bytes(size)));
+        return make("tr", {}, make("td", {}, definitionOf(table)), cell(keys == null ? "?" : plural(keys, "key")), cell(bytes(size)));
       }),
     ),
   );
