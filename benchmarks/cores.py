@@ -1,6 +1,6 @@
 """What each core of a machine brings: rings of 1 to N processes, one replica, level ONE.
 
-    PYTHONPATH=build/compiled python benchmarks/cores.py --plot docs/internals/cores.svg
+    PYTHONPATH=build/compiled python benchmarks/cores.py --plot reports/cores.svg
 
 ==========  ========================================================================================================
 client      where it sends a request

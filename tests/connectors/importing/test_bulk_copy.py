@@ -64,7 +64,7 @@ def test_a_finished_table_is_only_compared_until_the_operator_asks_to_mend(node,
     ]
     assert not compared.is_equal
     for mode in ("follow", "switch"):
-        with pytest.raises(ImportProblem, match=r"others have written to items.*--mend"):
+        with pytest.raises(ImportProblem, match=r"others have written to items.*--overwrite"):
             shop.run(mode)
     assert shop.cluster_rows() == before
     (compared,) = shop.run("mend").tables

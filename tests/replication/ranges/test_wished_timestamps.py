@@ -117,7 +117,7 @@ def test_the_option_comes_and_goes(ring: Ring) -> None:
     ring.done(0, f"CREATE KEYSPACE plain WITH {LED}")
     ring.done(0, f"CREATE TABLE plain.t {TABLE}")
     assert "ALTER KEYSPACE plain WITH timestamps = 'wish'" in str(ring.run(0, text).error)
-    ring.done(0, "ALTER KEYSPACE plain WITH timestamps = 'wish'")
+    ring.done(0, "ALTER KEYSPACE plain WITH timestamps = 'batch_order'")
     assert b"AND timestamps = 'wish'" in ring.done(0, "DESCRIBE ONLY KEYSPACE plain").cell("create_statement")
     assert decode_schema(encode_schema(ring.node(0).view.schema)).keyspaces["plain"].takes_wishes
     connection = Connection(ring)

@@ -116,7 +116,7 @@ class _Check:
                     conflicts += 1
                     reason = (
                         f"the table has this key with another value of {one.conflict}, and keeps it;"
-                        " --mend replaces such rows"
+                        " --overwrite replaces such rows"
                     )
                     origin = f"conflicts of {origin_of(number)}"
                     rejected.append(rejection(self.table, one.row, reason, origin, conflicts))
@@ -174,7 +174,7 @@ def _append(job: Job, table: Table, *, replaces: bool) -> tuple[Compared, list[s
     if (present := result.cluster_rows - counts.total()) > 0:
         notes[0] += f" Rows that it had already, or that the files repeat: {present:,}."
     if result.missing:
-        notes.append(f"{table.name} lacks rows that the import has sent; --mend writes them again.")
+        notes.append(f"{table.name} lacks rows that the import has sent; --overwrite writes them again.")
     return result, notes
 
 

@@ -63,8 +63,10 @@ _ADVICE: Final = {
     "generated": ("Generated columns", "They become plain columns, which the application computes."),
     "routine": (
         "Functions and procedures",
-        "Move them into the application. One that only computes can become a function in Python"
-        " (docs/applications/cql.md).",
+        (
+            "Move them into the application. One that only computes can become a function in Python"
+            " (docs/applications/cql.md)."
+        ),
     ),
     "history": (
         "Histories of system-versioned tables",

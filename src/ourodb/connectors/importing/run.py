@@ -178,7 +178,7 @@ def _refuse_newer_rows(job: Job) -> None:
     if written := written_since(job):
         raise ImportProblem(
             f"others have written to {', '.join(table.name for table in written)} in the cluster since the import's"
-            " last run, and going on would undo that. If those writes may go, run the import with --mend first"
+            " last run, and going on would undo that. If those writes may go, run the import with --overwrite first"
         )
 
 
@@ -259,11 +259,11 @@ def _check(job: Job, mode: Mode) -> Outcome:
     if not all(one.is_equal for one in compared):
         outcome.notes.append(
             "The files or the table have changed since the copy. --into KEYSPACE.TABLE adds the rows of files to a"
-            " table. --mend makes the table equal to the files, and so deletes all its other rows."
+            " table. --overwrite makes the table equal to the files, and so deletes all its other rows."
             if addresses.parse(job.plan.source).kind == "files"
             else "The source or the cluster was written during or after the copy. If the source is still in use,"
-            " --follow keeps up with it. --mend makes the cluster equal to the source, and so undoes what applications"
-            " have written to the cluster."
+            " --follow keeps up with it. --overwrite makes the cluster equal to the source, and so undoes what"
+            " applications have written to the cluster."
         )
     return outcome
 

@@ -20,7 +20,8 @@ SHARDING: Final = "sharding"
 HISTORY: Final = "history_seconds"
 HISTORY_LEAST, HISTORY_MOST = 10, 30 * 86_400
 TIMESTAMPS: Final = "timestamps"
-REFUSE, WISH = "refuse", "wish"
+REFUSE, BATCH_ORDER, WISH = "refuse", "batch_order", "wish"
+"""The last two mean the same. DESCRIBE writes the last, which older releases read too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,11 +62,12 @@ def history_of(properties: Properties) -> int | None:
 def takes_wishes_of(properties: Properties) -> bool | None:
     """Whether USING TIMESTAMP is accepted, only to order a batch; None if the option isn't given."""
     text = text_of(properties, TIMESTAMPS)
-    if text not in (None, REFUSE, WISH):
+    if text not in (None, REFUSE, BATCH_ORDER, WISH):
         raise InvalidRequest(
-            f"Unknown {TIMESTAMPS} '{text}' of a keyspace; there are '{REFUSE}', which is the default, and '{WISH}'"
+            f"Unknown {TIMESTAMPS} '{text}' of a keyspace; there are '{REFUSE}', which is the default,"
+            f" and '{BATCH_ORDER}' or '{WISH}'"
         )
-    return None if text is None else text == WISH
+    return None if text is None else text != REFUSE
 
 
 def cut_of(statement: ast.CreateKeyspace | ast.AlterKeyspace) -> Cut | None:
