@@ -12,6 +12,7 @@ from ourodb.backup.taking.copies import Attempt, Order
 from ourodb.base import limits
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.errors import InvalidRequest, StoreError
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import split
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import Task
@@ -160,7 +161,7 @@ def test_a_quiet_range_that_splits_needs_no_new_attempt() -> None:
     node = scene.ring.node(0)
     before_us, count = node.ports.clock.wall_us(), len(node.view.ranges)
     for number in list(node.view.ranges):
-        split(node, {"range": number}, lambda outcome: None)
+        split(node, bodies.Split(range=number), lambda outcome: None)
     taken = scene.outcome(task)
     assert len(decode_view(taken.cut.view).ranges) > count
     assert taken.cut.moment_us < before_us

@@ -24,7 +24,7 @@ from ourodb.backup.snapshot import read_manifest, verify
 from ourodb.config import Config
 from ourodb.errors import InvalidRequest, StoreError
 from ourodb.server import daemon
-from ourodb.server.admin import snapshot_routes
+from ourodb.server.admin import bodies, snapshot_routes
 from ourodb.storage.engine.families import DATA, NAMES
 
 pytestmark = pytest.mark.slow
@@ -164,7 +164,8 @@ async def running(data: Path) -> AsyncIterator[Callable[[str], Awaitable[Any]]]:
     node = daemon.Daemon(config, asyncio.get_running_loop())
     try:
         await node.start()
-        yield lambda name: node.admin.routes["POST", "/snapshot"]({"name": name})
+        take = next(route.handler for route in node.routes if route.path == "/snapshot")
+        yield lambda name: take(bodies.Snapshot(name))
     finally:
         await node.stop()
 

@@ -13,19 +13,27 @@ import pytest
 
 import ourodb.server.net.admin
 from ourodb.errors import InvalidRequest
-from ourodb.server.net.admin import AdminServer
+from ourodb.server.admin import bodies
+from ourodb.server.net.admin import AdminServer, Route
+from ourodb.server.net.gate import NOTHING
 
 pytestmark = pytest.mark.slow
 
 SECONDS_MAX = 60
 
 
-def refuse(body: Mapping[str, Any]) -> dict[str, Any]:
+def refuse(body: bodies.Removal) -> dict[str, Any]:
     raise InvalidRequest("not today")
 
 
 def break_down(body: Mapping[str, Any]) -> dict[str, Any]:
     raise ValueError("a bug")
+
+
+ROUTES = [
+    Route("POST", "/refuse", NOTHING, bodies.Removal, refuse),
+    Route("POST", "/break", NOTHING, dict, break_down),
+]
 
 
 @pytest.mark.parametrize(
@@ -36,6 +44,10 @@ def break_down(body: Mapping[str, Any]) -> dict[str, Any]:
         ("/refuse", b"[]", 400, "the body must be a JSON object"),
         ("/refuse", b"[" * 60_000, 400, "the body isn't valid JSON"),
         ("/refuse", b"\xff", 400, "the body isn't valid JSON"),
+        ("/refuse", b'{"node": 3, "of_a_later_release": 1}', 400, "not today"),
+        ("/refuse", b'{"node": null}', 400, "the request can't be read"),
+        ("/refuse", b'{"nodes": [true]}', 400, "the request can't be read"),
+        ("/refuse", b'{"force": "false"}', 400, "the request can't be read"),
         ("/break", b"{}", 500, None),
     ],
 )
@@ -56,9 +68,9 @@ def test_who_doesn_t_send_what_he_began_is_not_waited_for(monkeypatch: pytest.Mo
     monkeypatch.setattr(ourodb.server.net.admin, "BODY_SECONDS_MAX", 0.2)
 
     async def test() -> None:
-        server = AdminServer({("POST", "/refuse"): refuse}, dict)
+        server = AdminServer()
         port = server.take_port("127.0.0.1", 0)
-        server.start()
+        server.start(ROUTES)
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         writer.write(b"POST /refuse HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{")
         async with asyncio.timeout(SECONDS_MAX):
@@ -74,9 +86,9 @@ def test_who_doesn_t_send_what_he_began_is_not_waited_for(monkeypatch: pytest.Mo
 
 
 async def asked(path: str, body: bytes) -> tuple[int, bytes]:
-    server = AdminServer({("POST", "/refuse"): refuse, ("POST", "/break"): break_down}, dict)
+    server = AdminServer()
     port = server.take_port("127.0.0.1", 0)
-    server.start()
+    server.start(ROUTES)
     try:
         return await asyncio.to_thread(post, port, path, body)
     finally:

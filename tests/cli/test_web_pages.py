@@ -19,8 +19,9 @@ from ourodb.client.admin import call
 from ourodb.client.credentials import current
 from ourodb.config import load
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.net.admin import AdminServer
-from ourodb.server.net.gate import Admitted, Refusal
+from ourodb.server.admin.routes import PAGE
+from ourodb.server.net.admin import AdminServer, Kind, Route
+from ourodb.server.net.gate import NOTHING, Admitted, Needs, Refusal
 
 pytestmark = pytest.mark.slow
 
@@ -34,9 +35,7 @@ class Port:
 
     def __init__(self) -> None:
         self.done = 0
-        self.server = AdminServer(
-            {("GET", "/do"): self.do, ("POST", "/do"): self.do}, dict, {"/bytes": self.take}, NAMES
-        )
+        self.server = AdminServer(NAMES)
         self.port = self.server.take_port("127.0.0.1", 0)
 
     def do(self, body: Mapping[str, Any]) -> dict[str, Any]:
@@ -68,7 +67,8 @@ def admin(runner: asyncio.Runner) -> Iterator[Port]:
     port = Port()
 
     async def start() -> None:
-        port.server.start()
+        upload = Route("POST", "/bytes", NOTHING, bytes, port.take, Kind.UPLOAD)
+        port.server.start([*PAGE, Route("GET POST", "/do", NOTHING, dict, port.do), upload])
 
     runner.run(start())
     yield port
@@ -127,7 +127,7 @@ def test_rows_are_sent_with_each_secret_in_turn(
 ) -> None:
     """Broken, the secret of another ring in the working directory keeps a restore from using OURO_SECRET."""
 
-    async def gate(method: str, path: str, said: str, address: str) -> Admitted | Refusal:
+    async def gate(request: str, needs: Needs, said: str, address: str) -> Admitted | Refusal:
         return Admitted("", False, False) if said == "Bearer right" else Refusal(401, "who is it?")
 
     monkeypatch.setattr(admin.server, "gate", gate)

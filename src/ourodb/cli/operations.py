@@ -15,7 +15,7 @@ from ourodb.cli.move_bar import MoveBar
 from ourodb.cli.output import say_result
 from ourodb.client.admin import POLL_SECONDS, AdminClient
 
-COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "how it stands")
+COLUMNS = ("id", "what", "of", "began", "took", "rows", "bytes", "status")
 
 
 def operations(admin: Admin = None, data: Data = None, as_json: AsJson = False) -> int:

@@ -152,7 +152,7 @@ def told_of_transactions(report: Mapping[str, Any]) -> str:
         places = [
             f"{one['keyspace']} {one['partition']} ({one['waits']} times)" for one in found["waited_for"]
         ]
-        text += f"; others waited of late for {', '.join(places)}"
+        text += f"; contended keys: {', '.join(places)}"
     return text
 
 

@@ -15,7 +15,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import IO, Any
@@ -31,52 +31,39 @@ from ourodb.backup.snapshot import RESTORED
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import memory_limit_bytes, raise_file_limit
 from ourodb.base.observe.log import configure_logging
-from ourodb.base.ports import Address, NodeId, Ports
+from ourodb.base.ports import Address, Ports
 from ourodb.base.secret import make_secret, new_secret, read_secret, secret_of
 from ourodb.base.trust import Trust
 from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.identity import note_asked
 from ourodb.cluster.peer.faults import NoTls, PeerFault, Refused
 from ourodb.cluster.peer.handshake import PeerIdentity
-from ourodb.config import HOST_NAME, Config, expanded, host_and_port
+from ourodb.config import HOST_NAME, Config, expanded
 from ourodb.cql.auth.demands import demands, lacking, refusal
 from ourodb.cql.schema.virtual import ClientInfo
-from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError, YetToHandOver
+from ourodb.errors import ConfigurationProblem, OuroError, YetToHandOver
 from ourodb.node.node import Node
 from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
-from ourodb.server.admin.answers import OnAnswer
 from ourodb.server.admin.backup_routes import BackupRoutes
-from ourodb.server.admin.changes import changes
+from ourodb.server.admin.bodies import Scope
 from ourodb.server.admin.metrics import exposition
 from ourodb.server.admin.operations import (
-    add_user,
-    heal,
     healing_report,
-    operations_report,
-    rebalance,
-    recover_metadata,
-    verify_views,
 )
 from ourodb.server.admin.overview import Overview
-from ourodb.server.admin.ranges import lead, merge, move, ranges_report, split
-from ourodb.server.admin.repair import repair, repairs_report
 from ourodb.server.admin.restore_routes import RestoreRoutes
+from ourodb.server.admin.routes import route_table
 from ourodb.server.admin.schedule_routes import ScheduleRoutes
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
 from ourodb.server.admin.status import (
-    gossip_report,
-    metadata_report,
-    moves_report,
-    ring_report,
     status_report,
 )
 from ourodb.server.admin.system_views import Monitoring
 from ourodb.server.admin.tables import Tables
-from ourodb.server.admin.upgrade import finish_upgrade, upgrade_report
 from ourodb.server.net.acceptance import Acceptance
-from ourodb.server.net.admin import AdminServer, answered
+from ourodb.server.net.admin import AdminServer
 from ourodb.server.net.audit import AuditFile
 from ourodb.server.net.clients import ClientProtocol, ClientServer
 from ourodb.server.net.distance import Distance
@@ -84,7 +71,7 @@ from ourodb.server.net.drain import part
 from ourodb.server.net.engine import JOINS, EngineProcess, own_address, within_memory
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.garbage import Garbage
-from ourodb.server.net.gate import READY, Gate
+from ourodb.server.net.gate import Gate
 from ourodb.server.net.hatch import Hatch
 from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
@@ -154,55 +141,7 @@ class Daemon:
         if config.auth == "password":
             self.clients.authenticator = AUTHENTICATOR
         self.cql_port = self.clients.take_port(config.listen, config.cql_port)
-        self.admin = AdminServer(
-            {
-                ("GET", READY): lambda body: {"ready": True},
-                ("GET", "/status"): self._status,
-                ("POST", "/status"): self._status,
-                ("GET", "/ring"): lambda body: ring_report(self.node, body),
-                ("POST", "/ring"): lambda body: ring_report(self.node, body),
-                ("GET", "/ranges"): lambda body: answered(ranges_report, self.node, body),
-                ("POST", "/ranges"): lambda body: answered(ranges_report, self.node, body),
-                ("POST", "/lead"): lambda body: answered(lead, self.node, body),
-                ("POST", "/move"): lambda body: answered(move, self.node, body),
-                ("POST", "/split"): lambda body: answered(split, self.node, body),
-                ("POST", "/merge"): lambda body: answered(merge, self.node, body),
-                ("GET", "/tables"): lambda body: answered(self.tables.report, body),
-                ("POST", "/tables"): lambda body: answered(self.tables.report, body),
-                ("GET", "/overview"): lambda body: self.overview.report(body),
-                ("POST", "/overview"): lambda body: self.overview.report(body),
-                ("GET", "/gossip"): lambda body: gossip_report(self.node),
-                ("GET", "/metadata"): lambda body: metadata_report(self.node),
-                ("POST", "/metadata/recover"): lambda body: recover_metadata(
-                    self.node, confirmed=body.get("confirm") is True
-                ),
-                ("GET", "/moves"): lambda body: moves_report(self.node),
-                ("POST", "/decommission"): lambda body: self._send_away(body, is_dead=False),
-                ("POST", "/remove"): lambda body: self._send_away(body, is_dead=True),
-                ("GET", "/heal"): lambda body: healing_report(self.node),
-                ("POST", "/heal"): lambda body: answered(heal, self.node, body),
-                ("GET", "/upgrade"): lambda body: upgrade_report(self.node),
-                ("POST", "/upgrade"): lambda body: answered(finish_upgrade, self.node, body),
-                ("GET", "/repair"): lambda body: repairs_report(self.node),
-                ("POST", "/repair"): lambda body: answered(repair, self.node, body),
-                ("POST", "/user"): lambda body: answered(add_user, self.node, body),
-                ("POST", "/rebalance"): lambda body: answered(rebalance, self.node),
-                ("POST", "/views/verify"): lambda body: answered(verify_views, self.node, body),
-                ("GET", "/slow"): lambda body: {"statements": list(self.node.processor.journal.slow)[::-1]},
-                ("GET", "/operations"): lambda body: operations_report(self.node),
-                **({("POST", "/faults"): self._make_faults} if config.faults == "on" else {}),
-            },
-            lambda: exposition(
-                self.node, self.store, self.clients, self.transport, shutil.disk_usage(config.data_path)
-            ),
-            {
-                "/restore/keyspace": lambda body: answered(self.restoring.bring_keyspace, body),
-                "/restore/rows": lambda body: answered(self.restoring.write_rows, body),
-            },
-            config.admin_host_names,
-        )
-        self.admin.tls = self.tls
-        self.admin.streams["/changes"] = lambda *asked: changes(self.node, *asked)
+        self.admin = AdminServer(config.admin_host_names, self.tls)
         self.engine = EngineProcess(
             loop,
             lambda: [
@@ -301,7 +240,7 @@ class Daemon:
             self._look_at_certificates(self.tls)
             for warning in self.tls.warnings(is_alone=not config.join):
                 log.warning(warning)
-        self.admin.gate = Gate(node, secret, self.admin_port, asks_all=config.auth == "password")
+        self.gate = Gate(node, secret, self.admin_port, asks_all=config.auth == "password")
         member: asyncio.Future[None] = self.loop.create_future()
 
         def joined(error: OuroError | None = None) -> None:
@@ -348,12 +287,24 @@ class Daemon:
         self.calls = Calls(node.peers)
         node.serve(self.calls.handlers())
         self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address())
-        self.backups.add_to(self.admin)
         self.schedule = ScheduleRoutes(node, self.calls, self._for_jobs())
-        self.schedule.add_to(self.admin)
         self.restores = RestoreRoutes(node, self._admin_address(), self._for_jobs())
-        self.restores.add_to(self.admin)
-        SnapshotRoutes(node, self.store, self._secret_file()).add_to(self.admin)
+        self.routes = route_table(
+            node,
+            self.transport,
+            self.overview,
+            self.tables,
+            SnapshotRoutes(node, self.store, self._secret_file()),
+            self.backups,
+            self.schedule,
+            self.restores,
+            self.restoring,
+            report_status=self._status,
+            metrics=lambda: exposition(
+                node, self.store, self.clients, self.transport, shutil.disk_usage(config.data_path)
+            ),
+            on_leave=self._note_leaving,
+        )
         # A node that has just started considers all others down.
         await self._wait_for(lambda: all(node.peers.up.get(id) for id in node.view.members), HEAR_OF_OTHERS_S)
         await acceptance.settled()
@@ -540,11 +491,10 @@ class Daemon:
 
     def _for_jobs(self) -> dict[str, str]:
         """Return what a job needs to call this node's admin port: its address, and ``Credentials.key``."""
-        assert self.admin.gate is not None
         host = own_address(self.config.listen)
         return {
             "admin": f"{f'[{host}]' if ':' in host else host}:{self.admin_port}",
-            "key": self.admin.gate.key,
+            "key": self.gate.key,
         }
 
     def _secret_file(self) -> str:
@@ -587,8 +537,8 @@ class Daemon:
 
     # The admin API
 
-    def _status(self, body: Mapping[str, Any]) -> dict[str, Any]:
-        report = status_report(self.node, body, read_only=self.store.read_only)
+    def _status(self, asked: Scope) -> dict[str, Any]:
+        report = status_report(self.node, asked.keyspace, read_only=self.store.read_only)
         return {
             **report,
             "warnings": [
@@ -617,42 +567,8 @@ class Daemon:
         host = self.node.native[0]
         return f"{f'[{host}]' if ':' in host else host}:{self.admin_port}"
 
-    async def _send_away(self, body: Mapping[str, Any], *, is_dead: bool) -> dict[str, Any]:
-        """Decommission or remove ``{"node": ID, "force": bool}`` or ``"nodes": [ID, ...]``; by default this node.
-
-        Responds once the metadata log has decided. ``awaits`` names other nodes that are down and block the removal;
-        ``losses`` says what keyspaces with leaders may have lost.
-        """
-        nodes = body.get("nodes", [body.get("node", int(self.node.peers.me))])
-        if not isinstance(nodes, list) or not nodes or any(type(node) is not int for node in nodes):
-            raise InvalidRequest("a node is named by its number; ouro status shows all")
-        nodes = list(dict.fromkeys(nodes))
-        is_forced = body.get("force") is True
-        self._is_leaving |= not is_dead and self.node.peers.me in nodes
-        awaited: list[NodeId] = []
-
-        def begin(done: OnAnswer) -> None:
-            def decided(outcome: object) -> None:
-                answer = {"node": nodes[0], "nodes": nodes, "awaits": awaited, "losses": outcome}
-                done(outcome if isinstance(outcome, OuroError) else answer)
-
-            awaited.extend(
-                self.node.send_away(*map(NodeId, nodes), is_dead=is_dead, is_forced=is_forced, done=decided)
-            )
-
-        return await answered(begin)
-
-    def _make_faults(self, body: Mapping[str, Any]) -> dict[str, Any]:
-        """Cut this node off from exactly ``{"cut": ["ADDRESS:PEER-PORT", ...]}``; for tests and demonstrations.
-
-        With ``"detours": true`` only the direct links break.
-        """
-        try:
-            self.transport.cut_off([host_and_port(str(text)) for text in body.get("cut", ())])
-        except ValueError as error:
-            raise InvalidRequest(f"'{error}' isn't ADDRESS:PEER-PORT") from None
-        self.node.detours.barred = frozenset(() if body.get("detours") else self.transport.cut)
-        return {"cut": [f"{host}:{port}" for host, port in self.transport.cut]}
+    def _note_leaving(self) -> None:
+        self._is_leaving = True
 
 
 def load_secret(config: Config) -> bytes | None:
@@ -730,7 +646,7 @@ async def _serve(config: Config) -> int:
         if daemon.node.identity.asked == "" and not is_compiled():
             # The node has served no client before. Scripts may take the first line for the ready one.
             log.info(NOT_COMPILED)
-        daemon.admin.start()
+        daemon.admin.start(daemon.routes, daemon.gate)
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
         if daemon.ended.done():
             daemon.ended.result()

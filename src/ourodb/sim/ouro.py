@@ -26,6 +26,7 @@ from ourodb.node.node import Node
 from ourodb.replication.consistency import replicas
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.replication.ring.former_member import HANDED_OVER
+from ourodb.server.admin import bodies
 from ourodb.server.admin.operations import rebalance
 from ourodb.server.admin.ranges import lead, merge, split
 from ourodb.sim.chance import Chance
@@ -129,20 +130,20 @@ class OuroProgram:
         ranges = list(self.node.view.ranges.values())
         if ranges:
             chosen = chance.choice(ranges)
-            asked = {"range": chosen.id, "node": chance.choice(chosen.nodes)}
+            asked = bodies.Lead(range=chosen.id, node=chance.choice(chosen.nodes))
             with suppress(InvalidRequest):
                 lead(self.node, asked, lambda outcome: None)
 
     def split_somewhere(self, chance: Chance) -> None:
         ranges = [one for one in self.node.view.ranges.values() if self.node.peers.me in one.nodes]
         if ranges:
-            split(self.node, {"range": chance.choice(ranges).id}, lambda outcome: None)
+            split(self.node, bodies.Split(range=chance.choice(ranges).id), lambda outcome: None)
 
     def merge_somewhere(self, chance: Chance) -> None:
         ranges = [one for one in self.node.view.ranges.values() if one.start]
         if ranges:
             with suppress(InvalidRequest):
-                merge(self.node, {"range": chance.choice(ranges).id}, lambda outcome: None)
+                merge(self.node, bodies.Merge(range=chance.choice(ranges).id), lambda outcome: None)
 
     def alter_something(self, chance: Chance) -> None:
         """Add the column ``SPARE`` to a random table, or drop it."""

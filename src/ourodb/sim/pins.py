@@ -11,6 +11,7 @@ from collections import Counter
 from math import inf, isfinite
 from typing import Any, Final
 
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import ranges_report
 from ourodb.sim.checkers.places import Pin, check_places
 from ourodb.sim.client import CqlClient
@@ -70,7 +71,9 @@ class Pins:
         problems = ["no node reports the ranges"]
         reports: list[Any] = []
         for _ in range(OBEYED_SECONDS_MAX):
-            ranges_report(self._world.machines[0].program.node, {"keyspace": KEYSPACE}, reports.append)
+            ranges_report(
+                self._world.machines[0].program.node, bodies.Ranges(keyspace=KEYSPACE), reports.append
+            )
             yield self._world.sleep(1)
             if reports and not (problems := check_places(reports[-1], self._keyspace, self._spans)):
                 break

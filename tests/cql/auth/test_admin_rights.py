@@ -20,7 +20,6 @@ from tests.harness.nodes import NodeProcess
 from ourodb.base.secret import proof, read_secret
 from ourodb.config import Config
 from ourodb.server.daemon import Daemon
-from ourodb.server.net.page import FILES
 
 pytestmark = pytest.mark.slow
 
@@ -56,6 +55,7 @@ ROUTES: Mapping[str, list[str]] = {
     "GET /repair": LOOKS,
     "GET /snapshots": LOOKS,
     "GET /slow": READS,
+    "GET /changes": ALL[1:],
     "POST /lead": OPERATES,
     "POST /move": OPERATES,
     "POST /split": OPERATES,
@@ -93,7 +93,7 @@ ROUTES: Mapping[str, list[str]] = {
     "POST /restore/seen": RULES,
     "POST /restore/access": RULES,
 }
-"""Whoever adds a route says here who may use it, and in ``server.net.gate`` what that takes."""
+"""The callers that each route of ``server.admin.routes`` admits."""
 
 GRANTS = {
     "guest": [],
@@ -129,11 +129,7 @@ def test_every_route_is_in_the_table(tmp_path: Path) -> None:
             await daemon.start()
         finally:
             await daemon.stop()
-        admin = daemon.admin
-        pages = [("GET", path) for path in (*FILES, "/metrics")]
-        uploads = [("POST", path) for path in admin.uploads]
-        downloads = [("GET", path) for path in admin.downloads]
-        return {" ".join(route) for route in (*admin.routes, *pages, *uploads, *downloads)}
+        return {f"{method} {route.path}" for route in daemon.routes for method in route.methods.split()}
 
     assert asyncio.run(routes()) == set(ROUTES)
 

@@ -101,7 +101,7 @@ def test_it_is_written_before_anybody_is_answered(tmp_path: Path, monkeypatch: p
     async def ask(loop: asyncio.AbstractEventLoop) -> None:
         node = Daemon(config, loop)
         await node.start()
-        node.admin.start()
+        node.admin.start(node.routes, node.gate)
         client = await asyncio.to_thread(Raw, (config.listen, config.cql_port))
         client.wire.send(1, QUERY, encode_query(client.version, statement, bound()))
         admin = (config.listen, config.admin_port)

@@ -17,6 +17,7 @@ from tests.query.feed.test_schedules import caught_up, is_poll, join
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import ForceRanges
 from ourodb.query.feed.position import decode_position, encode_position, rescan_position
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import move
 from ourodb.sim.disk import Disk
 from ourodb.storage.changes.names import PARTITION_DELETED, Change, Cursor
@@ -280,7 +281,7 @@ def hand_over(ring: Ring, number: int, old: int, takers: list[int]) -> None:
     node, giver = ring.node(0), ring.id(old)
     if giver in (nodes := node.view.ranges[number].nodes):
         taker = next(ring.id(one) for one in takers if ring.id(one) not in nodes)
-        move(node, {"range": number, "from": int(giver), "to": int(taker)}, lambda answer: None)
+        move(node, bodies.Move(range=number, source=int(giver), to=int(taker)), lambda answer: None)
         assert ring.world.run_until(lambda: giver not in node.view.ranges[number].nodes, 30)
         ring.run_for(1)
 

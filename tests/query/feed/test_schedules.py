@@ -16,6 +16,7 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.query.feed.position import decode_position, encode_position
 from ourodb.replication.change_messages import decode_changes_read
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import move, split
 from ourodb.storage.purge.purge import purge
 
@@ -73,7 +74,7 @@ def move_range(ring: Ring, key: int) -> None:
     node, at = ring.node(0), ring.position("t", key)
     moved = next(one for one in node.view.ranges.values() if one.has(at))
     other = next(member for member in node.view.members if member not in moved.nodes)
-    move(node, {"range": moved.id, "from": int(moved.nodes[0]), "to": int(other)}, lambda answer: None)
+    move(node, bodies.Move(range=moved.id, source=int(moved.nodes[0]), to=int(other)), lambda answer: None)
     assert ring.world.run_until(lambda: node.view.ranges[moved.id].nodes == (other,), 30)
 
 
@@ -279,7 +280,7 @@ def test_a_position_outlasts_splits_and_moves_of_ranges() -> None:
     node, told = ring.node(0), []
     at = ring.position("t", 0)
     number = next(one.id for one in node.view.ranges.values() if one.has(at))
-    split(node, {"range": number, "at": str(int.from_bytes(at[:8], "big") - 2**63)}, told.append)
+    split(node, bodies.Split(range=number, at=str(int.from_bytes(at[:8], "big") - 2**63)), told.append)
     follower.until(lambda: told)
     move_range(ring, 0)
     follower.open(1)

@@ -12,7 +12,7 @@ import pytest
 from ourodb import __version__
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
-from ourodb.server.admin import last_hour, vitals
+from ourodb.server.admin import bodies, last_hour, vitals
 from ourodb.server.admin.overview import Overview
 from ourodb.server.admin.status import status_report
 from ourodb.sim.client import CqlClient
@@ -67,11 +67,11 @@ def test_a_key_is_where_the_ring_shows_it(cluster: Cluster, keyspace: str) -> No
     """And those nodes have it that the node itself would ask."""
     node = cluster.first
     overview = Overview(node, lambda: None)
-    ranges = overview.report({"keyspace": keyspace})["ranges"]
+    ranges = overview.report(bodies.Extras(keyspace=keyspace))["ranges"]
     assert sum(one["share"] for one in ranges) == pytest.approx(1, abs=1e-4)
     table = node.view.schema.keyspaces[keyspace].tables["rows"]
     for number in range(0, ROWS, 7):
-        key = overview.report({"keyspace": keyspace, "table": "rows", "key": str(number)})["key"]
+        key = overview.report(bodies.Extras(keyspace=keyspace, table="rows", key=str(number)))["key"]
         shown = next(one for one in ranges if (key["at"] - one["at"]) % 1 < one["share"])
         position = node.rows.of(table).keys.position([number.to_bytes(4, "big")])
         placement = node.view.placements(node.view.schema.keyspaces[keyspace])[0]
@@ -81,9 +81,9 @@ def test_a_key_is_where_the_ring_shows_it(cluster: Cluster, keyspace: str) -> No
 @pytest.mark.parametrize("keyspace", KEYSPACES)
 def test_sizes_are_about_right(cluster: Cluster, keyspace: str) -> None:
     overview = Overview(cluster.first, lambda: None)
-    overview.report({"keyspaces": True})
+    overview.report(bodies.Extras(keyspaces=True))
     cluster.world.run_for(1)
-    told: list[dict[str, Any]] = overview.report({"keyspaces": True})["keyspaces"]
+    told: list[dict[str, Any]] = overview.report(bodies.Extras(keyspaces=True))["keyspaces"]
     keys, size = next(one for one in told if one["name"] == keyspace)["tables"][0]["size"]
     assert ROWS / 2 < keys < ROWS * 2
     assert keys * len("some text") < size < keys * 200
@@ -93,7 +93,7 @@ def test_all_hear_who_has_much_to_do(cluster: Cluster) -> None:
     last = Overview(list(nodes(cluster.world).values())[-1], lambda: None)
 
     def rates() -> dict[int, int]:
-        return {node["id"]: node["requests_per_s"] for node in last.report({})["nodes"]}
+        return {node["id"]: node["requests_per_s"] for node in last.report(bodies.Extras())["nodes"]}
 
     me = cluster.first.peers.me
     for _ in range(3):
@@ -123,7 +123,9 @@ def test_the_last_hour_is_kept_while_nobody_looks(cluster: Cluster, monkeypatch:
         cluster.world.run_for(1)
     cluster.world.run_for(45)
 
-    (busy, idle), (heard, _) = [one.report({"last_hour": True})["last_hour"]["points"] for one in overviews]
+    (busy, idle), (heard, _) = [
+        one.report(bodies.Extras(last_hour=True))["last_hour"]["points"] for one in overviews
+    ]
     assert busy["ago_s"] - idle["ago_s"] == 30
     assert busy["node_requests_per_s"] == busy["ring_requests_per_s"] == 300 / 30
     assert 0 < busy["ring_mean_ms"] < busy["node_p99_ms"]
@@ -133,7 +135,7 @@ def test_the_last_hour_is_kept_while_nobody_looks(cluster: Cluster, monkeypatch:
         assert heard[name] == pytest.approx(busy[name], rel=0.3)
 
     cluster.world.run_for(60)
-    points = overviews[0].report({"last_hour": True})["last_hour"]["points"]
+    points = overviews[0].report(bodies.Extras(last_hour=True))["last_hour"]["points"]
     assert [point["node_requests_per_s"] for point in points] == [0, 0, 0]
 
 
@@ -169,4 +171,4 @@ def test_a_key_that_is_none_is_explained(cluster: Cluster) -> None:
         ({"keyspace": "ring", "table": "rows", "key": ["1", "2"]}, "partition key"),
     ):
         with pytest.raises(InvalidRequest, match=reason):
-            overview.report(asked)
+            overview.report(bodies.Extras(**asked))

@@ -21,7 +21,9 @@ from ourodb.client.admin import call
 from ourodb.cluster.topology.placement import Ring as Places
 from ourodb.cql.types.murmur3 import token
 from ourodb.server.admin.overview import ranges_on_ring
-from ourodb.server.net.admin import AdminServer
+from ourodb.server.admin.routes import PAGE
+from ourodb.server.net.admin import AdminServer, Route
+from ourodb.server.net.gate import NOTHING
 from ourodb.sim.scale.placement import joining, replication
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
@@ -191,9 +193,9 @@ def test_a_hundred_nodes_on_a_phone(runner: asyncio.Runner, browser: Browser, ri
         return {**told, "nodes": nodes, "ranges": ranges, "last_hour": {"point_s": 30, "points": points}}
 
     async def look() -> None:
-        server = AdminServer({("POST", "/overview"): report}, dict)
+        server = AdminServer()
         port = server.take_port("127.0.0.1", 0)
-        server.start()
+        server.start([*PAGE, Route("POST", "/overview", NOTHING, dict, report)])
         try:
             await browser.open(f"http://127.0.0.1:{port}/", width=390, height=844)
             await browser.until("document.querySelectorAll('#nodes tbody tr').length === 100")

@@ -10,6 +10,7 @@ import pytest
 from ourodb.base import limits
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.node import Node
+from ourodb.server.admin import bodies
 from ourodb.server.admin.overview import held_tokens
 from ourodb.server.admin.tables import Tables, last_compared_s, named_tables
 from ourodb.sim.client import CqlClient
@@ -45,7 +46,7 @@ class Ring(NamedTuple):
 
     def ask(self, tables: Tables, **names: str) -> list[dict[str, Any]]:
         found: list[dict[str, Any] | OuroError] = []
-        tables.report(names, found.append)
+        tables.report(bodies.Scope(**names), found.append)
         self.world.run_for(1)
         (answer,) = found
         if isinstance(answer, OuroError):
@@ -125,4 +126,4 @@ def test_of_thousands_of_names_those_nearby_are_told(ring: Ring) -> None:
         f"t{number:04}": replace(keyspace.tables["few"], name=f"t{number:04}") for number in range(2_000)
     }
     with pytest.raises(InvalidRequest, match=r"t0995, .*, t1003, t1004 and 1,990 more$"):
-        named_tables({"ring": replace(keyspace, tables=named)}, {"keyspace": "ring", "table": "t0999b"})
+        named_tables({"ring": replace(keyspace, tables=named)}, bodies.Scope("ring", "t0999b"))

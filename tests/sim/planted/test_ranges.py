@@ -18,6 +18,7 @@ from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.commands import SplitRange
 from ourodb.replication.ranges.placement import leftovers
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import move
 
 
@@ -49,7 +50,7 @@ def with_a_half_that_comes_back() -> Bank:
     last = max(filter(lambda key: whole.has(bank.position("t", key)), KEYS), key=partial(bank.position, "t"))
 
     def move_copy(giver: int, receiver: int) -> None:
-        wish = {"range": bank.range_of(last).id, "from": giver, "to": receiver}
+        wish = bodies.Move(range=bank.range_of(last).id, source=giver, to=receiver)
         move(bank.node(0), wish, lambda outcome: None)
         bank.until(lambda: giver not in bank.range_of(last).holders)
 

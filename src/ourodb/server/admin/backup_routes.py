@@ -1,31 +1,16 @@
-"""The routes of the admin port by which a runner takes a backup, and the job that works on a node's copy.
-
-====================  ==================================================================================================
-POST /backup/begin    ``{target}``: begins a run, which ends any older one; answers ``{run, cluster_id}``
-POST /backup/cut      ``cut.CutRequest``; answers ``manifest.Cut``, without files
-POST /backup/job      ``{run, node, job}``: starts ``ouro backup-job`` on that node's copy, unless the same job runs.
-                      With or without ``job`` it answers ``{state, progress, error}``
-GET /backup/file      ``?run=&name=``: a file of this node's copy
-POST /backup/current  ``{run}``: answers ``{is_current, cluster_id}``, as a majority of the metadata log has it now
-POST /backup/lineage  answers ``ownership.Lineage``, likewise
-POST /backup/end      ``{run, name, moment_us, bytes}``, or ``{run, error}``
-====================  ==================================================================================================
-
-Bytes travel as base64. A backup is the right to read everything, so all routes are for superusers
-(``server.net.gate``).
-"""
+"""The routes of the admin port by which a runner takes a backup, and the job that works on a node's copy."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from ourodb.backup.calls import Calls
 from ourodb.backup.jobs import Job
+from ourodb.backup.manifest import Cut
 from ourodb.backup.taking.checkpoints import CheckpointFolders
 from ourodb.backup.taking.copies import Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
@@ -38,37 +23,33 @@ from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
-from ourodb.server.net.admin import AdminServer, answered
+from ourodb.server.net.admin import Reply, answered
 from ourodb.storage.engine.rocks import RocksStore
-
-T = TypeVar("T")
 
 JOB: Final = "job"
 """The call that relays /backup/job."""
 
 FILE_NAME: Final = re.compile(r"\w[\w.-]{0,99}", re.ASCII)
 
-Body = Mapping[str, Any]
 
-
-class _Begin(msgspec.Struct, frozen=True):
+class NewRun(msgspec.Struct, frozen=True):
     target: str
 
 
-class _OfRun(msgspec.Struct, frozen=True):
+class Run(msgspec.Struct, frozen=True):
     run: int
 
 
-class _OfJob(_OfRun, frozen=True):
+class RunJob(Run, frozen=True):
     node: int
     job: dict[str, Any] | None = None
 
 
-class _OfFile(_OfRun, frozen=True):
+class RunFile(Run, frozen=True):
     name: str
 
 
-class _End(_OfRun, frozen=True):
+class RunEnd(Run, frozen=True):
     name: str = ""
     moment_us: int = 0
     bytes: int = 0
@@ -92,28 +73,15 @@ class BackupRoutes:
         self._cuts = Cuts(node, calls)
         self._job: Job | None = None
         self._job_request: dict[str, Any] | None = None
-        calls.serve(JOB, _OfJob, self._job_here)
-
-    def add_to(self, server: AdminServer) -> None:
-        """Add the routes to a server that hasn't started."""
-        actions = {
-            "/backup/begin": self._begin,
-            "/backup/cut": self._cut,
-            "/backup/job": self._relay_job,
-            "/backup/current": self._current,
-            "/backup/lineage": self._lineage,
-            "/backup/end": self._end,
-        }
-        server.routes.update({("POST", path): action for path, action in actions.items()})
-        server.large.add("/backup/job")
-        server.downloads["/backup/file"] = self._file
+        calls.serve(JOB, RunJob, self._job_here)
 
     def stop(self) -> None:
         """Kill the job and give the copy back, since the node stops."""
         self._copies.stop()
 
-    async def _begin(self, body: Body) -> Body:
-        node, target = self._node, read(body, _Begin).target
+    async def begin(self, request: NewRun) -> Reply:
+        """Begin a run, which ends any older one."""
+        node, target = self._node, request.target
         # It refuses an address with a password, which the log would keep.
         Target(target)
         self._check_release()
@@ -131,15 +99,15 @@ class BackupRoutes:
                 " one; upgrade or start them, or use 'ouro snapshot' until then"
             )
 
-    async def _cut(self, body: Body) -> Body:
-        request = read(body, CutRequest)
+    async def cut(self, request: CutRequest) -> Cut:
+        """Have the nodes make their copies. The reply lists no files."""
         if self._node.view.epoch < request.run:
             await answered(self._node.metadata.catch_up)
-        cut: dict[str, Any] = msgspec.to_builtins(await answered(self._cuts.take, request))
-        return cut
+        return await answered(self._cuts.take, request)
 
-    async def _current(self, body: Body) -> Body:
-        asked, node = read(body, _OfRun).run, self._node
+    async def current(self, request: Run) -> Reply:
+        """Whether the run goes on, as a majority of the metadata log has it now."""
+        asked, node = request.run, self._node
         self._check_release()
         await answered(node.metadata.catch_up)
         run = node.view.backups.run
@@ -147,17 +115,17 @@ class BackupRoutes:
         is_current = run is not None and run.id == asked and run.began_us > oldest_us
         return {"is_current": is_current, "cluster_id": str(node.view.cluster_id)}
 
-    async def _lineage(self, body: Body) -> Body:
+    async def lineage(self) -> Lineage:
+        """The cluster's lineage, as a majority of the metadata log has it now."""
         node = self._node
         self._check_release()
         await answered(node.metadata.catch_up)
         branch, last = node.metadata.term // limits.BRANCH_TERMS, node.view.backups.last
-        return msgspec.structs.asdict(
-            Lineage(branch) if last is None else Lineage(branch, last.id, last.began_us)
-        )
+        return Lineage(branch) if last is None else Lineage(branch, last.id, last.began_us)
 
-    async def _end(self, body: Body) -> Body:
-        end, node = read(body, _End), self._node
+    async def end(self, end: RunEnd) -> Reply:
+        """Record how a run has ended."""
+        node = self._node
         if not end.error and not (end.name and end.moment_us):
             raise InvalidRequest("a backup ends with its name and its moment, or with an error")
         error = end.error[: limits.BACKUP_ERROR_CHARACTERS_MAX]
@@ -170,14 +138,13 @@ class BackupRoutes:
             await answered(node.metadata.submit_member, command)
         return {"run": end.run}
 
-    async def _relay_job(self, body: Body) -> Body:
-        request = read(body, _OfJob)
+    async def relay_job(self, request: RunJob) -> Reply:
+        """Report on the job at a node's copy; first start ``ouro backup-job`` there, unless the same job runs."""
         if request.node not in self._node.view.members:
             raise InvalidRequest(f"there is no node {request.node}")
-        report: Body = await answered(self._calls.ask, NodeId(request.node), JOB, request, dict)
-        return report
+        return await answered(self._calls.ask, NodeId(request.node), JOB, request, dict)
 
-    def _job_here(self, request: _OfJob) -> Body:
+    def _job_here(self, request: RunJob) -> Reply:
         folder = self._folders.folder_of(self._copies.name_of(request.run))
         is_running = self._job is not None and self._job.state == "running"
         if request.job is not None and not (is_running and request.job == self._job_request):
@@ -191,17 +158,9 @@ class BackupRoutes:
             self._job.stop()
         self._job = self._job_request = None
 
-    def _file(self, query: Body) -> Path:
-        request = read(query, _OfFile)
+    def file(self, request: RunFile) -> Path:
+        """A file of this node's copy."""
         path = self._folders.folder_of(self._copies.name_of(request.run)) / request.name
         if not FILE_NAME.fullmatch(request.name) or not path.is_file():
             raise InvalidRequest(f"the copy of node {self._node.peers.me} has no file {request.name!r}")
         return path
-
-
-def read(body: Body, kind: type[T]) -> T:
-    """Check a request. Raises InvalidRequest."""
-    try:
-        return msgspec.convert(dict(body), kind, strict=False)
-    except msgspec.ValidationError as error:
-        raise InvalidRequest(f"the request can't be read: {error}") from None

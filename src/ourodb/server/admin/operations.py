@@ -19,6 +19,7 @@ from ourodb.cql.auth.changes import AccessChange, AlterRole, CreateRole
 from ourodb.cql.auth.model import Role
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.node import Node
+from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
 from ourodb.server.admin.status import moves_report
 from ourodb.storage.indexes.verifier import Drift
@@ -26,19 +27,14 @@ from ourodb.storage.indexes.verifier import Drift
 RESUME: Final = "ouro heal --resume"
 
 
-def heal(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Pause healing, resume it, or remove the nodes that are down right now.
-
-    Args:
-        asked: exactly one of "pause", "resume" and "now" is true.
-    """
-    wanted = [name for name in ("pause", "resume", "now") if asked.get(name) is True]
-    if len(wanted) != 1:
+def heal(node: Node, asked: bodies.Healing, done: OnAnswer) -> None:
+    """Pause healing, resume it, or remove the nodes that are down right now."""
+    if [asked.pause, asked.resume, asked.now].count(True) != 1:
         raise InvalidRequest('exactly one of "pause", "resume" and "now" is required')
-    if wanted == ["now"]:
+    if asked.now:
         _heal_now(node, done)
     else:
-        carry_out(node, PauseHealing(wanted == ["pause"]), done, lambda _: done(healing_report(node)))
+        carry_out(node, PauseHealing(not asked.resume), done, lambda _: done(healing_report(node)))
 
 
 def _heal_now(node: Node, done: OnAnswer) -> None:
@@ -71,7 +67,24 @@ def rebalance(node: Node, done: OnAnswer) -> None:
         done(answer)
 
 
-def recover_metadata(node: Node, *, confirmed: bool) -> dict[str, Any]:
+def remove(node: Node, asked: bodies.Removal, done: OnAnswer, *, is_dead: bool = True) -> None:
+    """Remove dead nodes or decommission live ones, by default this node; responds once the metadata log has decided.
+
+    ``awaits`` names other nodes that are down and block it; ``losses`` says what keyspaces with leaders may have lost.
+    """
+    nodes = asked.numbers(node.peers.me)
+    if not nodes:
+        raise InvalidRequest("a node is named by its number; ouro status shows all")
+    awaited: list[int] = []
+
+    def decided(outcome: object) -> None:
+        answer = {"node": nodes[0], "nodes": nodes, "awaits": awaited, "losses": outcome}
+        done(outcome if isinstance(outcome, OuroError) else answer)
+
+    awaited.extend(node.send_away(*nodes, is_dead=is_dead, is_forced=bool(asked.force), done=decided))
+
+
+def recover(node: Node, asked: bodies.Recovery) -> dict[str, Any]:
     """Abandon a majority of voters that is lost for good, and make this node the only voter.
 
     Raises:
@@ -79,7 +92,7 @@ def recover_metadata(node: Node, *, confirmed: bool) -> dict[str, Any]:
     """
     view = node.view
     lost = [voter for voter in view.voters if not node.peers.up.get(voter)]
-    if not confirmed:
+    if not asked.confirm:
         raise InvalidRequest(
             f"of the voters {list(view.voters)} these are down: {lost}. If they come back, start them and nothing"
             " is lost. If they are lost for good, changes of schema and members that only they had are lost with"
@@ -90,14 +103,10 @@ def recover_metadata(node: Node, *, confirmed: bool) -> dict[str, Any]:
     return {"epoch": node.metadata.epoch, "voters": list(node.metadata.voters)}
 
 
-def add_user(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Create a superuser, or make an existing role one with a new password.
-
-    Args:
-        asked: "name" and "password".
-    """
-    name, password = asked.get("name"), asked.get("password")
-    if not isinstance(name, str) or not isinstance(password, str) or not name or not password:
+def add_user(node: Node, asked: bodies.User, done: OnAnswer) -> None:
+    """Create a superuser, or make an existing role one with a new password."""
+    name, password = asked.name, asked.password
+    if not name or not password:
         raise InvalidRequest('a user has a "name" and a "password"')
     if former := node.members_without(RELEASE_2):
         raise InvalidRequest(
@@ -229,14 +238,10 @@ def _under_way(operation: Operation, move: Mapping[str, Any], now_ms: int) -> di
     }
 
 
-def verify_views(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Check this node's view and index entries against its rows, and repair them.
-
-    Args:
-        asked: "keyspace" and "table" (a table, view or index), both optional; the default is everything.
-    """
+def verify_views(node: Node, asked: bodies.Scope, done: OnAnswer) -> None:
+    """Check this node's view and index entries against its rows, and repair them."""
     schema = node.view.schema
-    keyspace, name = asked.get("keyspace"), asked.get("table")
+    keyspace, name = asked.keyspace, asked.table
     if keyspace is not None and keyspace not in schema.keyspaces:
         raise no_keyspace(keyspace, schema.keyspaces)
     tables = [

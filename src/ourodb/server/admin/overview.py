@@ -27,6 +27,7 @@ from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
 from ourodb.replication.ranges.placement.split_point import key_type
+from ourodb.server.admin import bodies
 from ourodb.server.admin.backups import backups_report, warnings_of_backups
 from ourodb.server.admin.health import warnings_of_links, warnings_of_slow_nodes
 from ourodb.server.admin.last_hour import LastHour
@@ -86,13 +87,9 @@ class Overview:
         if self._node.is_member:
             self._last_hour = LastHour(self._node)
 
-    def report(self, asked: Mapping[str, Any]) -> dict[str, Any]:
+    def report(self, asked: bodies.Extras) -> dict[str, Any]:
         """Return the nodes, the problems that need attention, the moves, and any requested extras.
 
-        Args:
-            asked: keyspaces (true: all keyspaces with table sizes, and this node's slow statements); last_hour (true:
-                request rates and latency); keyspace (list its ranges; "" for the ring's ranges with their primaries),
-                and with it table and key (locate this key).
         Raises:
             InvalidRequest: there is no such keyspace or table, or the key doesn't fit.
         """
@@ -109,19 +106,19 @@ class Overview:
             "splits": self._splits(),
             "backups": backups_report(node),
         }
-        if asked.get("keyspaces"):
+        if asked.keyspaces:
             found["keyspaces"] = self._keyspaces()
             found["slow"] = self._slow()
-        if asked.get("last_hour") and self._last_hour is not None:
+        if asked.last_hour and self._last_hour is not None:
             found["last_hour"] = self._last_hour.report()
-        name = asked.get("keyspace")
+        name = asked.keyspace
         if name is None:
             return found
         if name == "":
             found["ranges"] = ranges_on_ring(node.view.ring.placement(PRIMARY))
             return found
         keyspace = replicated_keyspace(node, name)
-        if asked.get("table") is None:
+        if asked.table is None:
             found["ranges"] = _ranges(node, keyspace)
         else:
             found["key"] = _key(node, keyspace, asked)
@@ -373,16 +370,16 @@ def _led_range(node: Node, keyspace: Keyspace, one: Range, at: float, share: flo
     }
 
 
-def _key(node: Node, keyspace: Keyspace, asked: Mapping[str, Any]) -> Item:
+def _key(node: Node, keyspace: Keyspace, asked: bodies.Lookup) -> Item:
     """Return the range that holds a partition, and the partition's place on the circle.
 
     Raises:
         InvalidRequest: there is no such table, or the key doesn't fit.
     """
-    table = keyspace.tables.get(str(asked["table"]))
+    table = keyspace.tables.get(str(asked.table))
     if table is None:
-        raise InvalidRequest(f"there is no table {keyspace.name}.{asked['table']}")
-    position = node.rows.of(table).keys.position(key_values(table, asked.get("key")))
+        raise InvalidRequest(f"there is no table {keyspace.name}.{asked.table}")
+    position = node.rows.of(table).keys.position(key_values(table, asked.key))
     token = None if table.is_ordered else token_of(position)
     place = {} if token is None else {"token": str(token), "at": _part(token)}
     if not keyspace.has_leaders:

@@ -24,6 +24,7 @@ from ourodb.replication.consistency import quorum
 from ourodb.replication.ranges.placement.range_merge import Progress
 from ourodb.replication.ranges.placement.split_point import key_type, middle
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
+from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
 from ourodb.server.admin.locations import Locations, warnings_of_locations
 from ourodb.storage.tokens import bound_of, token_of
@@ -33,16 +34,12 @@ TAKES_OVER_MS_MAX: Final = 8_000
 WATCH_MS: Final = 50
 
 
-def ranges_report(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Report the ranges of one keyspace with leaders, or of all.
-
-    Args:
-        asked: "keyspace", or the number of one "range", whose size is then not measured; both optional.
-    """
-    view, number = node.view, asked.get("range")
-    name = asked.get("keyspace")
+def ranges_report(node: Node, asked: bodies.Ranges, done: OnAnswer) -> None:
+    """Report the ranges of one keyspace with leaders, or of all."""
+    view, number = node.view, asked.range
+    name = asked.keyspace
     if name is not None:
-        keyspace = view.schema.keyspaces.get(str(name))
+        keyspace = view.schema.keyspaces.get(name)
         if keyspace is None:
             raise no_keyspace(name, view.schema.keyspaces)
         if not keyspace.has_leaders:
@@ -227,38 +224,26 @@ def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | 
     return text(one.start), text(one.end)
 
 
-def lead(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Make another replica the leader of a range, and wait until it leads.
-
-    Args:
-        asked: "range" and "node", both by number.
-    """
-    number, heir = asked.get("range"), asked.get("node")
-    if type(number) is not int or type(heir) is not int:
-        raise InvalidRequest("'range' and 'node' are required, both by number")
+def lead(node: Node, asked: bodies.Lead, done: OnAnswer) -> None:
+    """Make another replica the leader of a range, and wait until it leads."""
+    number, heir = asked.range, asked.node
     view = node.view
     if heir not in view.members:
         raise InvalidRequest(f"there is no node {heir}; ouro status shows them")
-    if not node.peers.up.get(NodeId(heir)):
+    if not node.peers.up.get(heir):
         raise InvalidRequest(f"node {heir} is down, and can't lead")
 
     def watch(_: Applied) -> None:
-        _watch(node, number, NodeId(heir), node.peers.now_ms() + TAKES_OVER_MS_MAX, done)
+        _watch(node, number, heir, node.peers.now_ms() + TAKES_OVER_MS_MAX, done)
 
     carry_out(node, LeadRange(number, heir), done, watch)
 
 
-def move(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Move a range's replica to another node; ``done`` is called when the move has started.
-
-    Args:
-        asked: "range", and the nodes "from" and "to", all by number.
-    """
-    number, giver, receiver = (asked.get(name) for name in ("range", "from", "to"))
-    if type(number) is not int or type(giver) is not int or type(receiver) is not int:
-        raise InvalidRequest("'range', 'from' and 'to' are required, all by number")
+def move(node: Node, asked: bodies.Move, done: OnAnswer) -> None:
+    """Move a range's replica to another node; ``done`` is called when the move has started."""
+    number, giver, receiver = asked.range, asked.source, asked.to
     command = move_of_copy(node.view, number, giver, receiver)
-    if not node.peers.up.get(NodeId(receiver)):
+    if not node.peers.up.get(receiver):
         raise InvalidRequest(f"node {receiver} is down, and can't get a replica")
     found = node.view.ranges[number]
     down = _down(node, found)
@@ -269,15 +254,9 @@ def move(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
     carry_out(node, command, done, lambda _: done({"range": number, "from": giver, "to": receiver}))
 
 
-def split(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Split a range in two; ``done`` gets the new range's number.
-
-    Args:
-        asked: "range", by number; "at", the new range's first token or key as text (default: the middle).
-    """
-    number, at = asked.get("range"), asked.get("at")
-    if type(number) is not int or not isinstance(at, str | None):
-        raise InvalidRequest("'range' is required, by number, and 'at' as text")
+def split(node: Node, asked: bodies.Split, done: OnAnswer) -> None:
+    """Split a range in two; ``done`` gets the new range's number."""
+    number, at = asked.range, asked.at
     found = node.view.ranges.get(number)
     if found is None:
         raise InvalidRequest(f"there is no range {number}; ouro ranges shows them")
@@ -312,15 +291,9 @@ def split(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
         raise InvalidRequest(f"only the range's replicas know its middle: ask node {holders}, or say --at")
 
 
-def merge(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Merge a range into the one before it. Without "is_merged" it first moves to that one's nodes: ask again then.
-
-    Args:
-        asked: "range", by number.
-    """
-    number = asked.get("range")
-    if type(number) is not int:
-        raise InvalidRequest("'range' is required, by number")
+def merge(node: Node, asked: bodies.Merge, done: OnAnswer) -> None:
+    """Merge a range into the one before it. Without "is_merged" it first moves to that one's nodes: ask again then."""
+    number = asked.range
 
     def tell(result: Progress | OuroError) -> None:
         done(result if isinstance(result, OuroError) else {"range": number, **result._asdict()})

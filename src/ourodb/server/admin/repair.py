@@ -4,7 +4,6 @@ plain data.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from ourodb.base.ports import NodeId
@@ -14,18 +13,15 @@ from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
 from ourodb.replication.ring.repair.requests import Progress
-from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
+from ourodb.server.admin import bodies
+from ourodb.server.admin.answers import no_keyspace, no_table
 
 
-def repair(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Start a repair on all nodes, and call ``done`` with its progress.
-
-    Args:
-        asked: "keyspace" and "table", both optional; the default is everything.
-    """
+def repair(node: Node, asked: bodies.Scope) -> dict[str, Any]:
+    """Start a repair on all nodes, and return its progress."""
     keyspaces = node.view.schema.keyspaces
-    name, table = asked.get("keyspace") or "", asked.get("table") or ""
-    keyspace = keyspaces.get(str(name))
+    name, table = asked.keyspace or "", asked.table or ""
+    keyspace = keyspaces.get(name)
     if name and keyspace is None:
         raise no_keyspace(name, keyspaces)
     if keyspace is not None and keyspace.has_leaders:
@@ -40,8 +36,8 @@ def repair(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
         raise InvalidRequest(
             f"some nodes run a version that can't compare replicas; upgrade {', '.join(former)} first"
         )
-    node.repairs.want(str(name), str(table))
-    done(repairs_report(node))
+    node.repairs.want(name, table)
+    return repairs_report(node)
 
 
 def repairs_report(node: Node) -> dict[str, Any]:

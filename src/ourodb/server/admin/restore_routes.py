@@ -14,14 +14,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Annotated, Final, cast
 
 import msgspec
 import structlog
 
 from ourodb.backup.contents.reader import SCRATCH
 from ourodb.backup.jobs import Job
-from ourodb.backup.load.messages import Begin, Roles
+from ourodb.backup.load.messages import Begin, Begun, Roles
 from ourodb.backup.load.piece_files import FOLDER, append
 from ourodb.backup.load.pieces import decode_piece
 from ourodb.backup.load.receiver import Restorer
@@ -30,18 +30,22 @@ from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import RestoreSeen
 from ourodb.cluster.metadata.restore_state import Restore
-from ourodb.errors import InvalidRequest, Overloaded, StoreReadOnly
+from ourodb.errors import Overloaded, StoreReadOnly
 from ourodb.node.node import Node
-from ourodb.server.net.admin import AdminServer, Reply, answered
+from ourodb.server.net.admin import Reply, answered
 from ourodb.storage.engine.rocks import RocksStore
 
 log = structlog.get_logger()
 
-T = TypeVar("T")
 
 CACHE: Final = "restore"
 """Folder in the data folder."""
 REASON_LENGTH_MAX: Final = 1_000
+
+
+class RestoreEnd(msgspec.Struct, frozen=True):
+    restore: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    reason: str = ""
 
 
 class RestoreRoutes:
@@ -57,8 +61,8 @@ class RestoreRoutes:
         self._store = cast(RocksStore, node.ports.store)
         self._cache: Path = node.config.data_path.absolute() / CACHE
         self._request = {**for_jobs, "cache": str(self._cache)}
-        self._restorer = Restorer(node, admin)
-        self._restorer.on_work = self._follow
+        self.receiver = Restorer(node, admin)
+        self.receiver.on_work = self._follow
         self._job: Job | None = None
         self._restore = 0
         """The restore that the last job was for."""
@@ -69,44 +73,27 @@ class RestoreRoutes:
         # What a job had fetched when the node was killed.
         clear(self._cache)
 
-    def add_to(self, server: AdminServer) -> None:
-        """Add the routes to a server that hasn't started."""
-        restorer = self._restorer
-        server.routes["POST", "/restore/state"] = lambda body: msgspec.to_builtins(restorer.state())
-        server.routes["POST", "/restore/work"] = lambda body: msgspec.to_builtins(restorer.work())
-        server.routes["POST", "/restore/cancel"] = self._cancel
-        server.routes["POST", "/restore/seen"] = self._seen
-        server.uploads = {
-            **server.uploads,
-            "/restore/begin": self._begin,
-            "/restore/piece": self._piece,
-            "/restore/file": self._file,
-            "/restore/access": self._access,
-        }
-
     def stop(self) -> None:
-        self._restorer.stop()
+        self.receiver.stop()
         self._follow(None)
 
-    async def _begin(self, body: bytes) -> Reply:
-        asked = _read(body, Begin)
+    async def begin(self, asked: Begin) -> Begun:
         # It refuses an address with a password, which the log would keep.
         Target(asked.target)
-        reply: Reply = msgspec.to_builtins(await answered(begin, self._node, asked))
-        return reply
+        return await answered(begin, self._node, asked)
 
-    async def _piece(self, body: bytes) -> Reply:
+    async def piece(self, body: bytes) -> Reply:
         piece = decode_piece(body)
         path = self._cache / FOLDER / piece.file
         ingest = partial(self._store.ingest, path)
         try:
-            return {"written": await answered(partial(self._restorer.take, ingest=ingest), piece)}
+            return {"written": await answered(partial(self.receiver.take, ingest=ingest), piece)}
         finally:
             if piece.file:
                 with suppress(OSError):
                     await asyncio.to_thread(path.unlink)
 
-    async def _file(self, body: bytes) -> Reply:
+    async def file(self, body: bytes) -> Reply:
         if self._node.view.restores.run is None:
             raise Overloaded("this node knows of no restore")
         if self._store.read_only is not None:
@@ -117,18 +104,18 @@ class RestoreRoutes:
             self._has_uploads = True
         return {}
 
-    async def _access(self, body: bytes) -> Reply:
-        return {"created": await answered(bring_roles, self._node, _read(body, Roles))}
+    async def access(self, roles: Roles) -> Reply:
+        return {"created": await answered(bring_roles, self._node, roles)}
 
-    async def _cancel(self, body: Mapping[str, Any]) -> Reply:
-        reason = str(body.get("reason", ""))[:REASON_LENGTH_MAX]
-        return {"restore": await answered(self._restorer.cancel, _number(body), reason)}
+    async def cancel(self, asked: RestoreEnd) -> Reply:
+        reason = asked.reason[:REASON_LENGTH_MAX]
+        return {"restore": await answered(self.receiver.cancel, asked.restore, reason)}
 
-    async def _seen(self, body: Mapping[str, Any]) -> Reply:
+    async def seen(self, asked: RestoreEnd) -> Reply:
         last = self._node.view.restores.last
         # Older nodes don't know the command, and there are none once a restore has ended.
         if last is not None:
-            await answered(self._node.metadata.submit_member, RestoreSeen(_number(body)))
+            await answered(self._node.metadata.submit_member, RestoreSeen(asked.restore))
         return {}
 
     def _follow(self, run: Restore | None) -> None:
@@ -146,11 +133,11 @@ class RestoreRoutes:
                 self._job = Job(["restore-job"], self._request, self._ended, gives_way=True)
 
     def _ended(self, job: Job) -> None:
-        if job.error and self._restorer.work().tables:
+        if job.error and self.receiver.work().tables:
             log.error("the loader of a restore has failed, and starts again", reason=job.error)
-            self._restorer.error = job.error
+            self.receiver.error = job.error
             if job.progress.get("is_damage"):
-                self._restorer.cancel(self._restore, job.error[:REASON_LENGTH_MAX], lambda outcome: None)
+                self.receiver.cancel(self._restore, job.error[:REASON_LENGTH_MAX], lambda outcome: None)
             self._pause_s = min(2 * self._pause_s or 1, limits.RESTORE_JOB_PAUSE_SECONDS_MAX)
         else:
             self._pause_s = 0
@@ -167,17 +154,3 @@ def clear(cache: Path) -> None:
         for folder in cache.glob(f"{SCRATCH}*"):
             shutil.rmtree(folder, ignore_errors=True)
         cache.rmdir()
-
-
-def _number(body: Mapping[str, Any]) -> int:
-    number = body.get("restore", 0)
-    if type(number) is not int or not 0 <= number < 1 << 63:
-        raise InvalidRequest("a restore is named by its number")
-    return number
-
-
-def _read(body: bytes, kind: type[T]) -> T:
-    try:
-        return msgspec.json.decode(body, type=kind)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidRequest(f"the request can't be read: {error}") from None

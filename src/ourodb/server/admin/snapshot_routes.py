@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -17,7 +17,8 @@ from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, StoreError
 from ourodb.node.node import Node
-from ourodb.server.net.admin import AdminServer, answered
+from ourodb.server.admin import bodies
+from ourodb.server.net.admin import answered
 from ourodb.storage.engine.rocks import RocksStore
 
 SNAPSHOTS: Final = "snapshots"
@@ -45,15 +46,9 @@ class SnapshotRoutes:
             # It was being made, or deleted, when the node was killed.
             shutil.rmtree(left, ignore_errors=True)
 
-    def add_to(self, server: AdminServer) -> None:
-        """Add the routes to a server that hasn't started."""
-        server.routes["POST", "/snapshot"] = self._snapshot
-        server.routes["GET", "/snapshots"] = self._snapshots
-        server.routes["POST", "/snapshots/delete"] = self._delete_snapshot
-
-    async def _snapshot(self, body: Mapping[str, Any]) -> dict[str, Any]:
+    async def take(self, asked: bodies.Snapshot) -> dict[str, Any]:
         """Copy the store as it is now, and seal the copy on a thread while requests go on."""
-        name = check_name(body.get("name"))
+        name = check_name(asked.name)
         final = self._folder / name
         partial = final.with_name(PARTIAL.format(name))
         with self._reserved(name):
@@ -116,7 +111,7 @@ class SnapshotRoutes:
             "secret_file": self._secret_file,
         }
 
-    def _snapshots(self, body: Mapping[str, Any]) -> dict[str, Any]:
+    def report(self) -> dict[str, Any]:
         """List the finished snapshots; one with an unreadable manifest has only ``name`` and ``error``."""
         found: list[dict[str, Any]] = []
         for path in sorted(self._folder.glob(f"[!.]*/{MANIFEST}")):
@@ -128,9 +123,9 @@ class SnapshotRoutes:
             found.append({"name": manifest.name, "created_us": manifest.created_us, "bytes": manifest.size})
         return {"snapshots": found}
 
-    async def _delete_snapshot(self, body: Mapping[str, Any]) -> dict[str, Any]:
-        """Delete the snapshot ``{"name": NAME}``; ``deleted`` says whether it existed."""
-        name = check_name(body.get("name"))
+    async def delete(self, asked: bodies.Snapshot) -> dict[str, Any]:
+        """Delete a snapshot; ``deleted`` says whether it existed."""
+        name = check_name(asked.name)
         with self._reserved(name):
             deleted = await asyncio.get_running_loop().run_in_executor(None, discard, self._folder / name)
         return {"name": name, "deleted": deleted}

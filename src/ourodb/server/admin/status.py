@@ -23,6 +23,7 @@ from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.node import Node
 from ourodb.replication.consistency import quorum, replicas
 from ourodb.replication.ring.streaming.receiver import Progress
+from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.admin.backups import backups_report, warnings_of_backups
 from ourodb.server.admin.health import warnings_of_links, warnings_of_slow_nodes
@@ -39,20 +40,17 @@ ENTRIES_SHOWN = 20
 """How many metadata log entries a report lists."""
 
 
-def status_report(
-    node: Node, asked: Mapping[str, Any] | None = None, *, read_only: str | None = None
-) -> dict[str, Any]:
+def status_report(node: Node, name: str | None = None, *, read_only: str | None = None) -> dict[str, Any]:
     """Return every member as this node sees it, and the warnings.
 
     Args:
-        asked: "keyspace" (optional): ``owns`` is then the share of its rows that a member replicates, instead of the
+        name: of a keyspace; ``owns`` is then the share of its rows that a member replicates, instead of the
             share of the ring for which the member is the primary.
         read_only: why this node refuses writes, if it does.
     Raises:
         InvalidRequest: there is no such keyspace.
     """
     view = node.view
-    name = (asked or {}).get("keyspace")
     placement = _placement(node, name)
     owned = dict.fromkeys(view.members, 0.0) | placement.ownership()
     outages, shortages = warnings_of_keyspaces(node)
@@ -305,13 +303,13 @@ def warnings_of_keyspaces(node: Node) -> tuple[list[str], list[str]]:
     return without_copy + without_quorum, found
 
 
-def replicated_keyspace(node: Node, name: Any) -> Keyspace:
+def replicated_keyspace(node: Node, name: str) -> Keyspace:
     """A replicated keyspace by its name.
 
     Raises:
         InvalidRequest: there is none.
     """
-    keyspace = node.view.schema.keyspaces.get(str(name))
+    keyspace = node.view.schema.keyspaces.get(name)
     if keyspace is None:
         raise no_keyspace(name, node.view.schema.keyspaces)
     if not _is_replicated(keyspace):
@@ -319,7 +317,7 @@ def replicated_keyspace(node: Node, name: Any) -> Keyspace:
     return keyspace
 
 
-def _placement(node: Node, name: Any) -> Placement:
+def _placement(node: Node, name: str | None) -> Placement:
     """Return a keyspace's placement; without a name, that of the ring's primaries."""
     return (
         node.view.ring.placement(PRIMARY)
@@ -332,16 +330,14 @@ def _is_replicated(keyspace: Keyspace) -> bool:
     return not keyspace.virtual and keyspace.replication.strategy != LOCAL
 
 
-def ring_report(node: Node, asked: Mapping[str, Any]) -> dict[str, Any]:
+def ring_report(node: Node, asked: bodies.Lookup) -> dict[str, Any]:
     """The ranges of the ring, or where one key is and why.
 
-    Args:
-        asked: keyspace (optional), table and key (both or neither); a key is the text of its one column, or a list.
     Raises:
         InvalidRequest: there is no such keyspace or table, or the key doesn't fit.
     """
     view = node.view
-    name = asked.get("keyspace")
+    name = asked.keyspace
     replication = PRIMARY if name is None else replicated_keyspace(node, name).replication
     placement = _placement(node, name)
     if not placement.tokens:
@@ -354,13 +350,13 @@ def ring_report(node: Node, asked: Mapping[str, Any]) -> dict[str, Any]:
         "replication": {"class": replication.strategy, **replication.options},
         "nodes": _nodes(node),
     }
-    if asked.get("table") is None:
+    if asked.table is None:
         report["ranges"] = [_range(node, one) for one in placement.token_ranges()]
         return report
-    table = view.schema.table(str(name), str(asked["table"]))
+    table = view.schema.table(str(name), asked.table)
     if table is None:
-        raise no_table(name, asked["table"], view.schema.keyspaces[str(name)].tables)
-    position = node.rows.of(table).keys.position(key_values(table, asked.get("key")))
+        raise no_table(name, asked.table, view.schema.keyspaces[str(name)].tables)
+    position = node.rows.of(table).keys.position(key_values(table, asked.key))
     token = token_of(position)
     found = placement.token_range_of(token)
     assert found is not None

@@ -21,6 +21,7 @@ from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.cql.types.murmur3 import TOKEN_MIN
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.node import Node
+from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
 from ourodb.server.admin.metrics import sizes_of_tables
 from ourodb.server.admin.overview import held_tokens
@@ -68,14 +69,10 @@ class Tables:
         self._measured: Mapping[int, Measured] = {}
         """By the incarnation of the table."""
         self._good_until_ns = 0
-        self._waiting: list[tuple[Mapping[str, Any], OnAnswer]] = []
+        self._waiting: list[tuple[bodies.Scope, OnAnswer]] = []
 
-    def report(self, asked: Mapping[str, Any], done: OnAnswer) -> None:
-        """Call ``done`` with the tables' measurements, the largest first.
-
-        Args:
-            asked: "keyspace" and "table", both optional; the default is all but the system's tables.
-        """
+    def report(self, asked: bodies.Scope, done: OnAnswer) -> None:
+        """Call ``done`` with the tables' measurements, the largest first."""
         tables = named_tables(self._node.view.schema.keyspaces, asked)
         is_good = self._node.ports.clock.monotonic_ns() < self._good_until_ns
         if is_good and all(table.incarnation in self._measured for table in tables):
@@ -249,7 +246,7 @@ def _positions(tokens: TokenSlice) -> PositionRange:
     )
 
 
-def named_tables(keyspaces: Mapping[str, Keyspace], asked: Mapping[str, Any]) -> list[Table]:
+def named_tables(keyspaces: Mapping[str, Keyspace], asked: bodies.Scope) -> list[Table]:
     """Return the tables that a request names.
 
     Raises:
@@ -260,7 +257,7 @@ def named_tables(keyspaces: Mapping[str, Keyspace], asked: Mapping[str, Any]) ->
         for name, keyspace in keyspaces.items()
         if not keyspace.virtual
     }
-    name, table = asked.get("keyspace"), asked.get("table")
+    name, table = asked.keyspace, asked.table
     if name is None:
         return [
             table

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from ourodb import __version__
@@ -11,6 +11,7 @@ from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.errors import InvalidRequest
 from ourodb.node.node import Node
+from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out
 
 
@@ -45,9 +46,9 @@ def warnings_of_upgrade(node: Node) -> list[str]:
     ]
 
 
-def finish_upgrade(node: Node, asked: Mapping[str, Any], done: OnAnswer) -> None:
-    """Raise the cluster's level to this release's, for good. ``asked`` has ``"finish": true``."""
-    if asked.get("finish") is not True:
+def finish_upgrade(node: Node, asked: bodies.Upgrade, done: OnAnswer) -> None:
+    """Raise the cluster's level to this release's, for good."""
+    if not asked.finish:
         raise InvalidRequest('"finish" must be true: a finished upgrade can\'t be taken back')
     if node.upgrade.is_finished:
         done(upgrade_report(node))

@@ -15,16 +15,17 @@ import json
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from enum import Enum, auto
 from functools import partial
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, TypeVarTuple, cast
+
+import msgspec
 
 from ourodb.base import limits
-from ourodb.errors import OuroError, Overloaded, RequestError
-from ourodb.server.net import page
+from ourodb.errors import InvalidRequest, OuroError, Overloaded, RequestError
 from ourodb.server.net.browsers import canonical, refusal
 from ourodb.server.net.clients import bind
-from ourodb.server.net.gate import READY, Admitted, Gate, Refusal
+from ourodb.server.net.gate import READY, SUPERUSER, Admitted, Gate, Needs, Refusal
 from ourodb.server.net.streams import Open, serve_stream
 from ourodb.server.net.tls import Mixed, Tls
 
@@ -33,15 +34,13 @@ if TYPE_CHECKING:
     from aiohttp.typedefs import Handler
 
 Reply = Mapping[str, Any]
-Action = Callable[[Mapping[str, Any]], "Reply | Awaitable[Reply]"]
-Upload = Callable[[bytes], Awaitable[Reply]]
-Download = Callable[[Mapping[str, str]], Path]
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
 
 BODY_BYTES_MAX = 64 * 1024
 BODY_SECONDS_MAX = 10.0
+METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 STATEMENTS = "slow"
 """The key of a reply that holds clients' statements. It is emptied for callers who may not read them."""
 STOP_SECONDS_MAX = 1.0
@@ -52,40 +51,55 @@ WITHOUT_TLS = "this node speaks TLS: call it by https://, or with ouro --tls-ca 
 WITHOUT_CERTIFICATE = "this node asks for a certificate: ouro --tls-cert FILE"
 
 
-class AdminServer:
-    """Serves the functions that it is given over HTTP.
+class Kind(Enum):
+    """How a route's request and response travel. A handler's ``OuroError`` becomes status 400 with its message."""
+
+    JSON = auto()
+    """The handler returns a mapping or a Struct, or an awaitable of one."""
+    LARGE = auto()
+    """As JSON, but the body may be as long as an upload, and the audit doesn't record it."""
+    UPLOAD = auto()
+    """As LARGE, but their number and duration are bounded, and a retryable error becomes status 503."""
+    FILE = auto()
+    """The query is the body. The handler returns the path of the file to send, whole or by ``Range``."""
+    STREAM = auto()
+    """The handler opens a response without an end (``server.net.streams``)."""
+    METRICS = auto()
+    """The handler returns a function that renders the text for Prometheus on another thread."""
+    RAW = auto()
+    """The handler is one of aiohttp's."""
+
+
+class Route(NamedTuple):
+    """A row of ``server.admin.routes``.
 
     Attributes:
-        routes: (method, path) to a function from the JSON body to the JSON reply. ``OuroError`` becomes status 400 with
-            its message.
-        metrics: called at each scrape; returns a function that renders the text for Prometheus on another thread.
-        uploads: path to a function from a POST's raw body to the JSON reply. ``OuroError`` as above, or status 503 if
-            it is retryable. Their number, length and duration are bounded.
-        downloads: path to a function from a GET's query to the file to send, whole or by ``Range``. Errors as above.
-        streams: path to a function that opens a response without an end (``server.net.streams``).
-        large: the paths of routes whose bodies may be as long as an upload. The audit doesn't record those.
-        gate: identifies or refuses the caller, given the method, the path, the header Authorization and the caller's
-            address; None: all are admitted.
-        tls: None: plain HTTP.
-        names: this node's host names, besides its addresses and ``localhost``.
+        body: the type of the handler's argument, a Struct or an upload's bytes; None if it takes none.
+        handler: None if the route is switched off.
     """
 
-    def __init__(
-        self,
-        routes: Mapping[tuple[str, str], Action],
-        metrics: Callable[[], Callable[[], bytes]],
-        uploads: Mapping[str, Upload] | None = None,
-        names: Iterable[str] = (),
-    ) -> None:
-        self.routes = dict(routes)
-        self.metrics = metrics
-        self.uploads = uploads or {}
-        self.downloads: dict[str, Download] = {}
-        self.streams: dict[str, Open] = {}
-        self.large: set[str] = set()
+    methods: str
+    path: str
+    needs: Needs
+    body: type | None
+    handler: Callable[..., Any] | None
+    kind: Kind = Kind.JSON
+
+
+class AdminServer:
+    """Serves routes over HTTP.
+
+    Attributes:
+        names: this node's host names, besides its addresses and ``localhost``.
+        tls: None: plain HTTP.
+        gate: identifies or refuses the caller; None: all are admitted.
+    """
+
+    def __init__(self, names: Iterable[str] = (), tls: Tls | None = None) -> None:
         self.names = frozenset(map(canonical, names))
+        self.tls = tls
         self.gate: Gate | None = None
-        self.tls: Tls | None = None
+        self._routes: dict[tuple[str, str], Route] = {}
         self._mixed: Mixed | None = None
         self._uploading = 0
         self._bodies: dict[asyncio.Task[bytes], None] = {}
@@ -103,8 +117,10 @@ class AdminServer:
         self._socket = bind(address, port, "--admin-port")
         return int(self._socket.getsockname()[1])
 
-    def start(self) -> None:
+    def start(self, routes: Iterable[Route], gate: Gate | None = None) -> None:
         """Begin to answer, in the background."""
+        self.gate = gate
+        self._routes = {(method, route.path): route for route in routes for method in route.methods.split()}
         # DNS may be asked for the machine's full name, and take long or for ever.
         threading.Thread(target=self._learn_names, name="host name", daemon=True).start()
         self._loading = asyncio.get_running_loop().create_task(self._serve())
@@ -149,7 +165,9 @@ class AdminServer:
             if self.gate is None:
                 return await handler(request)
             said, address = headers.get("Authorization", ""), request.remote or ""
-            who = await self.gate(request.method, request.path, said, address)
+            what = f"{request.method} {request.path}"
+            route = self._routes.get(("GET" if request.method == "HEAD" else request.method, request.path))
+            who = await self.gate(what, SUPERUSER if route is None else route.needs, said, address)
             if isinstance(who, Refusal):
                 asking = {"WWW-Authenticate": 'Basic realm="OuroDB"'} if who.status == 401 else {}
                 return web.json_response({"error": who.reason}, status=who.status, headers=asking)
@@ -161,21 +179,14 @@ class AdminServer:
                 raise
             finally:
                 if who.changes:
-                    what = f"{request.method} {request.path}"
                     await self.gate.note(who.name, address, what, request.get("asked"), request.get("error"))
 
         application = web.Application(client_max_size=BODY_BYTES_MAX, middlewares=[keep_pages_out])
-        for (method, path), action in self.routes.items():
-            application.router.add_route(method, path, partial(_handle, action, path in self.large))
-        for path, download in self.downloads.items():
-            application.router.add_get(path, partial(_send_file, download))
-        for path, upload in self.uploads.items():
-            application.router.add_post(path, partial(self._take_upload, upload))
-        for path, open_ in self.streams.items():
-            application.router.add_get(path, partial(self._stream, open_), allow_head=False)
-        application.router.add_get("/metrics", self._scrape)
-        for path in page.FILES:
-            application.router.add_get(path, page.serve)
+        for (method, path), route in self._routes.items():
+            if route.handler is not None:
+                has_head = route.kind in (Kind.FILE, Kind.METRICS, Kind.RAW)
+                for name in (method, "HEAD") if has_head else (method,):
+                    application.router.add_route(name, path, partial(self._respond, route))
         self._runner = web.AppRunner(
             application,
             access_log=None,
@@ -202,7 +213,35 @@ class AdminServer:
             return WITHOUT_TLS if tls.is_required else None
         return WITHOUT_CERTIFICATE if tls.asks_clients and not request.get_extra_info("peercert") else None
 
-    async def _take_upload(self, upload: Upload, request: web.Request) -> web.Response:
+    async def _respond(self, route: Route, request: web.Request) -> web.StreamResponse:
+        from aiohttp import web
+
+        handler = route.handler
+        assert handler is not None
+        try:
+            match route.kind:
+                case Kind.JSON | Kind.LARGE:
+                    return await _reply(route, request, await _json_body(route, request))
+                case Kind.UPLOAD:
+                    return await self._take_upload(route, request)
+                case Kind.FILE:
+                    request["asked"] = query = dict(request.query)
+                    return web.FileResponse(handler(_typed(route, query)))
+                case Kind.STREAM:
+                    return await self._stream(handler, request)
+                case Kind.METRICS:
+                    text = await asyncio.to_thread(handler())
+                    return web.Response(body=text, headers={"Content-Type": METRICS_TYPE})
+                case Kind.RAW:
+                    return cast(web.Response, await handler(request))
+        except (TimeoutError, asyncio.IncompleteReadError):
+            return web.json_response({"error": "the body didn't come"}, status=408)
+        except OuroError as error:
+            request["error"] = str(error)
+            again = route.kind is Kind.UPLOAD and isinstance(error, RequestError) and error.retryable
+            return web.json_response({"error": str(error)}, status=503 if again else 400)
+
+    async def _take_upload(self, route: Route, request: web.Request) -> web.Response:
         from aiohttp import web
 
         length = request.content_length
@@ -213,13 +252,7 @@ class AdminServer:
             return web.json_response({"error": "too much is being restored at a time"}, status=503)
         self._uploading += 1
         try:
-            return web.json_response(dict(await upload(await self._body(request, length))))
-        except (TimeoutError, asyncio.IncompleteReadError):
-            return web.json_response({"error": "the body didn't come"}, status=408)
-        except OuroError as error:
-            request["error"] = str(error)
-            again = isinstance(error, RequestError) and error.retryable
-            return web.json_response({"error": str(error)}, status=503 if again else 400)
+            return await _reply(route, request, await self._body(request, length))
         finally:
             self._uploading -= 1
 
@@ -257,12 +290,6 @@ class AdminServer:
 
         return await serve_stream(open_, who, request, note)
 
-    async def _scrape(self, request: web.Request) -> web.Response:
-        from aiohttp import web
-
-        text = await asyncio.get_running_loop().run_in_executor(None, self.metrics())
-        return web.Response(body=text, headers={"Content-Type": "text/plain; version=0.0.4; charset=utf-8"})
-
 
 async def answered(
     act: Callable[[*Arguments, Callable[[T | OuroError], None]], None], *arguments: *Arguments
@@ -276,38 +303,38 @@ async def answered(
     return outcome
 
 
-async def _send_file(download: Download, request: web.Request) -> web.StreamResponse:
-    from aiohttp import web
-
-    request["asked"] = query = dict(request.query)
+async def _json_body(route: Route, request: web.Request) -> Reply:
+    is_large = route.kind is Kind.LARGE
+    async with asyncio.timeout(BODY_SECONDS_MAX):
+        reader = request.clone(client_max_size=limits.RESTORE_UPLOAD_BYTES_MAX) if is_large else request
+        text = await reader.read()
     try:
-        return web.FileResponse(download(query))
-    except OuroError as error:
-        request["error"] = str(error)
-        return web.json_response({"error": str(error)}, status=400)
-
-
-async def _handle(action: Action, is_large: bool, request: web.Request) -> web.Response:
-    from aiohttp import web
-
-    try:
-        async with asyncio.timeout(BODY_SECONDS_MAX):
-            reader = request.clone(client_max_size=limits.RESTORE_UPLOAD_BYTES_MAX) if is_large else request
-            read = await reader.read()
-        body = json.loads(read) if read else {}
-    except TimeoutError:
-        return web.json_response({"error": "the body didn't come"}, status=408)
+        body = json.loads(text) if text else {}
     except (ValueError, RecursionError) as error:
-        return web.json_response({"error": f"the body isn't valid JSON: {error}"}, status=400)
+        raise InvalidRequest(f"the body isn't valid JSON: {error}") from None
     if not isinstance(body, dict):
-        return web.json_response({"error": "the body must be a JSON object"}, status=400)
+        raise InvalidRequest("the body must be a JSON object")
     request["asked"] = None if is_large else body
+    return body
+
+
+def _typed(route: Route, body: bytes | Reply) -> object:
+    """Convert a body to the route's type. Raises InvalidRequest."""
     try:
-        reply = action(body)
-        told = dict(await reply if isinstance(reply, Awaitable) else reply)
-        if STATEMENTS in told and not request.get("who", ANYBODY).sees_statements:
-            told[STATEMENTS] = []
-        return web.json_response(told)
-    except OuroError as error:
-        request["error"] = str(error)
-        return web.json_response({"error": str(error)}, status=400)
+        if isinstance(body, bytes):
+            return body if route.body is bytes else msgspec.json.decode(body, type=route.body)
+        return msgspec.convert(body, route.body, strict=route.kind is not Kind.FILE, str_keys=True)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise InvalidRequest(f"the request can't be read: {error}") from None
+
+
+async def _reply(route: Route, request: web.Request, body: bytes | Reply) -> web.Response:
+    from aiohttp import web
+
+    assert route.handler is not None
+    reply = route.handler() if route.body is None else route.handler(_typed(route, body))
+    reply = await reply if isinstance(reply, Awaitable) else reply
+    fields = msgspec.to_builtins(reply) if isinstance(reply, msgspec.Struct) else dict(reply)
+    if STATEMENTS in fields and not request.get("who", ANYBODY).sees_statements:
+        fields[STATEMENTS] = []
+    return web.json_response(fields)

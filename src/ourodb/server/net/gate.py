@@ -1,6 +1,6 @@
 """Authenticates and authorizes requests to the admin port.
 
-A caller either logs in as a role (HTTP Basic), and needs the permissions in ``NEEDS``; or is an operator who can read
+A caller either logs in as a role (HTTP Basic), and needs the permissions of the route; or is an operator who can read
 the cluster's secret (``ourodb.base.secret``), and may do everything. The permission to operate the ring isn't full
 control: a request that could grant all rights needs a superuser or the secret, even where clients don't log in.
 
@@ -27,7 +27,7 @@ Needs = tuple[tuple[str, str], ...]
 """The (permission, resource) pairs that a request needs, all of them."""
 
 NOTHING: Final[Needs] = ()
-LOOK: Final[Needs] = ((SELECT, ADMIN),)
+MONITOR: Final[Needs] = ((SELECT, ADMIN),)
 READ: Final[Needs] = ((SELECT, ADMIN), (SELECT, DATA))
 """For clients' statements, which contain their values."""
 LOGIN: Final[Needs] = (("LOGIN", ""),)
@@ -35,69 +35,11 @@ LOGIN: Final[Needs] = (("LOGIN", ""),)
 OPERATE: Final[Needs] = ((EXECUTE, ADMIN),)
 RESTORE: Final[Needs] = ((EXECUTE, ADMIN), (CREATE, DATA), (MODIFY, DATA))
 """Any row of any table can be written this way."""
-RULE: Final[Needs] = (("", ""),)
+SUPERUSER: Final[Needs] = (("", ""),)
 """A permission that can't be granted; only superusers have it."""
 
 READY: Final = "/ready"
 """Reports only whether the node serves clients. It is open to all, since process supervisors have no password."""
-
-NEEDS: Final[Mapping[tuple[str, str], Needs]] = {
-    ("GET", READY): NOTHING,
-    **dict.fromkeys(
-        [
-            ("GET", "/"),
-            ("GET", "/page.css"),
-            ("GET", "/page.js"),
-            ("GET", "/metrics"),
-            ("GET", "/status"),
-            ("POST", "/status"),
-            ("GET", "/ring"),
-            ("POST", "/ring"),
-            ("GET", "/ranges"),
-            ("POST", "/ranges"),
-            ("GET", "/tables"),
-            ("POST", "/tables"),
-            ("GET", "/overview"),
-            ("POST", "/overview"),
-            ("GET", "/gossip"),
-            ("GET", "/metadata"),
-            ("GET", "/moves"),
-            ("GET", "/heal"),
-            ("GET", "/upgrade"),
-            ("GET", "/operations"),
-            ("GET", "/repair"),
-            ("GET", "/snapshots"),
-        ],
-        LOOK,
-    ),
-    ("GET", "/slow"): READ,
-    ("GET", "/changes"): LOGIN,
-    **dict.fromkeys(
-        [
-            ("POST", "/lead"),
-            ("POST", "/move"),
-            ("POST", "/split"),
-            ("POST", "/merge"),
-            ("POST", "/metadata/recover"),
-            ("POST", "/decommission"),
-            ("POST", "/remove"),
-            ("POST", "/heal"),
-            ("POST", "/upgrade"),
-            ("POST", "/rebalance"),
-            ("POST", "/repair"),
-            ("POST", "/views/verify"),
-            ("POST", "/snapshot"),
-            ("POST", "/snapshots/delete"),
-            ("POST", "/faults"),
-        ],
-        OPERATE,
-    ),
-    ("POST", "/restore/keyspace"): RESTORE,
-    ("POST", "/restore/rows"): RESTORE,
-    ("POST", "/user"): RULE,
-}
-"""By method and path. What isn't here takes a superuser."""
-
 
 OPERATOR: Final = "operator"
 """The name in the audit log for a caller who knows the secret."""
@@ -137,7 +79,7 @@ class Gate:
     def __init__(self, node: Node, secret: bytes, port: int, *, asks_all: bool) -> None:
         """
         Args:
-            asks_all: CQL clients have to log in, and so do all callers here; else only those of ``RULE`` requests.
+            asks_all: CQL clients have to log in, and so do all callers here; else only for ``SUPERUSER``.
         """
         self._node = node
         self._secret = secret
@@ -149,22 +91,24 @@ class Gate:
         """Whether this header Authorization has the key of the node's jobs."""
         return authorization.isascii() and hmac.compare_digest(authorization, f"Bearer {self.key}")
 
-    async def __call__(self, method: str, path: str, authorization: str, address: str) -> Admitted | Refusal:
+    async def __call__(
+        self, request: str, needs: Needs, authorization: str, address: str
+    ) -> Admitted | Refusal:
         """Admit or refuse a request.
 
         Args:
+            request: its method and path, for the audit.
             authorization: the header; empty if there is none.
             address: the caller's.
         """
         if self.is_own_job(authorization):
             return Admitted(OPERATOR, changes=False, sees_statements=True)
-        needs = NEEDS.get(("GET" if method == "HEAD" else method, path), RULE)
-        changes = needs not in (NOTHING, LOOK, READ, LOGIN)
-        if not needs or not (self._asks_all or needs == RULE):
+        changes = needs not in (NOTHING, MONITOR, READ, LOGIN)
+        if not needs or not (self._asks_all or needs == SUPERUSER):
             return Admitted("", changes, sees_statements=True)
         name, refusal = await self._judge(needs, authorization, address)
         if refusal is not None:
-            await self.note(name, address, f"{method} {path}", None, refusal.reason)
+            await self.note(name, address, request, None, refusal.reason)
             return refusal
         # A role may be called as the operator is.
         role = name if authorization.lower().startswith("basic") else ""

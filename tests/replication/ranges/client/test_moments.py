@@ -11,6 +11,7 @@ from tests.replication.ranges.client.test_follower_reads import Spread
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
 from ourodb.replication.ranges.client.moments import choose_moment
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import split
 from ourodb.sim.run import SimStage
 from ourodb.sim.workloads.stage import KEYSPACE, insist
@@ -23,7 +24,7 @@ def test_a_node_that_missed_a_split_asks_both_halves() -> None:
     world, node = spread.world, spread.node(spread.asked)
     before = node.coordinator.route_of(KEYSPACE, spread.position)
     told: list[object] = []
-    split(node, {"range": spread.range.id, "at": str(token_of(spread.position) - 1)}, told.append)
+    split(node, bodies.Split(range=spread.range.id, at=str(token_of(spread.position) - 1)), told.append)
     assert world.run_until(lambda: bool(told), 10)
     world.run_for(3)
     right = node.coordinator.route_of(KEYSPACE, spread.position).range

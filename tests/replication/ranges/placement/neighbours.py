@@ -12,6 +12,7 @@ from ourodb.cluster.metadata.commands import BeginMerge, Command, SplitRange
 from ourodb.errors import OuroError
 from ourodb.replication.ranges.placement.split_point import bound_at
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.server.admin import bodies
 from ourodb.server.admin import ranges as admin
 
 LEFT, RIGHT, FAR = 1, 11, 21
@@ -51,7 +52,7 @@ class Neighbours(Bank):
 
     def begin_merge(self, key: int = RIGHT) -> list[dict[str, Any] | OuroError]:
         told: list[dict[str, Any] | OuroError] = []
-        admin.merge(self.node(0), {"range": self.range_of(key).id}, told.append)
+        admin.merge(self.node(0), bodies.Merge(range=self.range_of(key).id), told.append)
         return told
 
     def merge(self, key: int = RIGHT) -> None:

@@ -19,6 +19,7 @@ from ourodb.backup.load.requests import begin
 from ourodb.cli.ranges import rendered
 from ourodb.cli.status import told_of_locations
 from ourodb.replication.ranges.placement import load_balancer
+from ourodb.server.admin import bodies
 from ourodb.server.admin.locations import locations_report
 from ourodb.server.admin.ranges import lead, ranges_report, warnings_of_ranges
 from ourodb.sim.checkers.places import Pin, check_places
@@ -59,7 +60,7 @@ class Distant(Ring):
     def obeys(self, keyspace: Pin, *spans: Pin, name: str = "ks") -> None:
         for _ in range(20):
             self.run_for(1)
-            problems = check_places(self.answer(ranges_report, {"keyspace": name}), keyspace, spans)
+            problems = check_places(self.answer(ranges_report, bodies.Ranges(keyspace=name)), keyspace, spans)
             if not problems:
                 break
         assert not problems
@@ -133,7 +134,7 @@ def test_leaders_fall_back_along_the_list_and_return() -> None:
     why = "no leader in dc1, whose replicas are down; the leaders return with them"
     assert warnings_of_ranges(ring.node(1)) == [f"keyspace ks: 4 of 4 ranges: {why}"]
     console = Console(width=120, record=True)
-    console.print(rendered(ring.answer(ranges_report, {}), 120))
+    console.print(rendered(ring.answer(ranges_report, bodies.Ranges()), 120))
     shown = " ".join(console.export_text().split())
     assert f"ranges 1, 2, 3, 4: {why}" in shown
     assert "dc3 dc1, dc3 dc1: 2, dc2: 2, dc3: 1" in shown
@@ -171,7 +172,7 @@ def test_load_goes_only_to_near_nodes_in_the_preferred_place(
     monkeypatch.setattr(load_balancer, "BUSY", 2)
     ring = Distant(3, 2, IN_1._replace(leaders=leaders), round_trip_ms=round_trip_ms)
     for number in range(1, 5):
-        assert ring.answer(lead, {"range": number, "node": ring.id(0)})["leads"]
+        assert ring.answer(lead, bodies.Lead(range=number, node=ring.id(0)))["leads"]
     for count in range(240):
         ring.done(0, f"SELECT * FROM ks.t WHERE k = {count % 4}")
         ring.run_for(0.2)

@@ -17,6 +17,7 @@ from ourodb.base import limits
 from ourodb.base.ports import Space
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.errors import InvalidRequest
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import merge
 
 pytestmark = pytest.mark.slow
@@ -88,7 +89,7 @@ def test_the_borders_of_a_span_stay() -> None:
     for one in inside, after:
         with pytest.raises(InvalidRequest, match="a span of keyspace ks begins or ends"):
             ring.node(0).range_store.auto_merge.merge(one.id, lambda _: None)
-    if not ring.answer(merge, {"range": before.id})["is_merged"]:
+    if not ring.answer(merge, bodies.Merge(range=before.id))["is_merged"]:
         assert ring.world.run_until(lambda: not ring.node(0).view.ranges[before.id].target_replicas, 30)
-        assert ring.answer(merge, {"range": before.id})["is_merged"]
+        assert ring.answer(merge, bodies.Merge(range=before.id))["is_merged"]
     ring.obeys(IN_1, IN_2)

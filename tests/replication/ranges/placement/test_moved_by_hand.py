@@ -8,12 +8,14 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import msgspec
 import pytest
 from tests.replication.ranges.client.test_follower_reads import WHOLE, Spread
 
 from ourodb.cluster.metadata.ranges import move_of_copy
 from ourodb.cluster.topology.moves import JOIN, Wish
 from ourodb.errors import InvalidRequest
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import move
 from ourodb.sim.faults.paths import between
 
@@ -24,7 +26,7 @@ def ask(spread: Spread, wish: dict[str, int | None]) -> Any:
     """What is answered to a wish."""
     told: list[Any] = []
     try:
-        move(spread.node(spread.near), wish, told.append)
+        move(spread.node(spread.near), msgspec.convert(wish, bodies.Move), told.append)
     except InvalidRequest as error:
         return error
     assert spread.world.run_until(lambda: told, 10)
@@ -63,7 +65,8 @@ def test_each_wrong_wish_has_its_answer() -> None:
         assert isinstance(answer, InvalidRequest)
         return str(answer)
 
-    assert refusal(to=None) == "'range', 'from' and 'to' are required, all by number"
+    with pytest.raises(msgspec.ValidationError, match="to"):
+        refusal(to=None)
     assert refusal(range=99) == "there is no range 99; ouro ranges shows them"
     assert refusal(to=99) == "there is no node 99"
     assert refusal(to=giver) == f"node {giver} has a copy of range {number} already; copies are on {held}"

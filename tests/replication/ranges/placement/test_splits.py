@@ -14,6 +14,7 @@ from ourodb.replication.messages import Reason, decode_failure
 from ourodb.replication.ranges.placement import auto_split
 from ourodb.replication.ranges.store import RangeStore
 from ourodb.replication.ranges.write_messages import RangeWrite, encode
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import split
 from ourodb.sim.machine import Machine
 
@@ -35,7 +36,7 @@ def split_all(led: Led, machine: Machine) -> int:
     node = machine.program.node
     numbers = [one.id for one in node.view.ranges.values() if node.peers.me in one.nodes]
     for number in numbers:
-        split(node, {"range": number}, told.append)
+        split(node, bodies.Split(range=number), told.append)
     assert led.world.run_until(lambda: len(told) == len(numbers), 10)
     return sum(isinstance(one, dict) for one in told)
 
@@ -83,9 +84,9 @@ def test_a_copy_that_missed_two_splits_gets_all_parts_though_nobody_writes() -> 
     led.machines[2].kill()
     node = led.machines[0].program.node
     told: list[dict[str, int]] = []
-    split(node, {"range": 1, "at": str(-8 * 10**18)}, told.append)
+    split(node, bodies.Split(range=1, at=str(-8 * 10**18)), told.append)
     assert led.world.run_until(lambda: told, 10)
-    split(node, {"range": told[0]["new"], "at": str(-5 * 10**18)}, told.append)
+    split(node, bodies.Split(range=told[0]["new"], at=str(-5 * 10**18)), told.append)
     assert led.world.run_until(lambda: len(told) == 2, 10)
     led.stage.is_over = True
     assert led.world.run_until(lambda: all(client.is_kept for client in led.clients), 30)

@@ -27,6 +27,7 @@ from ourodb.cluster.raft.leadership import Leadership
 from ourodb.errors import WriteTimeout
 from ourodb.replication.ranges.transactions.parallel import Attempt
 from ourodb.replication.ranges.write_messages import Lock, Prepare, Resolve, decode_write
+from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import split
 
 WIDE = CHAIN
@@ -138,7 +139,9 @@ def test_a_split_ends_the_grants_of_its_range(ring: Ring) -> None:
     hold(ring, lambda message: message.receiver == second and carries(message, Prepare))
     paid = ring.ask(third, WIDE)
     assert ring.world.run_until(lambda: bool(ring.held), 1)
-    split(ring.node(first), {"range": replica(ring, first, 0).range.id, "at": "3"}, lambda outcome: None)
+    split(
+        ring.node(first), bodies.Split(range=replica(ring, first, 0).range.id, at="3"), lambda outcome: None
+    )
     assert ring.world.run_until(lambda: len(ring.node(first).view.ranges) == 4, 1)
     ring.done(first, "UPDATE bank.accounts SET cents = 7 WHERE id = 5")
     go_on(ring)

@@ -1,0 +1,126 @@
+"""The table of the admin port's routes: for each its methods, path, required permissions, body and handler."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from ourodb.backup.load.messages import Begin, Roles
+from ourodb.backup.merge.receiver import MergeReceiver
+from ourodb.backup.taking.cut import CutRequest
+from ourodb.backup.taking.schedule import Wanted
+from ourodb.config import host_and_port
+from ourodb.errors import InvalidRequest
+from ourodb.node.node import Node
+from ourodb.server.admin import bodies, operations, ranges, repair, status, upgrade
+from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Run, RunEnd, RunFile, RunJob
+from ourodb.server.admin.changes import changes
+from ourodb.server.admin.overview import Overview
+from ourodb.server.admin.restore_routes import RestoreEnd, RestoreRoutes
+from ourodb.server.admin.schedule_routes import Probe, ScheduleRoutes
+from ourodb.server.admin.snapshot_routes import SnapshotRoutes
+from ourodb.server.admin.tables import Tables
+from ourodb.server.net import page
+from ourodb.server.net.admin import Kind, Reply, Route, answered
+from ourodb.server.net.gate import LOGIN, MONITOR, NOTHING, OPERATE, READ, READY, RESTORE, SUPERUSER
+from ourodb.server.net.peers import PeerTransport
+
+PAGE: Final = [Route("GET", path, MONITOR, None, page.serve, Kind.RAW) for path in page.FILES]
+
+
+def route_table(
+    node: Node,
+    transport: PeerTransport,
+    overview: Overview,
+    tables: Tables,
+    snapshots: SnapshotRoutes,
+    backups: BackupRoutes,
+    schedule: ScheduleRoutes,
+    restores: RestoreRoutes,
+    merges: MergeReceiver,
+    *,
+    report_status: Callable[[bodies.Scope], Reply],
+    metrics: Callable[[], Callable[[], bytes]],
+    on_leave: Callable[[], None],
+) -> list[Route]:
+    """Return all routes of a member. ``on_leave`` is called when an operator asks it to decommission itself."""
+
+    def awaited(handler: Callable[..., None]) -> Callable[..., Awaitable[Reply]]:
+        return partial(answered, handler, node)
+
+    def decommission(asked: bodies.Removal) -> Awaitable[Reply]:
+        if node.peers.me in asked.numbers(node.peers.me):
+            on_leave()
+        return answered(partial(operations.remove, is_dead=False), node, asked)
+
+    faults = partial(_make_faults, node, transport) if node.config.faults == "on" else None
+    return [
+        *PAGE,
+        Route("GET", READY, NOTHING, None, lambda: {"ready": True}),
+        Route("GET", "/metrics", MONITOR, None, metrics, Kind.METRICS),
+        Route("GET POST", "/status", MONITOR, bodies.Scope, report_status),
+        Route("GET POST", "/ring", MONITOR, bodies.Lookup, partial(status.ring_report, node)),
+        Route("GET POST", "/ranges", MONITOR, bodies.Ranges, awaited(ranges.ranges_report)),
+        Route("GET POST", "/tables", MONITOR, bodies.Scope, partial(answered, tables.report)),
+        Route("GET POST", "/overview", MONITOR, bodies.Extras, overview.report),
+        Route("GET", "/gossip", MONITOR, None, partial(status.gossip_report, node)),
+        Route("GET", "/metadata", MONITOR, None, partial(status.metadata_report, node)),
+        Route("GET", "/moves", MONITOR, None, partial(status.moves_report, node)),
+        Route("GET", "/operations", MONITOR, None, partial(operations.operations_report, node)),
+        Route("GET", "/heal", MONITOR, None, partial(operations.healing_report, node)),
+        Route("GET", "/upgrade", MONITOR, None, partial(upgrade.upgrade_report, node)),
+        Route("GET", "/repair", MONITOR, None, partial(repair.repairs_report, node)),
+        Route("GET", "/snapshots", MONITOR, None, snapshots.report),
+        Route("GET", "/slow", READ, None, lambda: {"statements": list(node.processor.journal.slow)[::-1]}),
+        Route("GET", "/changes", LOGIN, None, partial(changes, node), Kind.STREAM),
+        Route("POST", "/lead", OPERATE, bodies.Lead, awaited(ranges.lead)),
+        Route("POST", "/move", OPERATE, bodies.Move, awaited(ranges.move)),
+        Route("POST", "/split", OPERATE, bodies.Split, awaited(ranges.split)),
+        Route("POST", "/merge", OPERATE, bodies.Merge, awaited(ranges.merge)),
+        Route("POST", "/metadata/recover", OPERATE, bodies.Recovery, partial(operations.recover, node)),
+        Route("POST", "/decommission", OPERATE, bodies.Removal, decommission),
+        Route("POST", "/remove", OPERATE, bodies.Removal, awaited(operations.remove)),
+        Route("POST", "/heal", OPERATE, bodies.Healing, awaited(operations.heal)),
+        Route("POST", "/upgrade", OPERATE, bodies.Upgrade, awaited(upgrade.finish_upgrade)),
+        Route("POST", "/repair", OPERATE, bodies.Scope, partial(repair.repair, node)),
+        Route("POST", "/rebalance", OPERATE, None, awaited(operations.rebalance)),
+        Route("POST", "/views/verify", OPERATE, bodies.Scope, awaited(operations.verify_views)),
+        Route("POST", "/faults", OPERATE, bodies.Faults, faults),
+        Route("POST", "/snapshot", OPERATE, bodies.Snapshot, snapshots.take),
+        Route("POST", "/snapshots/delete", OPERATE, bodies.Snapshot, snapshots.delete),
+        Route("POST", "/user", SUPERUSER, bodies.User, awaited(operations.add_user)),
+        # A backup is the right to read everything.
+        Route("POST", "/backup/begin", SUPERUSER, NewRun, backups.begin),
+        Route("POST", "/backup/cut", SUPERUSER, CutRequest, backups.cut),
+        Route("POST", "/backup/job", SUPERUSER, RunJob, backups.relay_job, Kind.LARGE),
+        Route("GET", "/backup/file", SUPERUSER, RunFile, backups.file, Kind.FILE),
+        Route("POST", "/backup/current", SUPERUSER, Run, backups.current),
+        Route("POST", "/backup/lineage", SUPERUSER, None, backups.lineage),
+        Route("POST", "/backup/end", SUPERUSER, RunEnd, backups.end),
+        Route("POST", "/backup/schedule", SUPERUSER, Wanted, schedule.set),
+        Route("POST", "/backup/alive", SUPERUSER, Run, schedule.heartbeat),
+        Route("POST", "/backup/probe", SUPERUSER, Probe, schedule.probe),
+        Route("POST", "/restore/begin", SUPERUSER, Begin, restores.begin, Kind.UPLOAD),
+        Route("POST", "/restore/state", SUPERUSER, None, restores.receiver.state),
+        Route("POST", "/restore/work", SUPERUSER, None, restores.receiver.work),
+        Route("POST", "/restore/piece", SUPERUSER, bytes, restores.piece, Kind.UPLOAD),
+        Route("POST", "/restore/file", SUPERUSER, bytes, restores.file, Kind.UPLOAD),
+        Route("POST", "/restore/access", SUPERUSER, Roles, restores.access, Kind.UPLOAD),
+        Route("POST", "/restore/cancel", SUPERUSER, RestoreEnd, restores.cancel),
+        Route("POST", "/restore/seen", SUPERUSER, RestoreEnd, restores.seen),
+        Route(
+            "POST", "/restore/keyspace", RESTORE, bytes, partial(answered, merges.bring_keyspace), Kind.UPLOAD
+        ),
+        Route("POST", "/restore/rows", RESTORE, bytes, partial(answered, merges.write_rows), Kind.UPLOAD),
+    ]
+
+
+def _make_faults(node: Node, transport: PeerTransport, asked: bodies.Faults) -> Reply:
+    """Cut this node off from others; for tests and demonstrations."""
+    try:
+        transport.cut_off([host_and_port(text) for text in asked.cut])
+    except ValueError as error:
+        raise InvalidRequest(f"'{error}' isn't ADDRESS:PEER-PORT") from None
+    node.detours.barred = frozenset(() if asked.detours else transport.cut)
+    return {"cut": [f"{host}:{port}" for host, port in transport.cut]}
