@@ -47,10 +47,10 @@ from rocksdict import Options as EngineOptions
 from rocksdict import Rdict
 
 import ourodb.node.node
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import environment, run
 from ourodb.cli.bench.workload import INSERT, Workload, statements_of
+from ourodb.client.connection import Client
 from ourodb.cql.schema.evolution import apply
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.system import initial_schema

@@ -44,8 +44,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from loads import FAILURES, FOR_TESTS, Server, create, replication, take_turn
 from tests.harness import kafka
 
-from ourodb.cli.bench.client import RECEIVE_BYTES, Client
 from ourodb.cli.bench.options import Options
+from ourodb.client.connection import RECEIVE_BYTES, Client
 from ourodb.cql.wire.client_messages import encode_execute, encode_query
 from ourodb.cql.wire.codes import EXECUTE, QUERY, RESULT, Consistency
 from ourodb.cql.wire.requests import QueryParameters

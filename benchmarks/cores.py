@@ -36,11 +36,11 @@ from typing import Final, NamedTuple
 from chart import Axis, Line, draw
 from loads import FAILURES, Server, create, fill, ouro, processor_s, settle
 
-from ourodb.cli.bench.client import RECEIVE_BYTES, Client, connect
-from ourodb.cli.bench.following import Ways, ring_of
 from ourodb.cli.bench.generator import Channel
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.workload import Operation, Workload, statements_of
+from ourodb.client.connection import RECEIVE_BYTES, Client, connect
+from ourodb.client.routing import Ways, ring_of
 from ourodb.testing.ring import RingError
 
 CLIENTS: Final = ("tokens", "all ports", "one port")

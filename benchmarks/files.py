@@ -25,7 +25,7 @@ import duckdb
 from moving import MIB, resident_bytes
 
 from backup import AS_IN_PRODUCTION, OURO, require, say
-from ourodb.connectors.importing.cluster import Access, Cluster
+from ourodb.connectors.cluster import Access, Cluster
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest.mock import patch
 
-from ourodb.cli.bench.client import connect
 from ourodb.cli.bench.generator import SECOND_NS, Generator, Phase, clock
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import PhaseResult, prepare_schema
 from ourodb.cli.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.bench.workloads import statements_of
+from ourodb.client.connection import connect
 from ourodb.errors import RequestError
 from ourodb.testing.ring import Ring
 

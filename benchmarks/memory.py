@@ -25,10 +25,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import run
 from ourodb.cli.bench.workload import Payloads
+from ourodb.client.connection import Client
 from ourodb.cql.types.fixed import BIGINT
 from ourodb.cql.wire.client_messages import encode_execute
 from ourodb.cql.wire.codes import EXECUTE, Consistency

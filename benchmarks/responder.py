@@ -14,7 +14,7 @@ import socket
 from collections.abc import Callable
 from multiprocessing.connection import Connection
 
-from ourodb.cli.bench.client import RECEIVE_BYTES
+from ourodb.client.connection import RECEIVE_BYTES
 from ourodb.cql.wire.codes import EXECUTE, PREPARE, QUERY, RESULT
 from ourodb.cql.wire.connection import Request, ServerConnection
 from ourodb.cql.wire.primitives import Reader, pack_int, write_bytes, write_short_bytes

@@ -30,7 +30,7 @@ import duckdb
 from cassandra.cluster import Cluster, Session
 from cassandra.util import Date
 
-from ourodb.cli.bench.client import RECEIVE_BYTES, Client
+from ourodb.client.connection import RECEIVE_BYTES, Client
 from ourodb.cql.types import parse_type
 from ourodb.cql.wire.client_messages import decode_response, encode_execute
 from ourodb.cql.wire.codes import EXECUTE, RESULT, Consistency

@@ -13,7 +13,7 @@ from contextlib import closing
 from pathlib import Path
 
 from ourodb import NOT_COMPILED
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 from ourodb.testing import cluster
 
 SETTINGS = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["tool"]["ourodb"]

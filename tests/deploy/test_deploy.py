@@ -27,9 +27,9 @@ from tests.harness.hosts import HostsFile
 from tests.harness.namespaces import Network, need_namespaces
 from tests.harness.ring import eventually, loopback_hosts
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.rejoin import EMPTYING, finish_emptying
 from ourodb.client.admin import call
+from ourodb.client.connection import Client
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ import pytest
 from tests.durability.folders import copy, data_files, flip_somewhere, logs, open_store, sync
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 from ourodb.errors import RequestError, StoreDamaged, StoreError
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks_setup import SYNCED

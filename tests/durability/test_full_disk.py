@@ -26,8 +26,8 @@ from tests.durability.small_disk import SmallDisk, small_disk
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base import limits
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 from ourodb.errors import Overloaded, StoreError, StoreReadOnly
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks import RocksStore

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 
 pytestmark = pytest.mark.slow
 

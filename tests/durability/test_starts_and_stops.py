@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 
 pytestmark = pytest.mark.slow
 

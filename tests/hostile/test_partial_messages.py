@@ -9,7 +9,7 @@ import pytest
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base import limits
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 
 CLIENTS = 30
 SENT_BYTES = 15 << 20

@@ -23,7 +23,7 @@ from cassandra.protocol import SyntaxException
 from cassandra.query import SimpleStatement
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 from ourodb.cql.wire.client_messages import encode_query
 from ourodb.cql.wire.codes import QUERY
 from ourodb.cql.wire.requests import QueryParameters

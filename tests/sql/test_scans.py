@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.requests import QueryParameters

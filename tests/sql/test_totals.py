@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, RequestError

@@ -68,8 +68,8 @@ def export(
     from ourodb.cli.bench.options import BenchError
     from ourodb.cli.import_progress import Progress
     from ourodb.cli.shell.output import harmless
+    from ourodb.connectors.cluster import Access
     from ourodb.connectors.exporting.run import Target, run
-    from ourodb.connectors.importing.cluster import Access
 
     path = None if file in ("-", "/dev/stdout") else expanded(file)
     form = _format(format, path)

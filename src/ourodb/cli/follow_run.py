@@ -22,17 +22,18 @@ from ourodb.cli.follow_nodes import AdminPorts
 from ourodb.cli.output import width
 from ourodb.client.credentials import read_password
 from ourodb.config import expanded
+from ourodb.connectors import addresses
 from ourodb.connectors.following.debezium import as_debezium_json
 from ourodb.connectors.following.follower import Follower, Progress
 from ourodb.connectors.following.lines import Lines, ReaderGone
 from ourodb.connectors.following.postgresql.omissions import omissions
 from ourodb.connectors.following.posts import Posts
 from ourodb.connectors.following.sink import FollowProblem, Say, Sink, SinkChanged, Table
-from ourodb.connectors.importing import addresses, plan_file
+from ourodb.connectors.importing import plan_file
 from ourodb.connectors.importing.plan import Plan
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import ROW_NUMBER
 from ourodb.connectors.importing.state import State
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.identifiers import quote_identifier
 
 SOURCE_PASSWORD: Final = "OURO_SOURCE_PASSWORD"

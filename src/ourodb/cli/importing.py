@@ -24,8 +24,8 @@ from ourodb.config import ENVIRONMENT_PREFIX, expanded
 from ourodb.errors import OuroError
 
 if TYPE_CHECKING:
-    from ourodb.connectors.importing.addresses import Address
-    from ourodb.connectors.importing.cluster import Access
+    from ourodb.connectors.addresses import Address
+    from ourodb.connectors.cluster import Access
     from ourodb.connectors.importing.plan import Plan
     from ourodb.connectors.importing.planner import Planned, Wishes
 
@@ -121,7 +121,8 @@ def import_(
     saved: Path | None = None
     try:
         with needing_libraries():
-            from ourodb.connectors.importing import addresses, planner
+            from ourodb.connectors import addresses
+            from ourodb.connectors.importing import planner
             from ourodb.connectors.importing.files import pipes
 
             if len(source) == 1 and source[0].lower().endswith(planner.SUFFIX):
@@ -161,8 +162,8 @@ def import_(
 
 
 def _make(address: "Address", wishes: "Wishes", queries: Path | None, access: "Access | None") -> "Planned":
+    from ourodb.connectors.cluster import Cluster
     from ourodb.connectors.importing import planner, run
-    from ourodb.connectors.importing.cluster import Cluster
 
     if wishes.into and address.kind != "files":
         raise typer.BadParameter("it is for files; name a database's tables in its plan", param_hint="--into")
@@ -272,7 +273,7 @@ def _mention(path: Path, left_out: list[str], shown_max: int = 5) -> None:
 def _access(hosts: str | None, data: str | None) -> "Access":
     from ourodb.cli.bench.command import servers
     from ourodb.cli.bench.options import BenchError
-    from ourodb.connectors.importing.cluster import Access
+    from ourodb.connectors.cluster import Access
 
     try:
         nodes = servers(hosts, data)

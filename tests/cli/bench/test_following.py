@@ -14,8 +14,8 @@ from uuid import UUID
 import pytest
 from cassandra.cqltypes import lookup_casstype
 
-from ourodb.cli.bench.following import Ways
 from ourodb.cli.bench.workload import READ, Operation
+from ourodb.client.routing import Ways
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
 from ourodb.cql.wire.codes import TABLETS_PAYLOAD

@@ -5,7 +5,7 @@ from contextlib import closing
 from tests.connectors.importing.imports import new_name
 
 from ourodb.cli.application import run
-from ourodb.connectors.importing.cluster import Access, Cluster
+from ourodb.connectors.cluster import Access, Cluster
 
 UUID = "d2177dd0-eaa2-11de-a572-001b779c76e3"
 TYPES = (

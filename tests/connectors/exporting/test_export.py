@@ -21,9 +21,9 @@ from tests.connectors.importing.imports import Lines
 from ourodb import testing
 from ourodb.base import limits
 from ourodb.cli.import_progress import Progress
+from ourodb.connectors import cluster
 from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.run import Target, run
-from ourodb.connectors.importing import cluster
 from ourodb.sql.fetch import batches
 
 pytestmark = pytest.mark.slow

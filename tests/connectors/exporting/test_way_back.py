@@ -9,7 +9,7 @@ from tests.connectors.exporting.exports import NAMES, Keyspace
 from tests.connectors.importing.imports import new_name
 
 from ourodb.base import limits
-from ourodb.connectors.importing.cluster import Cluster
+from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing.layouts import layout_of
 from ourodb.connectors.importing.sources import open_source
 

@@ -11,7 +11,7 @@ from typing import Any
 from tests.harness.nodes import NodeProcess
 
 from ourodb.cli.application import run
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 from ourodb.connectors.following.sink import Batch, Table
 from ourodb.connectors.following.streams import batches_of
 

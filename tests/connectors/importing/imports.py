@@ -7,7 +7,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from ourodb.connectors.importing.cluster import Access, Cluster
+from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.importing.plan import Column, Plan, Table
 from ourodb.connectors.importing.run import run
 from ourodb.cql.types import parse_type

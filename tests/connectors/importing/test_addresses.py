@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ourodb.connectors.importing.addresses import Address, parse
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.addresses import Address, parse
+from ourodb.connectors.problems import ImportProblem
 
 
 def postgresql(password: str = "", **parts: object) -> Address:

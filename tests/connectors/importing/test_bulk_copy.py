@@ -8,13 +8,13 @@ from tests.connectors.importing.imports import ITEMS, Import, Lines, Shop, new_n
 
 from ourodb.base import limits
 from ourodb.cli.import_progress import print_outcome
-from ourodb.connectors.importing.cluster import Cluster
+from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing.encoded_rows import encode_rows
 from ourodb.connectors.importing.plan import Column, Plan, Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.state import State
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.problems import ImportProblem
 
 pytestmark = pytest.mark.slow
 

@@ -17,11 +17,11 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.base.trust import NO_TLS
+from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing import plan_file
-from ourodb.connectors.importing.cluster import Cluster
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.problems import ImportProblem
 from ourodb.testing import cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]

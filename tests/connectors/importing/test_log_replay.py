@@ -18,7 +18,7 @@ from tests.harness.ring import eventually
 from ourodb.cli.import_progress import print_outcome
 from ourodb.connectors.importing import switchover
 from ourodb.connectors.importing.plan import Column, Plan, Table
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 pytestmark = pytest.mark.slow
 

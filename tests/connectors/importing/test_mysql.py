@@ -23,7 +23,10 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.connectors.importing.plan import Plan
-from ourodb.connectors.importing.problems import (
+from ourodb.connectors.importing.source import ROW_NUMBER, Change, Notice, Reached, Truncated
+from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.values import Converter, column_type
+from ourodb.connectors.problems import (
     ImportProblem,
     LogLost,
     SchemaChanged,
@@ -31,9 +34,6 @@ from ourodb.connectors.importing.problems import (
     Unfit,
     Withheld,
 )
-from ourodb.connectors.importing.source import ROW_NUMBER, Change, Notice, Reached, Truncated
-from ourodb.connectors.importing.sources import open_source
-from ourodb.connectors.importing.values import Converter, column_type
 from ourodb.cql.types import Duration
 
 pytestmark = pytest.mark.slow

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ourodb.connectors.importing.databases.mysql_statements import Statements
-from ourodb.connectors.importing.problems import LogLost, SchemaChanged
+from ourodb.connectors.problems import LogLost, SchemaChanged
 
 SHOP = Statements("shop", ["t", "a`b", "online"], folds_case=False)
 

@@ -19,9 +19,9 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem, LogLost, SchemaChanged
 from ourodb.connectors.importing.source import Change, Notice, Part
 from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged
 
 pytestmark = pytest.mark.slow
 database = test_postgresql.database

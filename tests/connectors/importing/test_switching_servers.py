@@ -9,8 +9,9 @@ from tests.connectors.importing.test_postgresql_in_use import ATTACH, DROP_KEY, 
 from tests.harness.postgres import Postgres
 
 from ourodb.base import limits
-from ourodb.connectors.importing import addresses, planner, switchover
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors import addresses
+from ourodb.connectors.importing import planner, switchover
+from ourodb.connectors.problems import ImportProblem
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]
 

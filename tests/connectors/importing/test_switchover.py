@@ -14,8 +14,9 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.cli.import_progress import print_outcome
-from ourodb.connectors.importing import addresses, plan_file, planner, switchover
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors import addresses
+from ourodb.connectors.importing import plan_file, planner, switchover
+from ourodb.connectors.problems import ImportProblem
 
 pytestmark = pytest.mark.slow
 

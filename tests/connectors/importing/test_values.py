@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from ourodb.connectors.importing.plan import Column, Table
-from ourodb.connectors.importing.problems import ImportProblem, Unfit
 from ourodb.connectors.importing.values import Converter, column_type
+from ourodb.connectors.problems import ImportProblem, Unfit
 from ourodb.cql.types import Duration
 
 ID = Column("id", "int", "id")

@@ -24,8 +24,8 @@ from tests.cli import ouro, refused, said
 from tests.cql.auth.conftest import SUPERUSER
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from tests.cql.auth.conftest import SUPERUSER
 from tests.goldens import script
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.client import Client
+from ourodb.client.connection import Client
 from ourodb.errors import InvalidRequest
 
 pytestmark = pytest.mark.slow

@@ -20,10 +20,10 @@ from tests.harness.ring import eventually
 from tests.server.net.issued import CHAIN, FOR_SERVERS, KEY, Authority, put, serial_at, serial_of
 
 from ourodb.base.trust import Trust
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
 from ourodb.cli.certificates import certificates
 from ourodb.client.admin import split
+from ourodb.client.connection import Client
 from ourodb.errors import RequestError
 from ourodb.server.net.tls import UNUSED
 from ourodb.testing.ring import Ring, RingNode

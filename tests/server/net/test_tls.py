@@ -21,8 +21,8 @@ from tests.cli import ouro, refused, said
 from tests.server.net.ring import run
 
 from ourodb.base.trust import Trust
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.server.net.tls import Tls, serve

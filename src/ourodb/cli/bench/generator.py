@@ -27,8 +27,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
-from ourodb.cli.bench.client import RECEIVE_BYTES, Client, connect
-from ourodb.cli.bench.following import STARTUP, Ways, ring_of
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.partitions import Scans, batch_body
@@ -44,6 +42,8 @@ from ourodb.cli.bench.workload import (
     Statements,
 )
 from ourodb.cli.bench.workloads import workload_of
+from ourodb.client.connection import RECEIVE_BYTES, Client, connect
+from ourodb.client.routing import STARTUP, Ways, ring_of
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import (
     ExecuteTemplate,

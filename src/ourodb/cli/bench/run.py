@@ -21,12 +21,12 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.base.machine import memory_bytes
-from ourodb.cli.bench.client import connect
-from ourodb.cli.bench.following import hosts_of
 from ourodb.cli.bench.generator import SECOND_NS, Counts, Interval, Phase
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.worker import MEASURE, PRELOAD, WARM_UP, Ready, work
 from ourodb.cli.bench.workloads import statements_of
+from ourodb.client.connection import connect
+from ourodb.client.routing import hosts_of
 from ourodb.errors import RequestError
 
 _HEAD_START_NS: Final = 50_000_000

@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 from ourodb.client.credentials import current as credentials
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.client_messages import Response, Rows, SetKeyspace, encode_query

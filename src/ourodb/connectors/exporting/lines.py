@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from ourodb.connectors.cluster import Page
 from ourodb.connectors.exporting import csv_fields
-from ourodb.connectors.importing.cluster import Page
 from ourodb.connectors.importing.spelled import text_writer
 from ourodb.cql.types import CqlType
 from ourodb.cql.wire.cells import gathered, listed

@@ -21,8 +21,8 @@ from nanoarrow.c_array_stream import CArrayStream
 from nanoarrow.ipc import InputStream, StreamWriter
 
 from ourodb.base import limits
+from ourodb.connectors.cluster import Page
 from ourodb.connectors.exporting.parquet_columns import ParquetColumn
-from ourodb.connectors.importing.cluster import Page
 from ourodb.connectors.importing.manifest import PARQUET_KEY
 from ourodb.cql.types import CqlType
 from ourodb.cql.types.base import quote_string

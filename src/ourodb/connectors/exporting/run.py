@@ -16,12 +16,12 @@ import msgspec
 import xxhash
 from msgspec.structs import replace
 
+from ourodb.connectors.cluster import Access, Page, Refused
 from ourodb.connectors.exporting.destination import is_stream, replacing
 from ourodb.connectors.exporting.lines import csv_lines, json_lines
 from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.scan import Nodes, scan
 from ourodb.connectors.exporting.selection import select, table_of_query, user_types
-from ourodb.connectors.importing.cluster import Access, Page, Refused
 from ourodb.connectors.importing.job import Display, Meter
 from ourodb.connectors.importing.manifest import Format, Manifest, path_beside
 from ourodb.connectors.importing.values import column_type

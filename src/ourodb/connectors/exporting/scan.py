@@ -16,8 +16,8 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.cli.bench.options import BenchError
+from ourodb.connectors.cluster import Access, Cluster, Host, Link, Page
 from ourodb.connectors.exporting.problems import ExportProblem
-from ourodb.connectors.importing.cluster import Access, Cluster, Host, Link, Page
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.cells import transposed
 from ourodb.errors import RequestError

@@ -10,9 +10,9 @@ from itertools import pairwise
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.connectors.cluster import Refused, listed, qualified
 from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.scan import Nodes
-from ourodb.connectors.importing.cluster import Refused, listed, qualified
 from ourodb.connectors.importing.layouts import OF_TABLE, create_type, estimate_rows, fields_of, layout_of
 from ourodb.connectors.importing.names import unused
 from ourodb.connectors.importing.plan import Column, Table

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from ourodb.connectors.cluster import listed, qualified
 from ourodb.connectors.importing import checksums
 from ourodb.connectors.importing.bulk_copy import converted, origin_of, parts_of
 from ourodb.connectors.importing.checksums import Sums
-from ourodb.connectors.importing.cluster import listed, qualified
 from ourodb.connectors.importing.comparison import Mend, compare
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.encoded_rows import EncodedRows

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.connectors.importing import addresses, checksums
+from ourodb.connectors import addresses
+from ourodb.connectors.importing import checksums
 from ourodb.connectors.importing.checksums import Sums
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.encoded_rows import EncodedRows, encode_rows

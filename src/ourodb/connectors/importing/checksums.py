@@ -14,7 +14,7 @@ from zlib import crc32
 from mmh3 import mmh3_x64_128_uintdigest
 
 from ourodb.base import limits
-from ourodb.connectors.importing.cluster import Page
+from ourodb.connectors.cluster import Page
 from ourodb.connectors.importing.encoded_rows import EncodedRows
 from ourodb.connectors.importing.values import Converter
 

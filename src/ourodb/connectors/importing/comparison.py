@@ -21,20 +21,20 @@ from itertools import pairwise
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.connectors.cluster import listed, qualified
 from ourodb.connectors.importing import checksums
 from ourodb.connectors.importing.bulk_copy import converted, origin_of, parts_of
 from ourodb.connectors.importing.checksums import Sums, bucket_of, page_entries, source_entries
-from ourodb.connectors.importing.cluster import listed, qualified
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.job import Compared, Job, Meter
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import SourceAway
 from ourodb.connectors.importing.source import Part, Row
 from ourodb.connectors.importing.state import BY_CLUSTER
 from ourodb.connectors.importing.tables import is_sharded_by_key
 from ourodb.connectors.importing.values import Cells, Converter, split_cells
 from ourodb.connectors.importing.workers import Step
 from ourodb.connectors.importing.writer import Writer, rejection
+from ourodb.connectors.problems import SourceAway
 from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN
 
 _KEYS_NAMED_MAX: Final = 5

@@ -9,14 +9,14 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from ourodb.base import limits
-from ourodb.connectors.importing.cluster import Access, Cluster
+from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.importing.plan import Plan
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway
 from ourodb.connectors.importing.source import Source
 from ourodb.connectors.importing.sources import open_source
 from ourodb.connectors.importing.state import Rejected
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.problems import ImportProblem, SourceAway
 
 T = TypeVar("T")
 

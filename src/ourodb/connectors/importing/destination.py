@@ -10,15 +10,15 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from ourodb.connectors.cluster import Cluster, qualified
 from ourodb.connectors.importing import names, plan_file
-from ourodb.connectors.importing.cluster import Cluster, qualified
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.layouts import layout_of
 from ourodb.connectors.importing.plan import Column, Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import ROW_NUMBER, SourceTable
 from ourodb.connectors.importing.state import State
 from ourodb.connectors.importing.tables import difference, has_rows
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.schema.names import is_system_keyspace
 
 

@@ -15,9 +15,9 @@ from types import NoneType
 from typing import Any, Final
 
 from ourodb.connectors.importing.plan import Column
-from ourodb.connectors.importing.problems import Unfit
 from ourodb.connectors.importing.source import Row
 from ourodb.connectors.importing.values import FAILURES, UNCHECKED_BYTES_MAX, Cell, Cells, Converter
+from ourodb.connectors.problems import Unfit
 from ourodb.cql.wire.primitives import NOT_SET, NULL, pack_int, pack_long
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from graphlib import TopologicalSorter
 from typing import Final
 
-from ourodb.connectors.importing.cluster import Cluster, listed, qualified
+from ourodb.connectors.cluster import Cluster, listed, qualified
 from ourodb.connectors.importing.plan import Column, Table
 from ourodb.connectors.importing.values import column_type
 from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN, parse_type

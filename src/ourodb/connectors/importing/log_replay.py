@@ -24,10 +24,10 @@ from ourodb.connectors.importing.additions import accept_columns, additions, adv
 from ourodb.connectors.importing.comparison import Mend, compare
 from ourodb.connectors.importing.job import Job
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit
 from ourodb.connectors.importing.source import Change, Event, Log, Notice, Reached, Truncated
 from ourodb.connectors.importing.state import Rejected
 from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit
 
 RETRY_S: Final = 1.0
 

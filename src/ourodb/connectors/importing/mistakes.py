@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ourodb.base import limits
-from ourodb.connectors.importing import addresses
+from ourodb.connectors import addresses
 from ourodb.connectors.importing.plan import Column, Plan, Table
-from ourodb.connectors.importing.problems import ImportProblem, Unfit
 from ourodb.connectors.importing.source import Description, Source, SourceTable, Unreadable
 from ourodb.connectors.importing.values import Converter, as_text, zone_of
+from ourodb.connectors.problems import ImportProblem, Unfit
 from ourodb.cql.schema.names import KEYSPACE_NAME_MAX, TABLE_NAME_MAX, is_system_keyspace
 from ourodb.cql.types import CqlType, UserType
 from ourodb.cql.types.names import parse_type

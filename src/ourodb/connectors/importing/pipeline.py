@@ -24,10 +24,10 @@ from collections.abc import Callable
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.cli.bench.client import RECEIVE_BYTES
-from ourodb.cli.bench.following import Tablet, ring_of, tablet_of
 from ourodb.cli.bench.options import BenchError
-from ourodb.connectors.importing.cluster import REFUSALS, VERSION, Cluster, Host, Link, Refused
+from ourodb.client.connection import RECEIVE_BYTES
+from ourodb.client.routing import Tablet, ring_of, tablet_of
+from ourodb.connectors.cluster import REFUSALS, VERSION, Cluster, Host, Link, Refused
 from ourodb.cql.types.murmur3 import token
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import decode_response, encode_prepare

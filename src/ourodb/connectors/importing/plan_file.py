@@ -17,10 +17,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from ourodb.connectors.importing import addresses
+from ourodb.connectors import addresses
 from ourodb.connectors.importing.mistakes import Mistake, in_plan, meant, refuse_any
 from ourodb.connectors.importing.plan import Column, Plan, Table
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 _HEAD: Final = "# A plan of `ouro import`, proposed as "
 _WIDTH: Final = 116

@@ -19,17 +19,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
-from ourodb.connectors.importing import accounts, addresses, append, log_replay, switchover, tables
+from ourodb.connectors import addresses
+from ourodb.connectors.cluster import Access, Cluster, Host
+from ourodb.connectors.importing import accounts, append, log_replay, switchover, tables
 from ourodb.connectors.importing.additions import additions, advice
 from ourodb.connectors.importing.bulk_copy import copy
-from ourodb.connectors.importing.cluster import Access, Cluster, Host
 from ourodb.connectors.importing.comparison import Mend, compare, written_since
 from ourodb.connectors.importing.connections import Setup
 from ourodb.connectors.importing.job import Compared, Display, Job, Outcome
 from ourodb.connectors.importing.plan import Plan, Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import Log
 from ourodb.connectors.importing.state import State
+from ourodb.connectors.problems import ImportProblem
 
 Mode = Literal["copy", "mend", "follow", "switch"]
 

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from importlib import import_module
 from typing import Final
 
-from ourodb.connectors.importing.addresses import Kind, parse
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.addresses import Kind, parse
 from ourodb.connectors.importing.source import Source
+from ourodb.connectors.problems import ImportProblem
 
 _MODULES: Final[dict[Kind, str]] = {
     "postgresql": "databases.postgresql",

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from ourodb.connectors.importing.cluster import Cluster, listed
+from ourodb.connectors.cluster import Cluster, listed
 from ourodb.connectors.importing.values import Cell, Cells, Converter, column_type
 from ourodb.cql.types import ListType
 from ourodb.cql.types.identifiers import quote_identifier

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from ourodb.base import limits
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import Part
 from ourodb.connectors.importing.values import as_text
+from ourodb.connectors.problems import ImportProblem
 
 BY_CLUSTER: Final = "cluster"
 """The origin of rows that fit their columns, and that the cluster has refused."""

@@ -20,14 +20,14 @@ from functools import partial
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.connectors.importing import addresses
+from ourodb.connectors import addresses
 from ourodb.connectors.importing.additions import additions
 from ourodb.connectors.importing.comparison import Mend, compare
 from ourodb.connectors.importing.job import Compared, Job, Outcome
 from ourodb.connectors.importing.log_replay import Replay
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem, LogLost, Withheld
 from ourodb.connectors.importing.source import Database, Log, PartialLog, Transactional, WaitingLog
+from ourodb.connectors.problems import ImportProblem, LogLost, Withheld
 
 MUST_MEND: Final = "copied before the log"
 """A fact of the state: the log began after rows were copied, so a follower has to compare them."""

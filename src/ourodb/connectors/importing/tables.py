@@ -16,14 +16,14 @@ from typing import Final, Literal
 
 import msgspec
 
-from ourodb.connectors.importing import addresses
-from ourodb.connectors.importing.cluster import Cluster, listed, qualified
+from ourodb.connectors import addresses
+from ourodb.connectors.cluster import Cluster, listed, qualified
 from ourodb.connectors.importing.job import Job
 from ourodb.connectors.importing.layouts import MERGE, OF_TABLE, create_types, layout_of
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.state import Known
 from ourodb.connectors.importing.values import Converter, column_type
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.identifiers import quote_identifier
 
 _REPLICATION: Final = 3

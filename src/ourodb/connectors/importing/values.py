@@ -41,8 +41,8 @@ from zoneinfo import ZoneInfo
 
 from ourodb.base import limits
 from ourodb.connectors.importing.plan import Column, Table
-from ourodb.connectors.importing.problems import ImportProblem, Unfit
 from ourodb.connectors.importing.source import Row
+from ourodb.connectors.problems import ImportProblem, Unfit
 from ourodb.cql import types
 from ourodb.cql.types import CqlType, Duration, ListType, MapType, SetType, TupleType, UserType, VectorType
 from ourodb.cql.types.civil import DATE_EPOCH

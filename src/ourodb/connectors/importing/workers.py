@@ -23,9 +23,9 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from ourodb.base import limits
 from ourodb.base.machine import usable_cores
 from ourodb.connectors.importing.connections import Connections
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.state import Rejected
 from ourodb.connectors.importing.timestamps import Timestamps
+from ourodb.connectors.problems import ImportProblem
 
 _PR_SET_PDEATHSIG: Final = 1
 _COLLECTED_AFTER: Final = 50_000

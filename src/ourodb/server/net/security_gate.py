@@ -11,8 +11,8 @@ from typing import Final
 import structlog
 
 from ourodb.base.trust import Trust
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError, LoginWanted
+from ourodb.client.connection import Client
 from ourodb.cql.auth.demands import NOTHING, PASSWORD, demands, is_as_before, lacking, refusal, waived
 from ourodb.errors import ConfigurationProblem
 from ourodb.node.node import Node

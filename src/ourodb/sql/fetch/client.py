@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from ourodb.base.trust import NO_TLS, trust_of
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import Client
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.cells import transposed
 from ourodb.cql.wire.client_messages import Prepared, decode_response, encode_execute

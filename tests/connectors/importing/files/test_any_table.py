@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 from tests.harness.files import read
 
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 WORDS = ["Ann", "Zoë", "a,b", "c;d", 'the "best"', "two\nlines", "it's", "x\ty", "50% off", "C:\\temp", "e|f"]
 SEEDS = [

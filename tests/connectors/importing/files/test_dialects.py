@@ -12,7 +12,7 @@ from tests.harness.mariadb import MariaDB, is_here
 
 from ourodb.base import limits
 from ourodb.connectors.importing.files import text
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 VALUES = [
     "a\nb",

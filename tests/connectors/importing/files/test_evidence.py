@@ -19,7 +19,7 @@ from ourodb.connectors.importing.files import numbers, times
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.files.readings import reading
 from ourodb.connectors.importing.files.survey import ColumnSurvey, conclude
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 
 def written(separator: str, *columns: str) -> str:

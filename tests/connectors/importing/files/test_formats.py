@@ -13,7 +13,7 @@ import pytest
 from tests.harness.files import read, read_all, table_of
 
 from ourodb.connectors.importing.files.source import FileSource
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 OBJECTS = [
     '{"id": 1, "zip": "10115", "sum": 0.10000000000000000001, "tags": ["a"], "to": {"n": 1.50}, "note": ""}',

@@ -13,7 +13,7 @@ import cramjam
 import pytest
 from tests.harness.files import read
 
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 HEADER = "id,name,price,day\n"
 BODY = '1,Zoë,12.50,2024-01-31\n2,"Müller, ""Max""",7.25,2024-02-01\n3,,0.99,2024-02-02\n'

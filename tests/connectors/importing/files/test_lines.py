@@ -14,7 +14,7 @@ from ourodb.cli.import_progress import print_outcome
 from ourodb.connectors.importing.accounts import Account, balanced
 from ourodb.connectors.importing.files.source import FileSource
 from ourodb.connectors.importing.job import Compared, Outcome
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 CREW = "Uma,Lima,41\nVic,Kyiv,29\nWes,Riga,37\n"
 HEADED = "name,port,age\n" + CREW

@@ -11,7 +11,7 @@ import pytest
 from tests.harness.files import read, read_all
 
 from ourodb.base import limits
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 
 @pytest.mark.parametrize(

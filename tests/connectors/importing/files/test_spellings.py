@@ -11,7 +11,7 @@ from uuid import UUID
 import pytest
 from tests.harness.files import Read, read
 
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 NOON = datetime(2024, 3, 13, 12, 5, tzinfo=UTC)
 

@@ -9,7 +9,7 @@ import pytest
 from tests.harness.files import read, read_all, table_of
 
 from ourodb.connectors.importing.files.source import FileSource
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 INTO = {"into": "all"}
 

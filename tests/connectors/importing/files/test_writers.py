@@ -27,7 +27,7 @@ from tests.harness.nodes import NodeProcess
 from tests.harness.postgres import Postgres, postgres  # noqa: F401
 
 from ourodb.base import limits
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 START = datetime(1960, 1, 1, tzinfo=UTC)
 TEXTS = {

@@ -27,9 +27,9 @@ from ourodb.base import limits
 from ourodb.connectors.following.postgresql import catalog, claims, literals, sequences
 from ourodb.connectors.following.postgresql.catalog import Attribute, Relation
 from ourodb.connectors.following.sink import FollowProblem, Table
-from ourodb.connectors.importing.databases.postgresql_session import identifier
 from ourodb.connectors.importing.plan import Column
 from ourodb.connectors.importing.values import zone_of
+from ourodb.connectors.postgresql_session import identifier
 from ourodb.errors import InvalidRequest
 
 _PASSING: Final = ("08", "25", "40", "53", "55", "57", "58")

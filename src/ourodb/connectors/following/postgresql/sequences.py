@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from ourodb.connectors.following.postgresql import catalog
 from ourodb.connectors.following.postgresql.catalog import Relation, Serial
-from ourodb.connectors.importing.databases.postgresql_session import identifier
+from ourodb.connectors.postgresql_session import identifier
 
 _WHOLE: Final = re.compile(r"^(-?[0-9]{1,19})(?:\.0*)?$")
 """Python and PostgreSQL read it alike."""

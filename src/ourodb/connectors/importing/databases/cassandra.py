@@ -23,11 +23,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ourodb.base.trust import Trust
-from ourodb.connectors.importing.addresses import Address
-from ourodb.connectors.importing.cluster import Access, Cluster, Refused, listed, qualified
+from ourodb.connectors.addresses import Address
+from ourodb.connectors.cluster import Access, Cluster, Refused, listed, qualified
 from ourodb.connectors.importing.layouts import MERGE, create_types, estimate_rows, fields_of, layout_of
 from ourodb.connectors.importing.plan import Column, Table
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway
 from ourodb.connectors.importing.source import (
     Description,
     Leftover,
@@ -39,6 +38,7 @@ from ourodb.connectors.importing.source import (
 )
 from ourodb.connectors.importing.stamped import Slot, Stamp, StampedRow
 from ourodb.connectors.importing.values import Cell, Cells, column_type, split_cells
+from ourodb.connectors.problems import ImportProblem, SourceAway
 from ourodb.cql.types import (
     COUNTER,
     TOKEN_MAX,

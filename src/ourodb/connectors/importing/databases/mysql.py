@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ourodb.base import limits
-from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases import (
     keyset,
     mysql_charsets,
@@ -22,7 +22,6 @@ from ourodb.connectors.importing.databases.mysql_log import MysqlLog, obstacles
 from ourodb.connectors.importing.databases.mysql_server import Refused, Server, literal, quoted
 from ourodb.connectors.importing.databases.mysql_types import Convert, Converters, Field, fields_of
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import (
     ROW_NUMBER,
     Description,
@@ -33,6 +32,7 @@ from ourodb.connectors.importing.source import (
     SourceColumn,
     SourceTable,
 )
+from ourodb.connectors.problems import ImportProblem
 
 _LEFTOVERS: Final = """
     SELECT 'trigger', TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS

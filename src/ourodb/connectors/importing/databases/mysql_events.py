@@ -29,7 +29,7 @@ from pymysql.err import raise_mysql_exception
 
 from ourodb.base import limits
 from ourodb.connectors.importing.databases.mysql_server import Server, hang_up
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway
+from ourodb.connectors.problems import ImportProblem, SourceAway
 
 QUERY: Final = 2
 ROTATE: Final = 4

@@ -36,8 +36,8 @@ from ourodb.connectors.importing.databases.mysql_statements import Statements
 from ourodb.connectors.importing.databases.mysql_types import Convert, Field, fields_of
 from ourodb.connectors.importing.databases.mysql_writers import replication
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem, LogLost, SchemaChanged, SourceAway
 from ourodb.connectors.importing.source import Change, Notice, Reached, Truncated
+from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged, SourceAway
 
 _NEEDED: Final = {"binlog_format": "ROW", "binlog_row_image": "FULL", "binlog_row_value_options": ""}
 _GRANT: Final = "type in the source: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO USER"

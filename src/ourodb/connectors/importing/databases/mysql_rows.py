@@ -27,8 +27,8 @@ from ourodb.connectors.importing.databases.mysql_events import (
     packed_integer,
 )
 from ourodb.connectors.importing.databases.mysql_types import Convert, Field
-from ourodb.connectors.importing.problems import ImportProblem, LogLost, SchemaChanged
 from ourodb.connectors.importing.source import Change
+from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged
 
 Label = Callable[[Field, int], str]
 """(an enum or a set, a place from 0) -> the label."""

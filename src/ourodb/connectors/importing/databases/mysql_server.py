@@ -17,9 +17,9 @@ from pymysql import converters
 from pymysql.cursors import SSCursor
 
 from ourodb.base import limits
-from ourodb.connectors.importing.addresses import Address
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.source import Row
+from ourodb.connectors.problems import ImportProblem, SourceAway
 
 _SESSION: Final = (
     "SET SESSION time_zone = '+00:00', sql_mode = '', sql_select_limit = 18446744073709551615, sql_big_selects = 1,"

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from ourodb.connectors.importing.problems import LogLost, SchemaChanged
+from ourodb.connectors.problems import LogLost, SchemaChanged
 
 _NAME: Final = r'`(?:[^`]|``)*`|"(?:[^"]|"")*"|[\w$\x80-\uffff]+'
 _TOKEN: Final = re.compile(

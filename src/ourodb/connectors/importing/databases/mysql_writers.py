@@ -17,7 +17,7 @@ from typing import Final
 import pymysql
 
 from ourodb.connectors.importing.databases.mysql_server import Refused, Server, quoted
-from ourodb.connectors.importing.problems import Withheld
+from ourodb.connectors.problems import Withheld
 
 _LOCKED: Final = (1205, 1213)
 _SESSIONS: Final = """

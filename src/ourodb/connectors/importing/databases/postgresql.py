@@ -2,7 +2,7 @@
 
 | module | its part |
 | --- | --- |
-| ``postgresql_session`` | the connection and its errors; ``postgresql_charset`` reads its text |
+| ``connectors.postgresql_session`` | the connection and its errors; ``connectors.postgresql_charset`` reads its text |
 | ``postgresql_catalog`` | tables, keys and types |
 | ``postgresql_types`` | what each type becomes, and its values |
 | ``postgresql_description`` | what the report says |
@@ -18,15 +18,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ourodb.base import limits
-from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases.postgresql_catalog import NAME, OWN_SCHEMAS, Catalog
 from ourodb.connectors.importing.databases.postgresql_guard import Publication
 from ourodb.connectors.importing.databases.postgresql_log import PostgresqlLog, slot_name
-from ourodb.connectors.importing.databases.postgresql_session import Session, identifier, literal, selected
 from ourodb.connectors.importing.databases.postgresql_types import parsers
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem, Withheld
 from ourodb.connectors.importing.source import ROW_NUMBER, Description, Log, Part, Row, Source
+from ourodb.connectors.postgresql_session import Session, identifier, literal, selected
+from ourodb.connectors.problems import ImportProblem, Withheld
 
 
 def open_source(address: Address, options: Mapping[str, str]) -> Source:

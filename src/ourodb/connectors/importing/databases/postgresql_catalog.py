@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ourodb.connectors.importing.databases.postgresql_session import Session, identifier, literal
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.postgresql_session import Session, identifier, literal
+from ourodb.connectors.problems import ImportProblem
 
 DEFAULT_SCHEMA: Final = "public"
 OWN_SCHEMAS: Final = (

@@ -15,11 +15,11 @@ from ourodb.connectors.importing.databases.postgresql_catalog import (
     Relation,
 )
 from ourodb.connectors.importing.databases.postgresql_publication import server_needs, why_left_out
-from ourodb.connectors.importing.databases.postgresql_session import Session, identifier
 from ourodb.connectors.importing.databases.postgresql_types import oddity, proposed
 from ourodb.connectors.importing.databases.reflection import reflect
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway
 from ourodb.connectors.importing.source import Description, Leftover, Query, SourceColumn
+from ourodb.connectors.postgresql_session import Session, identifier
+from ourodb.connectors.problems import ImportProblem, SourceAway
 
 _RELATIONS = f"pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace AND {OWN_SCHEMAS}"
 _OF_EXTENSION = "EXISTS (SELECT FROM pg_depend WHERE objid = {} AND deptype = 'e')"

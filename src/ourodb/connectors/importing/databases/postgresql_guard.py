@@ -18,11 +18,11 @@ from contextlib import closing, suppress
 from threading import Event
 
 from ourodb.base import limits
-from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases.postgresql_catalog import NAME, with_partitions
 from ourodb.connectors.importing.databases.postgresql_publication import GENERATED_SINCE
-from ourodb.connectors.importing.databases.postgresql_session import Locked, Session, literal
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.postgresql_session import Locked, Session, literal
+from ourodb.connectors.problems import ImportProblem
 
 
 class Publication:

@@ -28,7 +28,7 @@ import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
 from ourodb.base import limits
-from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases import pgoutput
 from ourodb.connectors.importing.databases.postgresql_catalog import Catalog, Relation
 from ourodb.connectors.importing.databases.postgresql_guard import Publication, watch
@@ -42,17 +42,17 @@ from ourodb.connectors.importing.databases.postgresql_publication import (
     table_needs,
     why_left_out,
 )
-from ourodb.connectors.importing.databases.postgresql_session import (
+from ourodb.connectors.importing.databases.postgresql_types import parsers
+from ourodb.connectors.importing.plan import Table
+from ourodb.connectors.importing.source import Change, Event, Notice, Reached, Truncated
+from ourodb.connectors.postgresql_session import (
     Locked,
     Session,
     identifier,
     literal,
     selected,
 )
-from ourodb.connectors.importing.databases.postgresql_types import parsers
-from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem, LogLost, SchemaChanged
-from ourodb.connectors.importing.source import Change, Event, Notice, Reached, Truncated
+from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged
 
 PREFIX: Final = "ouro_import_"
 """Of the names of slots and publications."""

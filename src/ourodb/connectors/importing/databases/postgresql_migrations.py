@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ourodb.connectors.importing.databases.postgresql_catalog import Catalog
-from ourodb.connectors.importing.databases.postgresql_session import Session
+from ourodb.connectors.postgresql_session import Session
 
 Versions = dict[str, list[str]]
 """For each thing that a table's values depend on, marks from the catalog. It has changed if all of its marks have."""

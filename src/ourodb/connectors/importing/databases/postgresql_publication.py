@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 from ourodb.connectors.importing.databases.postgresql_catalog import Catalog, Relation
-from ourodb.connectors.importing.databases.postgresql_session import Session, identifier
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.postgresql_session import Session, identifier
+from ourodb.connectors.problems import ImportProblem
 
 GENERATED_SINCE: Final = 180_000
 """The first version that publishes stored generated columns, and demands those of a replica identity."""

@@ -21,7 +21,6 @@ from sqlalchemy.engine.interfaces import (
 from sqlalchemy.exc import SAWarning, SQLAlchemyError
 from sqlalchemy.types import NullType
 
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import (
     ROW_NUMBER,
     Description,
@@ -30,6 +29,7 @@ from ourodb.connectors.importing.source import (
     SourceColumn,
     SourceTable,
 )
+from ourodb.connectors.problems import ImportProblem
 
 ColumnOf = Callable[[str, ReflectedColumn], SourceColumn]
 """(the table's name, a column of it) -> the column with its types."""

@@ -10,13 +10,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from ourodb.base import limits
-from ourodb.connectors.importing.addresses import Address
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases import keyset
 from ourodb.connectors.importing.databases.sqlite_file import SqliteFile, quoted
 from ourodb.connectors.importing.databases.sqlite_log import Followed, SqliteLog
 from ourodb.connectors.importing.databases.sqlite_types import UNITS, Survey, moment
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import (
     ROW_NUMBER,
     Description,
@@ -26,6 +25,7 @@ from ourodb.connectors.importing.source import (
     SourceColumn,
     SourceTable,
 )
+from ourodb.connectors.problems import ImportProblem
 
 _ROWID: Final = "rowid"
 _SHADOWS: Final = {

@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.connectors.importing.databases import keyset
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway, Withheld
 from ourodb.connectors.importing.source import Part, Row
+from ourodb.connectors.problems import ImportProblem, SourceAway, Withheld
 
 _ROWID_NAMES: Final = ("rowid", "_rowid_", "oid")
 _WRITE_LOCKS: Final = (("", 0x4000_0001), ("-shm", 120))

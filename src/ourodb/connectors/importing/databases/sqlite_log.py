@@ -26,8 +26,8 @@ from ourodb.base import limits
 from ourodb.connectors.importing.databases import keyset
 from ourodb.connectors.importing.databases.sqlite_file import SqliteFile, quoted
 from ourodb.connectors.importing.databases.sqlite_types import moment
-from ourodb.connectors.importing.problems import ImportProblem, LogLost
 from ourodb.connectors.importing.source import Change, Reached
+from ourodb.connectors.problems import ImportProblem, LogLost
 
 _CREATE: Final = """
     CREATE TABLE rows (source TEXT, key BLOB, hash BLOB, kept BLOB, PRIMARY KEY (source, key)) WITHOUT ROWID;

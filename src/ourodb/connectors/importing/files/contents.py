@@ -27,7 +27,7 @@ import xxhash
 
 from ourodb.connectors.importing.files import partitions
 from ourodb.connectors.importing.manifest import path_beside
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 _SUFFIXES: Final = set(
     ".csv .tsv .tab .psv .txt .json .jsonl .ndjson .parquet .pq .xlsx .xlsm .xlsb .xls .ods".split()

@@ -15,9 +15,9 @@ from ourodb.connectors.importing.files.contents import CHUNK_BYTES, Contents
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.files.tables import Span
 from ourodb.connectors.importing.manifest import Manifest, path_beside
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import Row
 from ourodb.connectors.importing.spelled import Read, cell_reader, decode_json
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types import CqlType
 
 _FIELD: Final = re.compile(r'((?:"[^"]*+")++|[^,\n]*+)[,\n]')

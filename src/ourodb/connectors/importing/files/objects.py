@@ -29,8 +29,8 @@ from ourodb.connectors.importing.files.text import (
     printable,
     undecoded,
 )
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import ROW_NUMBER, Unreadable
+from ourodb.connectors.problems import ImportProblem
 
 _LINES: Final = "lines"
 _VALUES: Final = "values"

@@ -21,8 +21,8 @@ from ourodb.connectors.importing.files.contents import Contents
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.files.readings import TEXT_TYPES, Reading, reading
 from ourodb.connectors.importing.files.tables import Span
-from ourodb.connectors.importing.problems import Unfit
 from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
+from ourodb.connectors.problems import Unfit
 
 _SETTINGS: Final = {
     "autoinstall_known_extensions": "false",

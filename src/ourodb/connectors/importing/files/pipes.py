@@ -14,7 +14,7 @@ from typing import Final
 import xxhash
 
 from ourodb.connectors.importing.files.contents import CHUNK_BYTES
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 _STANDARD_INPUT: Final = ("-", "/dev/stdin")
 

@@ -17,9 +17,9 @@ from uuid import UUID
 from ourodb.connectors.importing.files import numbers, times
 from ourodb.connectors.importing.files.cells import MISSING
 from ourodb.connectors.importing.files.options import Options, shown
-from ourodb.connectors.importing.problems import Unfit
 from ourodb.connectors.importing.spelled import cell_reader, full_type, text_writer
 from ourodb.connectors.importing.values import FAILURES, Cell
+from ourodb.connectors.problems import Unfit
 from ourodb.cql.types import CqlType
 from ourodb.errors import RequestError
 

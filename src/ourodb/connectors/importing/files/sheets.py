@@ -17,7 +17,7 @@ from ourodb.connectors.importing.files.contents import Contents
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.files.readings import outcomes, stripped
 from ourodb.connectors.importing.files.text import Place
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 
 @contextmanager

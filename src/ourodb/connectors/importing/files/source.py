@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ourodb.base import limits
+from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.accounts import Account
-from ourodb.connectors.importing.addresses import Address
 from ourodb.connectors.importing.files import contents as file_contents
 from ourodb.connectors.importing.files import partitions, union
 from ourodb.connectors.importing.files.ambiguity import Ambiguity, Question
@@ -25,8 +25,8 @@ from ourodb.connectors.importing.files.sheets import sheet_names
 from ourodb.connectors.importing.files.union import Union
 from ourodb.connectors.importing.names import unused
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.problems import ImportProblem
 from ourodb.connectors.importing.source import Description, Log, Part, Row, Unreadable
+from ourodb.connectors.problems import ImportProblem
 
 
 def open_source(address: Address, options: Mapping[str, str]) -> FileSource:

@@ -14,8 +14,8 @@ from ourodb.connectors.importing.files.layout import Layout
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.files.survey import ColumnSurvey, conclude
 from ourodb.connectors.importing.files.text import START, Place
-from ourodb.connectors.importing.problems import Unfit
 from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
+from ourodb.connectors.problems import Unfit
 
 Span = tuple[int, int, int, int]
 """Of a part: the rows before it, its rows, and the ``Place`` where it begins."""

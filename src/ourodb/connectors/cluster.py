@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from ourodb.base import limits
 from ourodb.base.trust import NO_TLS, Trust
-from ourodb.cli.bench.client import Client
-from ourodb.cli.bench.following import STARTUP
 from ourodb.cli.bench.options import BenchError, LoginRefused, LoginWanted
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.client.connection import Client
+from ourodb.client.routing import STARTUP
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import decode_response, encode_execute, encode_query, read_specs

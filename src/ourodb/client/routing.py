@@ -15,8 +15,8 @@ from ipaddress import ip_address
 from itertools import pairwise
 from typing import Final, Generic, Protocol, TypeVar
 
-from ourodb.cli.bench.client import Client
 from ourodb.cli.bench.workload import Operation
+from ourodb.client.connection import Client
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
 from ourodb.cql.wire.codes import TABLETS, TABLETS_PAYLOAD
 from ourodb.cql.wire.primitives import Reader

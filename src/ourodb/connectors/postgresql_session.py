@@ -15,9 +15,9 @@ from typing import Any, Final
 import psycopg2
 import psycopg2.extensions
 
-from ourodb.connectors.importing.addresses import Address
-from ourodb.connectors.importing.databases.postgresql_charset import Charset
-from ourodb.connectors.importing.problems import ImportProblem, SourceAway
+from ourodb.connectors.addresses import Address
+from ourodb.connectors.postgresql_charset import Charset
+from ourodb.connectors.problems import ImportProblem, SourceAway
 
 VERSION_MIN: Final = 12
 

@@ -14,7 +14,7 @@ from typing import Final, Literal
 from urllib.parse import quote, unquote
 
 from ourodb.config import expanded
-from ourodb.connectors.importing.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem
 
 Kind = Literal["postgresql", "mysql", "sqlite", "cassandra", "files"]
 
