@@ -159,7 +159,7 @@ types: $(VENV)/.stamp-dev
 
 layers: $(VENV)/.stamp-dev
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/pytest -q tests/test_style.py::test_no_modules_import_each_other
+	$(BIN)/pytest -q tests/test_style.py::test_no_modules_import_each_other tests/test_style.py::test_the_top_has_few_packages
 
 format: $(VENV)/.stamp-dev
 	$(BIN)/ruff check --fix

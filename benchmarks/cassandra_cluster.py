@@ -28,8 +28,8 @@ from typing import Any, Final
 
 from loads import FAILURES, Server, agree, ask
 
+from ourodb.base.children import PR_SET_PDEATHSIG
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.local.offspring import PR_SET_PDEATHSIG
 from ourodb.testing.places import free_network
 
 VERSION: Final = "5.0.9"

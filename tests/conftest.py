@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 from tests.harness.authorities import hide_authorities
-from tests.harness.fork import Nursery
+from tests.harness.fork import fork_node
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base.observe import log
@@ -41,7 +41,7 @@ gc.set_threshold(1_000_000)
 # A node that a test starts in its own process would send the logs of all later tests to that test's standard error.
 log.configure_logging = lambda level, form: None
 
-ring.NURSERY = Nursery()  # type: ignore[assignment]
+ring.start_node = fork_node  # type: ignore[assignment]
 # A ring that starts would spend more on answering how far it is than on starting.
 ring.POLL_S = 0.1  # type: ignore[misc]
 

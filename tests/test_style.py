@@ -19,6 +19,7 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGE = ROOT / "src" / "ourodb"
 LINES_MAX = 900
+PACKAGES_MAX = 16
 
 SOURCES = sorted(PACKAGE.rglob("*.py"))
 FOLDERS_FORBIDDEN = set("utils util common helpers helper manager managers service impl misc".split())
@@ -115,6 +116,11 @@ def test_no_modules_import_each_other() -> None:
         TopologicalSorter(imports).prepare()
     except CycleError as error:
         pytest.fail(f"{' imports '.join(reversed(error.args[1]))}: move what they share to the lower one")
+
+
+def test_the_top_has_few_packages() -> None:
+    packages = sorted(path.parent.name for path in PACKAGE.glob("*/__init__.py"))
+    assert len(packages) <= PACKAGES_MAX, f"put the new package inside one of {packages}"
 
 
 def test_folder_names_are_words_of_the_domain() -> None:

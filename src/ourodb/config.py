@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ourodb.base import limits
+from ourodb.base.addresses import host_and_port
 from ourodb.errors import ConfigurationProblem
 
 ENVIRONMENT_PREFIX = "OURO_"
@@ -31,7 +32,6 @@ OTHERS_VARIABLES = (
 """Environment variables with our prefix that aren't node options."""
 CONFIG_FILE_BYTES_MAX = 1 << 20
 DEFAULT_PEER_PORT = 7000
-PORT = re.compile(r"[0-9]{1,5}")
 HOST_NAME = re.compile(r"[^\s:/?#@*\[\]]+")
 
 
@@ -352,22 +352,6 @@ class Config:
             return [host_and_port(part, DEFAULT_PEER_PORT) for part in parts]
         except ValueError as error:
             raise ConfigurationProblem(f"--join: '{error}' isn't host or host:port") from None
-
-
-def host_and_port(text: str, usual_port: int | None = None) -> tuple[str, int]:
-    """Parse HOST:PORT. With a usual port HOST will do, too, and an IPv6 address needs brackets to have a port.
-
-    Raises:
-        ValueError: it is neither; the message is the text.
-    """
-    host, _, port = text.rpartition(":")
-    is_bare_ipv6 = ":" in host and not host.startswith("[")
-    if usual_port is not None and (is_bare_ipv6 or ":" not in text.rpartition("]")[2]):
-        host, port = text, str(usual_port)
-    is_host = host and host.startswith("[") == host.endswith("]")
-    if not is_host or not PORT.fullmatch(port) or not 0 < int(port) < 65536:
-        raise ValueError(text)
-    return host.strip("[]"), int(port)
 
 
 def expanded(path: str | Path) -> Path:

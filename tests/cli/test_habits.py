@@ -19,9 +19,10 @@ from tests.harness.nodes import NodeProcess
 from typer.main import get_command
 
 from ourodb import __version__
+from ourodb.base.addresses import with_port
 from ourodb.cli import logs
 from ourodb.cli.application import application, run
-from ourodb.cli.arguments import _arranged, with_port
+from ourodb.cli.arguments import _arranged
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.output import folded
 from ourodb.client import admin

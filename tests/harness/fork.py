@@ -87,14 +87,11 @@ class ForkedNode:
         self.send_signal(signal.SIGKILL)
 
 
-class Nursery:
-    """Stands in for the one of ``ourodb.testing``, which starts an interpreter for each node."""
-
-    def start(self, arguments: Sequence[str], log: Path, environment: Mapping[str, str]) -> ForkedNode:
-        """``arguments`` begin with ``serve``."""
-        node = ForkedNode(arguments[1:], log, environment)
-        GUARD.process(node.pid)
-        return node
+def fork_node(arguments: Sequence[str], log: Path, environment: Mapping[str, str]) -> ForkedNode:
+    """Stands in for ``start_node`` of ``ourodb.testing``; the arguments begin with ``serve``."""
+    node = ForkedNode(arguments[1:], log, environment)
+    GUARD.process(node.pid)
+    return node
 
 
 def _serve(

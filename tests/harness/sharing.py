@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-SHARED = {"node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target", "real_nursery"}
+SHARED = {"node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target", "unforked_nodes"}
 """Fixtures of session scope that end early. Fixtures that depend on one of them end with it."""
 
 _last_users: dict[tuple[Path, str], pytest.Item] = {}

@@ -10,8 +10,8 @@ from ourodb.testing import process_owner, ring
 
 
 @pytest.fixture(autouse=True, scope="session")
-def real_nursery() -> Iterator[None]:
+def unforked_nodes() -> Iterator[None]:
     """Ends with the folder, as the plugin's ring does."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ring, "NURSERY", process_owner.NURSERY)
+        patch.setattr(ring, "start_node", process_owner.start_node)
         yield

@@ -5,7 +5,7 @@ one is its progress, and in the end its result. It has failed if its exit code i
 last line, or else the end of its standard error.
 
 A thread starts the process and reads its output, so the loop waits for neither. The kernel kills the process when that
-thread ends (``cli.local.offspring``), and the thread ends only after the process or with the node.
+thread ends (``base.children``), and the thread ends only after the process or with the node.
 
 A low priority doesn't keep a job from filling the disk's queue. So a busy node stops and continues its job many times a
 second, which leaves the job a part of the time.
@@ -17,7 +17,6 @@ import asyncio
 import os
 import signal
 import subprocess
-import sys
 import threading
 import time
 from collections import deque
@@ -28,8 +27,8 @@ from typing import IO, Any, Final, Literal
 import msgspec
 
 from ourodb.base import limits
+from ourodb.base.children import NICE, child_command
 from ourodb.base.machine import end_first
-from ourodb.server.net.worker_process import NICE
 
 ERROR_LINES: Final = 3
 """How many of the last lines of a job's standard error say why it failed."""
@@ -170,12 +169,6 @@ class Job:
     def _end(self, error: str) -> None:
         self.state, self.error = "failed" if error else "done", error
         self._on_end(self)
-
-
-def child_command(arguments: Sequence[str]) -> list[str]:
-    """The ``ouro`` command for a child that is killed when the thread that starts it ends."""
-    bound = ["-m", "ourodb.cli.local.offspring", str(os.getpid()), str(int(signal.SIGKILL))]
-    return [sys.executable, *bound, *arguments]
 
 
 def _feed(stdin: IO[bytes], request: bytes, stderr: IO[bytes], complaints: deque[bytes]) -> None:

@@ -2,5 +2,5 @@
 
 ``ports`` is all that the core needs of the world: time, chance, storage and messages. ``limits`` has every bound.
 ``time_slices`` runs large work between requests, and ``observe`` logs and counts. ``secret``, ``trust`` and ``contact``
-let nodes and commands find and trust each other.
+let nodes and commands find and trust each other. ``children`` starts processes, and ``addresses`` has HOST:PORT.
 """

@@ -20,7 +20,8 @@ import typer
 
 from ourodb import __version__
 from ourodb.base import limits
-from ourodb.cli.arguments import HERE, AsJson, Commands, Data, with_port
+from ourodb.base.addresses import with_port
+from ourodb.cli.arguments import HERE, AsJson, Commands, Data
 from ourodb.cli.backup.commands import backup_job, backup_probe, backup_scheduled
 from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.exporting import export

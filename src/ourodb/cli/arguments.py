@@ -9,12 +9,12 @@ The options that many commands share are declared here, too.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import IPv6Address
 from typing import Annotated, Any, Final, NoReturn
 
 import typer
 from typer.core import TyperGroup
 
+from ourodb.base.addresses import with_port
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.output import refuse
 from ourodb.client.admin import AdminError
@@ -147,19 +147,6 @@ def options_of(command: Any) -> dict[str, bool]:
         if option.param_type_name == "option"
         for name in (*option.opts, *option.secondary_opts)
     }
-
-
-def with_port(address: str, port: int) -> str:
-    """Add the port to a host that has none; return anything else unchanged."""
-    if address.count(":") > 1 and not address.startswith("["):
-        try:
-            IPv6Address(address)
-        except ValueError:
-            return address
-        return f"[{address}]:{port}"
-    # A number alone was meant as a port, and would be taken for an address.
-    is_host = address and not address.isdecimal() and ":" not in address.rpartition("]")[2]
-    return f"{address}:{port}" if is_host else address
 
 
 def admin_addresses(context: typer.Context, param: typer.CallbackParam, said: Any) -> Any:

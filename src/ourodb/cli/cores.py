@@ -25,6 +25,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ourodb import NOT_COMPILED, __version__
+from ourodb.base.addresses import format_address
+from ourodb.base.children import child_command
 from ourodb.base.contact import is_running
 from ourodb.base.trust import Trust
 from ourodb.cli.output import say
@@ -33,7 +35,7 @@ from ourodb.client.credentials import Credentials
 from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
-from ourodb.client.local.process import CANT_START, WAS_REMOVED, how_it_ended, offspring_command
+from ourodb.client.local.process import CANT_START, WAS_REMOVED, how_it_ended
 from ourodb.client.local.residents import residents
 from ourodb.client.local.ring import LocalRing
 from ourodb.config import CORES_VARIABLE, Config
@@ -235,7 +237,7 @@ class Cores:
     async def _run(self, core: Core) -> int:
         """One process of a member, from its start to its end; returns its exit code."""
         process = core.process = await asyncio.create_subprocess_exec(
-            *offspring_command(signal.SIGTERM, self._arguments(core.plan)),
+            *child_command(self._arguments(core.plan), signal.SIGTERM),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -266,7 +268,7 @@ class Cores:
         alone = (LEFT_ALONE,) if self.config.core_addresses else (LEFT_ALONE, "--listen=")
         arguments = [word for word in arguments if not word.startswith(alone)]
         if self.config.join:
-            seeds = ",".join(f"[{host}]:{port}" for host, port in self.config.seeds)
+            seeds = ",".join(format_address(*seed) for seed in self.config.seeds)
             arguments.append(f"--join={seeds}")
         return ["serve", *self._shared, *arguments, "--cores=1", "--core-addresses="]
 

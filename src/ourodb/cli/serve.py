@@ -17,6 +17,7 @@ from contextlib import redirect_stderr, redirect_stdout
 from importlib import import_module
 from typing import NoReturn
 
+from ourodb.base.children import RUN_MODULE
 from ourodb.cli import rejoin
 from ourodb.cli.core_count import counted
 from ourodb.cli.output import folding, say
@@ -133,7 +134,7 @@ def _run(config: Config, arguments: Sequence[str]) -> int:
 def _start_anew(reason: str, arguments: Sequence[str]) -> NoReturn:
     """Re-execute this process, so that it keeps its id but none of its memory."""
     say(f"ouro serve: {reason}", sys.stderr)
-    os.execv(sys.executable, [sys.executable, "-m", "ourodb.cli", "serve", *arguments])
+    os.execv(sys.executable, [*RUN_MODULE, "ourodb.cli", "serve", *arguments])
 
 
 def _load_log() -> None:

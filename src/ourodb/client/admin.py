@@ -17,9 +17,9 @@ from typing import Any, Final, Self
 
 import msgspec
 
+from ourodb.base.addresses import host_and_port
 from ourodb.client.credentials import SECRET_VARIABLE, Credentials, current
 from ourodb.client.local.ring import shown
-from ourodb.config import host_and_port
 from ourodb.errors import ConfigurationProblem
 
 ANSWER_SECONDS_MAX: Final = 10.0

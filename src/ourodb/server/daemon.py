@@ -28,6 +28,7 @@ from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
+from ourodb.base.addresses import host_and_port
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import memory_limit_bytes, raise_file_limit
 from ourodb.base.observe.log import configure_logging

@@ -23,7 +23,7 @@ from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.layout import NodePlan
 from ourodb.client.local.process import WAS_REMOVED, clean_environment, last_lines
 from ourodb.testing.places import free_network, new_folder
-from ourodb.testing.process_owner import NURSERY
+from ourodb.testing.process_owner import start_node
 
 if TYPE_CHECKING:
     from cassandra.cluster import Session
@@ -116,7 +116,7 @@ class RingNode:
             *plan.arguments(self._ring.folder, self.plan),
         ]
         self._log_start = self.log_path.stat().st_size if self.log_path.exists() else 0
-        self._process = NURSERY.start(arguments, self.log_path, clean_environment(os.environ))
+        self._process = start_node(arguments, self.log_path, clean_environment(os.environ))
 
     def wait_until_ready(self) -> None:
         """Wait until it serves clients.

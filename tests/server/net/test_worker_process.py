@@ -8,8 +8,9 @@ import signal
 
 import pytest
 
+from ourodb.base.children import NICE
 from ourodb.server.net.loop import LoopScheduler
-from ourodb.server.net.worker_process import NICE, WorkerProcess
+from ourodb.server.net.worker_process import WorkerProcess
 
 pytestmark = pytest.mark.slow
 

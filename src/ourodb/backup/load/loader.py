@@ -33,7 +33,6 @@ import msgspec
 from msgspec.structs import replace
 
 from ourodb.backup.contents.reader import SCRATCH, BackupReader
-from ourodb.backup.jobs import child_command
 from ourodb.backup.load.messages import Work
 from ourodb.backup.load.piece_builder import NewFile, pieces
 from ourodb.backup.load.piece_files import FOLDER, FileWriter, parts_of, warm
@@ -41,6 +40,7 @@ from ourodb.backup.load.pieces import Piece, Span, encode_piece
 from ourodb.backup.merge.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, Courier, RetryError
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
+from ourodb.base.children import child_command
 from ourodb.base.machine import usable_cores
 from ourodb.cli.admin import beside
 from ourodb.client.admin import AdminError

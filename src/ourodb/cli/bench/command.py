@@ -13,6 +13,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
+from ourodb.base.addresses import host_and_port
 from ourodb.base.contact import is_running
 from ourodb.cli.admin import beside, meant
 from ourodb.cli.bench.histogram import Histogram
@@ -23,7 +24,6 @@ from ourodb.cli.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.console import console
 from ourodb.cli.output import refuse
 from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
-from ourodb.config import host_and_port
 
 
 def bench(options: Options, json_file: str, quiet: bool) -> int:

@@ -1,3 +1,3 @@
-"""The entry point of local nodes (``offspring``), and the names of ``client.local`` that released demos import."""
+"""An entry point that released nodes start, and the names of ``client.local`` that released demos import."""
 
 from ourodb.client.local import layout as layout

@@ -32,7 +32,8 @@ from typing import Final
 import msgspec
 
 from ourodb.base import secret
-from ourodb.client.local.process import PYTHON
+from ourodb.base.addresses import format_address
+from ourodb.base.children import RUN_MODULE
 
 PLAN: Final = "ring.json"
 SECRET: Final = "secret"
@@ -84,7 +85,7 @@ class NodePlan:
     @property
     def seed(self) -> str:
         """The peer address in the syntax of ``--join``."""
-        return f"[{self.address}]:{self.peer_port}" if ":" in self.address else self.peer
+        return format_address(self.address, self.peer_port)
 
     @property
     def ports(self) -> dict[str, int]:
@@ -163,7 +164,7 @@ class RingPlan:
 
     def command(self, folder: Path, node: NodePlan) -> list[str]:
         """Return the command line that starts a node."""
-        return [*PYTHON, "-m", "ourodb.cli", "serve", *self.options, *self.arguments(folder, node)]
+        return [*RUN_MODULE, "ourodb.cli", "serve", *self.options, *self.arguments(folder, node)]
 
     def arguments(self, folder: Path, node: NodePlan) -> list[str]:
         """A node's own options for ``ouro serve``."""

@@ -20,9 +20,6 @@ CANT_START: Final = 2
 WAS_REMOVED: Final = 3
 """The exit codes of ``ouro serve`` when the node can't start as configured, and when its cluster has removed it."""
 
-PYTHON: Final = (sys.executable, "-P")
-"""This interpreter; ``-P``: whatever lies in the working directory is not imported."""
-
 TAIL_BYTES: Final = 8192
 LISTENING: Final = "0A"
 COMMAND_CHARACTERS_MAX: Final = 120
@@ -159,15 +156,3 @@ def _listening_inode(address: str, port: int) -> str | None:
 def clean_environment(environment: Mapping[str, str]) -> dict[str, str]:
     """The environment without options of nodes in it."""
     return {name: value for name, value in environment.items() if not name.startswith("OURO_")}
-
-
-def offspring_command(signal_number: int, arguments: list[str]) -> list[str]:
-    """The command line of an ``ouro`` command that gets a signal when this process ends (``offspring``)."""
-    return [
-        *PYTHON,
-        "-m",
-        "ourodb.cli.local.offspring",
-        str(os.getpid()),
-        str(int(signal_number)),
-        *arguments,
-    ]

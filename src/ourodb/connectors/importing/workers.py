@@ -6,13 +6,7 @@ ends, so no write of an earlier run begins once the next run has the lock. Only 
 
 from __future__ import annotations
 
-import ctypes
 import gc
-import os
-import signal
-import socket
-import subprocess
-import sys
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -21,15 +15,14 @@ from multiprocessing.connection import Connection, wait
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from ourodb.base import limits
+from ourodb.base.children import Child, parent_connection
 from ourodb.base.machine import usable_cores
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.state import Rejected
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.problems import ImportProblem
 
-_PR_SET_PDEATHSIG: Final = 1
 _COLLECTED_AFTER: Final = 50_000
-_PROGRAM: Final = "from ourodb.connectors.importing.workers import serve; serve()"
 
 
 class Step(NamedTuple):
@@ -64,7 +57,7 @@ class Workers:
         self._connections = connections
         self._lock = lock
         self._tell = tell
-        self._processes: dict[Connection, subprocess.Popen[bytes]] = {}
+        self._processes: dict[Connection, Child] = {}
 
     def run(
         self,
@@ -108,33 +101,21 @@ class Workers:
                         idle.append(pipe)
 
     def close(self) -> None:
-        for pipe, process in self._processes.items():
-            process.kill()
-            process.wait()
-            pipe.close()
+        for child in self._processes.values():
+            child.close()
         self._processes.clear()
 
     def _start(self) -> None:
-        own, other = socket.socketpair()
-        with other:
-            process = subprocess.Popen(
-                [sys.executable, "-P", "-c", _PROGRAM, str(other.fileno()), str(os.getpid())],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                pass_fds=(other.fileno(), self._lock),
-                # Ctrl-C is the parent's business.
-                process_group=0,
-            )
-        pipe = Connection(own.detach())
-        self._processes[pipe] = process
+        child = Child(f"{__name__}:serve", inherits=[self._lock], process_group=0)
+        self._processes[child.connection] = child
         with suppress(OSError):
-            pipe.send(self._connections.setup)
+            child.connection.send(self._connections.setup)
 
     def _receive(self, pipe: Connection) -> Step | None:
         try:
             message, stamp_us = pipe.recv()
         except (EOFError, OSError):
-            code = self._processes[pipe].wait()
+            code = self._processes[pipe].process.wait()
             how = f"was killed by signal {-code}" if code < 0 else f"ended with code {code}"
             raise ImportProblem(
                 f"a process of the import {how}; run the same command again, and it goes on"
@@ -150,13 +131,9 @@ class Workers:
 
 def serve() -> None:
     """Be a worker: run the tasks that come through the socket that the arguments name."""
-    descriptor, parent = map(int, sys.argv[1:3])
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != parent:
-        return
     # Batches are many containers without cycles, which the collector would scan again and again.
     gc.set_threshold(_COLLECTED_AFTER)
-    pipe, timestamps = Connection(descriptor), Timestamps()
+    pipe, timestamps = parent_connection(), Timestamps()
     told = ""
 
     def send(message: Step | ImportProblem | str) -> None:

@@ -10,7 +10,6 @@ import asyncio
 import importlib.util
 import ipaddress
 import os
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -18,6 +17,7 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
+from ourodb.base.children import RUN_MODULE
 from ourodb.base.machine import end_first
 from ourodb.base.ports import Answered
 from ourodb.base.trust import Trust
@@ -196,8 +196,7 @@ class EngineProcess:
         variables = {PASSWORD: self.password, **{name: str(end) for name, end in inherited.items()}}
         try:
             process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-m",
+                *RUN_MODULE,
                 "ourodb.sql",
                 *self._arguments(),
                 stdin=asyncio.subprocess.PIPE,

@@ -11,15 +11,14 @@ import os
 import socket
 import struct
 import subprocess
-import sys
 import time
-from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from typing import Final
 
 import msgspec
 
 from ourodb.base import limits
+from ourodb.base.children import Child
 from ourodb.base.machine import end_first
 from ourodb.base.ports import Answered
 from ourodb.errors import ConfigurationProblem, InvalidRequest, OuroError
@@ -41,12 +40,11 @@ class _Process:
     """The process of one keyspace."""
 
     def __init__(self, scheduler: LoopScheduler, seconds: int, memory_mb: int) -> None:
-        self._aside = WorkerThread(scheduler, lets_go=True)
+        self._thread = WorkerThread(scheduler, lets_go=True)
         self._limits = seconds, memory_mb
         self.waiting = 0
         """Calls without an answer."""
-        self._connection: Connection | None = None
-        self._process: subprocess.Popen[bytes] | None = None
+        self._child: Child | None = None
 
     def call(self, question: bytes, done: Answered) -> None:
         answers: list[bytes | OuroError] = []
@@ -56,18 +54,18 @@ class _Process:
             self.waiting -= 1
             done(answers[0])
 
-        self._aside(lambda: answers.append(self._ask(question)), answered)
+        self._thread(lambda: answers.append(self._ask(question)), answered)
 
     def stop(self) -> None:
         """Kill the process and end its thread; safe from any thread."""
-        self._aside.stop()
-        if self._process is not None:
-            self._process.kill()
+        self._thread.stop()
+        if (child := self._child) is not None:
+            child.process.kill()
 
     def _ask(self, question: bytes) -> bytes | OuroError:
         """Send a request to the process, and wait for its reply. This runs on the thread."""
         try:
-            connection = self._connection or self.start()
+            connection = self._child.connection if self._child else self.start()
             connection.send_bytes(question)
             until = time.monotonic() + self._limits[0] + LAST_S
             while connection.poll(min(self._limits[0] + LATE_S, until - time.monotonic())):
@@ -91,20 +89,15 @@ class _Process:
         Raises:
             ConfigurationProblem: it can't be isolated from files and the network.
         """
-        connection, theirs = Pipe()
+        self._child = Child(
+            "ourodb.server.sandbox.calls:main", *self._limits, stderr=subprocess.DEVNULL, env={}
+        )
+        end_first(self._child.process.pid)
+        connection = self._child.connection
         with socket.socket(fileno=os.dup(connection.fileno())) as end_here:
             # A function that has taken the process over may begin a message and never end it.
             for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
                 end_here.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", self._limits[0] + LAST_S, 0))
-        with theirs:
-            end = theirs.fileno()
-            command = (sys.executable, "-m", "ourodb.server.sandbox", str(end), *map(str, self._limits))
-            null = subprocess.DEVNULL
-            self._process = subprocess.Popen(
-                command, pass_fds=(end,), stdin=null, stdout=null, stderr=null, env={}
-            )
-        end_first(self._process.pid)
-        self._connection = connection
         problem = connection.recv_bytes() if connection.poll(START_S) else b"the process doesn't start"
         if problem:
             self._end()
@@ -114,13 +107,9 @@ class _Process:
         return connection
 
     def _end(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
-            self._process = None
+        if self._child is not None:
+            self._child.close()
+            self._child = None
 
 
 def _too_slow(question: bytes, seconds: int) -> bytes:

@@ -22,6 +22,7 @@ from typing import Final
 
 import structlog
 
+from ourodb.base.addresses import format_address
 from ourodb.cluster.identity import SECOND_CLUSTER
 from ourodb.cluster.peer.connection import OTHER_CLUSTER
 from ourodb.cluster.peer.faults import PeerFault, Refused
@@ -63,8 +64,7 @@ class SecondClusterGuard:
                 claim = CLAIMS_MACHINE
             elif has_address:
                 claim = claim or CLAIMS_ADDRESS
-        host, port = node.peer
-        return claim and f"{claim}{SEED_FOLLOWS}{f'[{host}]' if ':' in host else host}:{port}"
+        return claim and f"{claim}{SEED_FOLLOWS}{format_address(*node.peer)}"
 
     def judge(self, source: str, fault: PeerFault) -> ConfigurationProblem | None:
         """Handle a caller's failed handshake; return the reason to stop, if it is one."""

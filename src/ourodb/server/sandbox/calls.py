@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from ourodb.base.children import parent_connection
 from ourodb.base.limits import FUNCTION_RESULT_BYTES_MAX
 from ourodb.cql.types import parse_class_name
 from ourodb.query.analysis.ddl_functions import source_of
@@ -25,7 +26,7 @@ PRELOADED = (
     "textwrap", "time", "traceback", "unicodedata", "urllib.parse", "uuid", "zlib", "zoneinfo",
 )  # fmt: skip
 TEXT_MAX = 500
-SIGN_S = 0.2
+KEEPALIVE_S = 0.2
 """How often a process with many calls sends an empty keepalive, so that silence means one long step."""
 
 
@@ -103,7 +104,7 @@ def _made(definition: dict[str, Any]) -> Compiled | Folded | str:
         return f"{type(error).__name__}: {error}"[:TEXT_MAX]
 
 
-def _results(question: bytes, seconds: float, say_busy: Callable[[], None]) -> list[Any]:
+def _results(question: bytes, seconds: float, keepalives: Connection | None) -> list[Any]:
     """Run all calls of a request, and return their outcomes in order."""
     definitions, calls = msgspec.msgpack.decode(question)
     made = [_made(definition) for definition in definitions]
@@ -111,8 +112,8 @@ def _results(question: bytes, seconds: float, say_busy: Callable[[], None]) -> l
     size = 0
     said = time.monotonic()
     for number, rows in calls:
-        if time.monotonic() - said > SIGN_S:
-            say_busy()
+        if keepalives is not None and time.monotonic() - said > KEEPALIVE_S:
+            keepalives.send_bytes(b"")
             said = time.monotonic()
         value, failure = _compute(made[number], rows, seconds)
         size += len(value or b"")
@@ -125,9 +126,8 @@ def _results(question: bytes, seconds: float, say_busy: Callable[[], None]) -> l
     return results
 
 
-def main() -> None:
-    connection, seconds, memory_mb = Connection(int(sys.argv[1])), float(sys.argv[2]), int(sys.argv[3])
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
+def main(*, sends_keepalives: bool = True) -> None:
+    connection, seconds, memory_mb = parent_connection(), float(sys.argv[2]), int(sys.argv[3])
     signal.signal(signal.SIGALRM, _alarm)
     for name in PRELOADED:
         with suppress(ImportError):
@@ -140,9 +140,5 @@ def main() -> None:
     connection.send_bytes(b"")
     with suppress(EOFError, OSError):
         while True:
-            results = _results(connection.recv_bytes(), seconds, lambda: connection.send_bytes(b""))
+            results = _results(connection.recv_bytes(), seconds, connection if sends_keepalives else None)
             connection.send_bytes(msgspec.msgpack.encode(results))
-
-
-if __name__ == "__main__":
-    main()

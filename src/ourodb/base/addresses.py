@@ -1,0 +1,39 @@
+"""Reads and writes HOST:PORT, where an IPv6 address stands in brackets."""
+
+import re
+from ipaddress import IPv6Address
+
+PORT = re.compile(r"[0-9]{1,5}")
+
+
+def format_address(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def host_and_port(text: str, usual_port: int | None = None) -> tuple[str, int]:
+    """Parse HOST:PORT. With a usual port HOST will do, too, and an IPv6 address needs brackets to have a port.
+
+    Raises:
+        ValueError: it is neither; the message is the text.
+    """
+    host, _, port = text.rpartition(":")
+    is_bare_ipv6 = ":" in host and not host.startswith("[")
+    if usual_port is not None and (is_bare_ipv6 or ":" not in text.rpartition("]")[2]):
+        host, port = text, str(usual_port)
+    is_host = host and host.startswith("[") == host.endswith("]")
+    if not is_host or not PORT.fullmatch(port) or not 0 < int(port) < 65536:
+        raise ValueError(text)
+    return host.strip("[]"), int(port)
+
+
+def with_port(address: str, port: int) -> str:
+    """Add the port to a host that has none; return anything else unchanged."""
+    if address.count(":") > 1 and not address.startswith("["):
+        try:
+            IPv6Address(address)
+        except ValueError:
+            return address
+        return format_address(address, port)
+    # A number alone was meant as a port, and would be taken for an address.
+    is_host = address and not address.isdecimal() and ":" not in address.rpartition("]")[2]
+    return f"{address}:{port}" if is_host else address

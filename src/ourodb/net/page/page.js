@@ -1,0 +1,1 @@
+../../server/net/page/page.js
