@@ -162,7 +162,7 @@ class Refetches(Transfers):
         self.runner.cluster.flush_ms = self._flush_ms
 
     def _flush_ms(self, machine: Machine) -> int:
-        replicas = machine.program.node.range_store.replicas.values()
+        replicas = machine.program.member.range_store.replicas.values()
         followers = [replica for replica in replicas if replica.leader and not replica.leads]
         if followers and not self._stage.is_over and self.runner.chance.one_in(4):
             replica = self.runner.chance.choice(followers)

@@ -18,7 +18,7 @@ from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.errors import OuroError, Overloaded
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import Promise
 from ourodb.sim.trace import Kind
@@ -41,14 +41,14 @@ class Side:
         lack: what it says of its disk.
     """
 
-    def __init__(self, cluster: Cluster, machine: Machine, node: Node) -> None:
+    def __init__(self, cluster: Cluster, machine: Machine, node: Member) -> None:
         self.node = node
         self.kept: list[str] = []
         self.lack = ""
         self._cluster = cluster
         self._machine = machine
         calls = Calls(node.peers)
-        node.serve(calls.handlers())
+        node.serve(calls)
         self.copies = Copies(node, calls, self, machine.name)
         self.cuts = Cuts(node, calls)
 
@@ -135,7 +135,7 @@ class Cluster:
 
     def side(self, machine: Machine) -> Side:
         """That of a machine's running member."""
-        node = machine.program.node
+        node = machine.program.member
         if machine not in self._sides or self._sides[machine].node is not node:
             self._sides[machine] = Side(self, machine, node)
         return self._sides[machine]
@@ -146,7 +146,7 @@ class Cluster:
 
     def begin(self, machine: Machine) -> Script[int | OuroError]:
         """Begin a run, and return its id."""
-        node = machine.program.node
+        node = machine.program.member
         command = BeginBackup("/backups", node.ports.clock.wall_us(), node.peers.me)
         applied = yield from self._call(machine, lambda done: node.metadata.submit_member(command, done))
         if isinstance(applied, OuroError):
@@ -167,7 +167,7 @@ class Cluster:
         return Taken(run, cut, {copy.node: self.stores[run, copy.node] for copy in cut.copies})
 
     def end(self, machine: Machine, taken: Taken) -> Script[object]:
-        node = machine.program.node
+        node = machine.program.member
         command = EndBackup(taken.run, node.ports.clock.wall_us(), "name", taken.cut.moment_us)
         return (yield from self._call(machine, lambda done: node.metadata.submit_member(command, done)))
 

@@ -19,7 +19,7 @@ from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.cql.schema.definitions import definition_of, only_tables
 from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.sim.history import Outcome
 from ourodb.sim.machine import Machine
 from ourodb.sim.ouro import build_node
@@ -44,7 +44,7 @@ from ourodb.storage.spans import EVERYTHING
 class Backup:
     """A keyspace as one node has it, which must hold all its rows."""
 
-    def __init__(self, node: Node, keyspace: str, name: str) -> None:
+    def __init__(self, node: Member, keyspace: str, name: str) -> None:
         self.name = name
         self.at_us = node.ports.clock.wall_us()
         self.keyspace: Keyspace = node.view.schema.keyspaces[keyspace]
@@ -80,7 +80,7 @@ class Loader:
 
     has_files = False
 
-    def __init__(self, node: Node, backups: dict[str, Backup], *, is_paused: bool = False) -> None:
+    def __init__(self, node: Member, backups: dict[str, Backup], *, is_paused: bool = False) -> None:
         self.restorer = Restorer(node)
         self.restorer.on_work = self._go_on
         self.is_paused = is_paused
@@ -131,13 +131,13 @@ ADD: Final = f"INSERT INTO {KEYSPACE}.others (id) VALUES (?)"
 def build(machine: Machine, ports: Ports) -> Program:
     """A node with a loader, for ``RestoresWorkload``."""
     program = build_node(machine, ports)
-    node, before = program.node, program.node.on_member
+    before = program.on_member
 
     def on_member() -> None:
         before()
-        program.loader = Loader(node, vars(machine.world).setdefault("backups", {}))
+        program.loader = Loader(program.member, vars(machine.world).setdefault("backups", {}))
 
-    node.on_member = on_member
+    program.on_member = on_member
     return program
 
 
@@ -181,8 +181,8 @@ class RestoresWorkload:
         yield from insist(self._stage, statement, (), consistency=Consistency.ALL, is_prepared=False)
         yield self._stage.sleep(0.3)
 
-    def _nodes(self) -> list[Node]:
-        return [machine.program.node for machine in self._world.machines if machine.is_ready]
+    def _nodes(self) -> list[Member]:
+        return [machine.program.member for machine in self._world.machines if machine.is_ready]
 
     def run_client(self, number: int) -> Script[None]:
         stage = self._stage
@@ -201,7 +201,7 @@ class RestoresWorkload:
         if not machines:
             return
         program = self._stage.random.choice(machines).program
-        node, soon = program.node, program.node.ports.scheduler.soon
+        node, soon = program.member, program.node.ports.scheduler.soon
         run, last = node.view.restores.run, node.view.restores.last
         if last is not None:
             self._ends[int(last.keyspaces[0].backup)] = not last.error
@@ -217,7 +217,7 @@ class RestoresWorkload:
             elif int(last.keyspaces[0].backup if last else 0) == self._begun - 1:
                 self._ask(node, soon)
 
-    def _ask(self, node: Node, soon: Callable[[Callable[[], None]], None]) -> None:
+    def _ask(self, node: Member, soon: Callable[[Callable[[], None]], None]) -> None:
         request = self._backups[str(self._begun)].request("notes")
         soon(lambda: begin(node, request, lambda outcome: None))
 

@@ -64,7 +64,7 @@ class Scheduled:
 
     @property
     def node(self) -> Any:
-        return next(machine.program.node for machine in self.ring.machines if machine.is_ready)
+        return next(machine.program.member for machine in self.ring.machines if machine.is_ready)
 
     @property
     def backups(self) -> Backups:

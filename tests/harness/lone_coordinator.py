@@ -191,7 +191,7 @@ class Bench:
         self.writes = Writes(
             self.rows, self.store, Slicer(self.clock, self.scheduler), group=True, arm=self._arm
         )
-        self.hints = Hints(self.store, self.peers, self.clock, self._arm)
+        self.hints = Hints(self.store, self.peers, self.clock, self._arm, lambda node: None)
         self.hints.recover()
         routing = Routing(lambda keyspace: self._routes({ME: "dc1"}))
         self.context = WriteContext(self.peers, routing, self.writes, self.hints, self.clock)

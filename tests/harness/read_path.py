@@ -263,7 +263,7 @@ class Node:
         self.peers = Peers(ports, Timestamps(net))
         self.peers.me = member.id
         self.writes = Writes(self.all_rows, self.store, Slicer(net, net), group=False, arm=ports.arm)
-        self.replica = Replica(self.all_rows, self.store, self.writes, self.peers, net)
+        self.replica = Replica(self.all_rows, self.store, self.writes, self.peers, net, None, lambda *_: True)
         self._handlers = self.replica.handlers()
         self.latencies = Latencies()
         self.fetches = Fetches(

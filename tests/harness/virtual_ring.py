@@ -15,7 +15,7 @@ from ourodb.base.ports import Address, Link, NodeId, Ports
 from ourodb.cluster.peer.messages import FAILED, HEADER, HEADER_BYTES, REPLY, Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.connection import ServerConnection
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.query.session.dispatch import ServedSession
 from ourodb.sim.client import CqlClient
 from ourodb.sim.disk import Conditions
@@ -69,6 +69,10 @@ class Doorkeeper:
         self.node = self.program.node
         self._ring = ring
         self._machine = machine
+
+    @property
+    def member(self) -> Member:
+        return self.program.member
 
     @property
     def is_ready(self) -> bool:
@@ -171,9 +175,10 @@ class Ring:
     def machines(self) -> list[Machine]:
         return self.world.machines
 
-    def node(self, index: int) -> Node:
-        node: Node = self.machines[index].program.node
-        return node
+    def node(self, index: int) -> Member:
+        """A machine's member; while it joins, its node, which has only the view, the peers and the metadata log."""
+        node = self.machines[index].program.node
+        return node.member or node
 
     def id(self, index: int) -> NodeId:
         return self.node(index).peers.me
@@ -218,7 +223,7 @@ class Ring:
         member = self._any().view.members[node]
         return self.world.network.machines[member.peer].index
 
-    def _any(self) -> Node:
+    def _any(self) -> Member:
         return next(self.node(machine.index) for machine in self.machines if machine.is_ready)
 
     # Statements
@@ -339,7 +344,9 @@ class Ring:
             process = self.machines[seen.receiver].process
             assert process is not None
             link = process.transport.link(self.machines[seen.sender].address)
-            process.post(Kind.RECEIVE, partial(self.node(seen.receiver).receive, link), message, message)
+            process.post(
+                Kind.RECEIVE, partial(self.node(seen.receiver).foundation.receive, link), message, message
+            )
 
     def run_for(self, seconds: float) -> None:
         self.world.run_for(seconds)

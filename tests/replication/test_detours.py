@@ -68,7 +68,9 @@ class Numbers:
         self.listen()
 
     def listen(self) -> None:
-        self.ring.node(1).serve({NUMBERED: lambda link, node, request, epoch, body: self.got.append(request)})
+        self.ring.node(1).handlers.update(
+            {NUMBERED: lambda link, node, request, epoch, body: self.got.append(request)}
+        )
 
     def count(self, seconds: int) -> None:
         for _ in range(50 * seconds):
@@ -92,9 +94,9 @@ def test_every_node_serves_and_names_the_link(paths: list[tuple[int, int]]) -> N
     assert warnings(ring, "node") == [[text]] * 3
     ring.world.network.heal(paths)
     ring.run_for(7)
-    relayed = ring.node(2).detours.relayed
+    relayed = ring.node(2).foundation.detours.relayed
     all_serve(ring)
-    assert ring.node(2).detours.relayed == relayed > 0
+    assert ring.node(2).foundation.detours.relayed == relayed > 0
     assert not any(warnings(ring, "node"))
 
 
@@ -118,7 +120,7 @@ def test_no_detour_crosses_a_cut_that_a_test_has_made_at_one_end(after_s: int) -
     ring = with_leaders()
     ring.world.network.cut(CUT)
     ring.run_for(after_s)
-    ring.node(1).detours.barred = frozenset([ring.node(1).peers.links[ring.id(0)].address])
+    ring.node(1).foundation.detours.barred = frozenset([ring.node(1).peers.links[ring.id(0)].address])
     numbers = Numbers(ring)
     numbers.count(10)
     assert not numbers.got
@@ -208,7 +210,7 @@ def test_malformed_messages_begin_no_detour() -> None:
     for step, lane, origin, target in product([*Step, 99], (0, 9), (0, 1, 2, 77), (0, 1, 3, 77)):
         body = HEAD.pack(step, lane, origin, target, 1)
         for sent in (body, body[:5]):
-            node.ports.scheduler.soon(lambda sent=sent: node.detours.receive(2, sent))
+            node.ports.scheduler.soon(lambda sent=sent: node.foundation.detours.receive(2, sent))
     ring.run_for(3)
     ring.seen.clear()
     ring.run_for(2)

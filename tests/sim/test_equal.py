@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 def test_one_byte_makes_a_difference() -> None:
     led = Led("register")
     led.finish()
-    nodes = [machine.program.node for machine in led.machines]
+    nodes = [machine.program.member for machine in led.machines]
     assert unequal_copies(nodes) == []
     store = nodes[1].ports.store
     table = nodes[1].view.schema.table(KEYSPACE, "registers")

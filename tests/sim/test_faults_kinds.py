@@ -349,7 +349,7 @@ def test_a_node_that_forgot_who_it_was_is_not_taken_for_itself() -> None:
     world.run_for(8)
     assert not victim.is_ready
     assert members(world.machines[0]) == members(world.machines[1]) == before
-    nodes = [machine.program.node for machine in world.machines[:2]]
+    nodes = [machine.program.member for machine in world.machines[:2]]
     lost = next(member.id for member in before if member.peer == victim.address)
     assert [node.peers.up[lost] for node in nodes] == [False, False], "nobody takes it for the member"
     victim.lose_power()
@@ -439,7 +439,7 @@ def test_increments_go_to_another_leader_while_the_first_is_not_yet_known_to_be_
     # Until links are given up, what was sent to it is in doubt.
     world.run_for(1.25 * PEER_UNACKNOWLEDGED_MS_MAX / 1000)
     begin_ns = world.loop.now_ns
-    nodes = [machine.program.node for machine in world.machines[:4]]
+    nodes = [machine.program.member for machine in world.machines[:4]]
     assert any(list(node.peers.up.values()).count(False) == 0 for node in nodes)
     world.run_for(1)
     after = [operation for operation in stage.history if operation.invoked_ns > begin_ns]

@@ -99,7 +99,7 @@ def test_purging_in_the_midst_changes_no_answer(seed: int, monkeypatch: pytest.M
     faults = tuple(fault for fault in FAULTS if fault != "clock")
     verdict = run(Plan(seed, "table", seconds=6, quiet_seconds=3, clients=3, faults=faults), build)
     assert verdict.is_ok, "\n".join([*verdict.problems, verdict.line()])
-    assert sum(node.upkeep.purge_slices for node in nodes) > 100
+    assert sum(node.member.upkeep.purge_slices for node in nodes if node.member) > 100
 
 
 def test_shapes_are_of_many_kinds() -> None:

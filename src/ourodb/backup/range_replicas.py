@@ -16,13 +16,13 @@ from typing import Any
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.read_requests import ask_last_change
 from ourodb.replication.ranges.routes import RangeRoute
 
 
-def settle(node: Node, done: Callable[[list[str]], None]) -> None:
+def settle(node: Member, done: Callable[[list[str]], None]) -> None:
     """Make the leaders of this node's ranges apply all acknowledged writes; ``done`` gets the keyspaces that have
     ranges without a leader, or intents that no leader decides in time.
     """
@@ -48,7 +48,7 @@ def settle(node: Node, done: Callable[[list[str]], None]) -> None:
         ask_last_change(client, held, Consistency.QUORUM, RequestClass.PAXOS, partial(settled, keyspace))
 
 
-def ranges_held(node: Node) -> list[dict[str, Any]]:
+def ranges_held(node: Member) -> list[dict[str, Any]]:
     """List all ranges for the manifest.
 
     ``applied`` is the last log index in this node's rows; None if it has no complete replica. A range that was just

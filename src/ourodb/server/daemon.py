@@ -15,8 +15,8 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import IO, Any
 from uuid import UUID
@@ -28,7 +28,6 @@ from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
-from ourodb.base.addresses import host_and_port
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import memory_limit_bytes, raise_file_limit
 from ourodb.base.observe.log import configure_logging
@@ -43,6 +42,7 @@ from ourodb.config import HOST_NAME, Config, expanded
 from ourodb.cql.auth.demands import demands, lacking, refusal
 from ourodb.cql.schema.virtual import ClientInfo
 from ourodb.errors import ConfigurationProblem, OuroError, YetToHandOver
+from ourodb.node.member import Member
 from ourodb.node.node import Node
 from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
@@ -84,7 +84,7 @@ from ourodb.server.net.seed_refusals import TurnedAway
 from ourodb.server.net.tls import LOOK_SECONDS, Tls, tls_of
 from ourodb.server.net.worker_process import WorkerProcess
 from ourodb.server.net.worker_thread import WorkerThread
-from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.engine.rocks import Ascending, RocksStore
 
 log = structlog.get_logger()
 
@@ -103,14 +103,14 @@ AUTHENTICATOR = "org.apache.cassandra.auth.PasswordAuthenticator"
 
 FINISH_S = 1.0
 """How long a stopping node waits until all replicas have the clients' writes, which may be acknowledged already."""
-LOOK_S = 0.01
+POLL_S = 0.01
 
 SWITCH_INTERVAL_S = 0.0005
 """How soon the fsync thread gets the GIL back from a busy event loop."""
 
 
 class Daemon:
-    """A node with its sockets and its store.
+    """A node with its sockets and its store. Implements ``Runtime``.
 
     Attributes:
         cql_port, admin_port, peer_port: the ports it listens on.
@@ -133,27 +133,17 @@ class Daemon:
         self.peer_port = config.peer_port
         self.turned_away = TurnedAway(config.seeds)
         self.passes = Passes(loop)
-        self.audit = AuditFile(config.data_path, self.passes.arm)
+        self._audit_file = AuditFile(config.data_path, self.passes.arm)
         # Clients are answered after that, so a request is in the audit log before its client gets the response.
-        self.passes.add_flusher(self.audit.flush)
+        self.passes.add_flusher(self._audit_file.flush)
         self.scheduler = LoopScheduler(loop)
-        self.clients = ClientServer(loop, self.passes, lambda *client: self.node.open_session(*client))
-        self.tls = self.clients.tls = tls_of(config)
-        if config.auth == "password":
-            self.clients.authenticator = AUTHENTICATOR
+        self.tls = tls_of(config)
+        authenticator = AUTHENTICATOR if config.auth == "password" else None
+        self.clients = ClientServer(
+            loop, self.passes, lambda *client: self.member.open_session(*client), authenticator, self.tls
+        )
         self.cql_port = self.clients.take_port(config.listen, config.cql_port)
         self.admin = AdminServer(config.admin_host_names, self.tls)
-        self.engine = EngineProcess(
-            loop,
-            lambda: [
-                own_address(config.listen),
-                str(self.cql_port),
-                str(config.data_path / JOINS),
-                str(config.joins_mb),
-                str(config.joins_seconds),
-            ],
-            config.joins_seconds,
-        )
         self.functions: FunctionProcesses | None = None
         if config.functions == "on":
             self.functions = FunctionProcesses(self.scheduler, config.functions_seconds, config.functions_mb)
@@ -167,14 +157,60 @@ class Daemon:
             row_cache_bytes=config.row_cache_mb << 20,
             sync_period_ms=config.sync_period_ms if config.durability == "periodic" else None,
         )
+        with ExitStack() as undo:
+            undo.callback(self.store.close)
+            secret = load_secret(config)
+            self._secret, self._is_secret_new = secret or new_secret(), secret is None
+            self.transport = self._build_transport()
+            undo.pop_all()
+        tls_files = config.tls_ca or config.tls_cert, config.tls_cert, config.tls_key
+        self._trust = Trust() if self.tls is None else Trust(*tls_files)
+        self.engine = self._build_engine()
         self._is_leaving = False
         """An operator has asked this node to leave."""
-        self._parting: asyncio.Future[None] | None = None
-        self._unwritten_secret: bytes | None = None
+        self._draining: asyncio.Future[None] | None = None
+        self._node: Node | None = None
+        self._joined: asyncio.Future[None] = loop.create_future()
+        self._stops: list[Callable[[], None]] = []
+        """Stop the parts that are built on the member."""
         self._contact: IO[bytes] | None = None
         self._watching: asyncio.Future[None] | None = None
         # Results of the previous run, which no client can fetch any more.
         shutil.rmtree(config.data_path / JOINS, ignore_errors=True)
+
+    def _build_transport(self) -> PeerTransport:
+        config = self.config
+        # Only the address is known so far; the store has the node's identity.
+        address = config.advertise or config.listen, config.peer_port
+        identity = PeerIdentity(
+            UUID(int=0), address, config.cluster_name, level=NEWEST, machine=config.host_id
+        )
+        source = None if ipaddress.ip_address(config.listen).is_unspecified else config.listen
+        return PeerTransport(
+            self.loop, self.passes, SystemRandom(), self._secret, identity, bind_address=source, tls=self.tls
+        )
+
+    def _build_engine(self) -> EngineProcess:
+        config = self.config
+        host, folder = own_address(config.listen), config.data_path / JOINS
+        return EngineProcess(
+            self.loop,
+            lambda: [host, str(self.cql_port), str(folder), str(config.joins_mb), str(config.joins_seconds)],
+            config.joins_seconds,
+            password_of_nodes(self._secret),
+            self._trust,
+            None if self.tls is None else Hatch(self.loop, lambda: ClientProtocol(self.clients)),
+        )
+
+    @property
+    def node(self) -> Node:
+        """The node; ``start`` builds it once the peer port is known."""
+        assert self._node is not None
+        return self._node
+
+    @property
+    def member(self) -> Member:
+        return self.node.as_member()
 
     async def start(self) -> None:
         """Start the node, and return when it serves clients.
@@ -184,33 +220,46 @@ class Daemon:
             StoreError: the store is damaged.
         """
         config = self.config
-        address = config.advertise or config.listen
-        random = SystemRandom()
-        # Only the address is known so far; the store has the node's identity.
-        identity = PeerIdentity(
-            UUID(int=0),
-            (address, config.peer_port),
-            config.cluster_name,
-            level=NEWEST,
-            machine=config.host_id,
-        )
-        secret = load_secret(config)
-        if secret is None:
-            secret = self._unwritten_secret = new_secret()
-        self.transport = PeerTransport(
-            self.loop,
-            self.passes,
-            random,
-            secret,
-            identity,
-            bind_address=None if ipaddress.ip_address(config.listen).is_unspecified else config.listen,
-        )
-        self.transport.tls = self.tls
         self.peer_port = await self.transport.start(config.listen, config.peer_port)
-        peer: Address = (address, self.peer_port)
+        self._node = node = self._build_node()
+        self.guard = SecondClusterGuard(node)
+        self._deliver_to(node)
+        if self.tls is not None:
+            self._reload_certificates(self.tls)
+            for warning in self.tls.warnings(is_alone=not config.join):
+                log.warning(warning)
+        for warning in self._exposure_warnings():
+            log.warning(warning, address=config.listen)
+        node.start()
+        if not self._joined.done() and node.former is None:
+            log.info("joining", seeds=config.join)
+            self._publish_contact()
+        await self._joined
+        self.check_disk()
+        self._publish_contact()
+        acceptance = Acceptance(self.member, self._secret)
+        self._watching = asyncio.ensure_future(acceptance.watch(self._end))
+        self._build_admin(self.member)
+        # A node that has just started considers all others down.
+        await self._wait_for(lambda: all(node.peers.up.get(id) for id in node.view.members), HEAR_OF_OTHERS_S)
+        await acceptance.settled()
+        if not self.ended.done():
+            await wait_until_allowed(self.member, self._trust)
+        if self.ended.done():
+            # A node that was removed while it was down, or that the others refuse, must not serve clients.
+            self.ended.result()
+        with suppress(OuroError):
+            # On a full disk it is noted another time.
+            note_asked(self.store, demands(config))
+        await self.clients.start()
+        self.transport.on_caller_lost = self._on_caller_lost
+
+    def _build_node(self) -> Node:
+        config = self.config
+        address = config.advertise or config.listen
         ports = Ports(
             SystemClock(),
-            random,
+            SystemRandom(),
             self.scheduler,
             self.store,
             self.transport,
@@ -221,72 +270,34 @@ class Daemon:
             self.functions,
             resolve=Resolver(family_of(address)),
         )
-        self.node = node = Node(config, ports, peer, (address, self.cql_port), secret)
-        restored = config.data_path / RESTORED
-        node.is_restored = restored.exists()
-        node.on_recollected = lambda: restored.unlink(missing_ok=True)
-        node.check_disk = self._check_disk
-        node.load_bytes = self.store.size_bytes
-        node.stored_keys = self.store.count_stored
-        node.client_infos = self._client_infos
-        self.overview = Overview(node, lambda: self.store.read_only)
-        self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
-        self.engine.password = password_of_nodes(secret)
-        trust = self.engine.trust
-        if self.tls is not None:
-            trust = self.engine.trust = Trust(
-                config.tls_ca or config.tls_cert, config.tls_cert, config.tls_key
-            )
-            self.engine.hatch = Hatch(self.loop, lambda: ClientProtocol(self.clients))
-            self._look_at_certificates(self.tls)
-            for warning in self.tls.warnings(is_alone=not config.join):
-                log.warning(warning)
-        self.gate = Gate(node, secret, self.admin_port, asks_all=config.auth == "password")
-        member: asyncio.Future[None] = self.loop.create_future()
+        peer, native = (address, self.peer_port), (address, self.cql_port)
+        is_restored = (config.data_path / RESTORED).exists()
+        return Node(config, ports, self, peer, native, self._secret, is_restored=is_restored)
 
-        def joined(error: OuroError | None = None) -> None:
-            if member.done():
-                if error is not None:
-                    self._end(error)
-            elif error is None:
-                member.set_result(None)
-            else:
-                member.set_exception(error)
-
-        node.on_member = joined
-        node.on_refused = joined
-        node.on_cluster_known = self._know_cluster
-        node.on_leaving = self._part_from_clients
-        self.transport.identity = replace(identity, host_id=node.identity.host_id, address=peer)
-        node.slow_nodes.work = lambda: (time.thread_time_ns(), self.transport.bytes_out)
-        self.transport.receive = node.receive
-        if config.delay_ms:
-            self.transport.on_messages = Distance(self.loop, node, self.transport.deliver).on_messages
-        self.transport.admit = lambda peer, called: node.admit(peer.host_id, peer.address, called, peer.level)
-        self.transport.on_connected = node.peer_connected
-        self.transport.on_disconnected = node.peer_disconnected
-        self.transport.on_lane_lost = node.peer_lane_lost
-        self.transport.on_fault = self._on_peer_fault
-        self.guard = SecondClusterGuard(node)
-        self.transport.claim = self.guard.claim
+    def _deliver_to(self, node: Node) -> None:
+        """Close the one circle: the node sends through the transport and arms the passes, and both call it back."""
+        transport = self.transport
+        transport.identity = replace(transport.identity, host_id=node.identity.host_id, address=node.peer)
+        transport.receive = node.receive
+        if self.config.delay_ms:
+            transport.on_messages = Distance(self.loop, node, transport.deliver).on_messages
+        transport.admit = lambda peer, called: node.admit(peer.host_id, peer.address, called, peer.level)
+        transport.on_connected = node.peer_connected
+        transport.on_disconnected = node.peer_disconnected
+        transport.on_lane_lost = node.peer_lane_lost
+        transport.on_fault = self._on_peer_fault
+        transport.claim = self.guard.claim
         self.passes.settle = node.settle
-        for warning in self._openness():
-            log.warning(warning, address=config.listen)
-        node.start()
-        if not member.done() and node.former is None:
-            log.info("joining", seeds=config.join)
-            self._tell_commands(trust)
-        await member
-        self._check_disk()
+
+    def _build_admin(self, node: Member) -> None:
+        self.overview = Overview(node, lambda: self.store.read_only)
         self.overview.begin()
-        self._tell_commands(trust)
-        acceptance = Acceptance(node, secret)
-        self._watching = asyncio.ensure_future(acceptance.watch(self._end))
-        node.processor.journal.write = self.audit.write
+        self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
+        self.gate = Gate(node, self._secret, self.admin_port, asks_all=self.config.auth == "password")
         node.reads.monitor(Monitoring(node, self.store).rows)
         self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
-        node.serve(self.calls.handlers())
+        node.serve(self.calls)
         self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address())
         self.schedule = ScheduleRoutes(node, self.calls, self._for_jobs())
         self.restores = RestoreRoutes(node, self._admin_address(), self._for_jobs())
@@ -302,53 +313,25 @@ class Daemon:
             self.restoring,
             report_status=self._status,
             metrics=lambda: exposition(
-                node, self.store, self.clients, self.transport, shutil.disk_usage(config.data_path)
+                node, self.store, self.clients, self.transport, shutil.disk_usage(self.config.data_path)
             ),
             on_leave=self._note_leaving,
         )
-        # A node that has just started considers all others down.
-        await self._wait_for(lambda: all(node.peers.up.get(id) for id in node.view.members), HEAR_OF_OTHERS_S)
-        await acceptance.settled()
-        if not self.ended.done():
-            await wait_until_allowed(node, trust)
-        if self.ended.done():
-            # A node that was removed while it was down, or that the others refuse, must not serve clients.
-            self.ended.result()
-        with suppress(OuroError):
-            # On a full disk it is noted another time.
-            note_asked(self.store, demands(config))
-        await self.clients.start()
-        self.transport.on_caller_lost = self._on_caller_lost
+        self._stops += self.restoring.stop, self.backups.stop, self.schedule.stop, self.restores.stop
 
     async def _wait_for(self, condition: Callable[[], bool], seconds_max: float) -> None:
         deadline_s = self.loop.time() + seconds_max
         while self.loop.time() < deadline_s:
             if condition():
                 return
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def stop(self) -> None:
         """Finish the requests in flight, close the connections, and shut the store down."""
         if self._watching is not None:
             self._watching.cancel()
-        if hasattr(self, "node"):
-            if self.node.is_member:
-                # Their requests would keep the node waiting.
-                self.node.feeds.stop()
-            if self.node.is_member and len(self.node.view.members) > 1:
-                self.node.hand_over()
-                await asyncio.sleep(HAND_OVER_S)
-            await self._part_from_clients()
-            # The store is marked as stopped in order: no request may run after that.
-            await self._wait_for(lambda: not self.node.peers.clients_wait, FINISH_S)
-            self.node.stop()
-            if hasattr(self, "restoring"):
-                self.restoring.stop()
-                self.backups.stop()
-                self.schedule.stop()
-                self.restores.stop()
-            self.passes.arm()
-            await asyncio.sleep(0)
+        if self._node is not None:
+            await self._stop_node(self._node)
         await self.clients.stop()
         await self.engine.stop()
         if self.functions is not None:
@@ -356,17 +339,32 @@ class Daemon:
         await self.admin.stop()
         if self._contact is not None:
             self._contact.close()
-        if hasattr(self, "transport"):
-            await self.transport.stop()
+        await self.transport.stop()
         self.store.close()
 
-    def _part_from_clients(self) -> asyncio.Future[None]:
-        """Start draining the client connections; later calls return the same future."""
-        if self._parting is None:
-            self._parting = asyncio.ensure_future(part(self.clients))
-        return self._parting
+    async def _stop_node(self, node: Node) -> None:
+        if node.member is not None:
+            # Their requests would keep the node waiting.
+            node.member.feeds.stop()
+            if len(node.view.members) > 1:
+                node.member.hand_over()
+                await asyncio.sleep(HAND_OVER_S)
+        await self._drain_clients()
+        # The store is marked as stopped in order: no request may run after that.
+        await self._wait_for(lambda: not node.peers.clients_wait, FINISH_S)
+        node.stop()
+        for stop in self._stops:
+            stop()
+        self.passes.arm()
+        await asyncio.sleep(0)
 
-    def _keep_secret(self, secret: bytes) -> None:
+    def _drain_clients(self) -> asyncio.Future[None]:
+        """Start draining the client connections; later calls return the same future."""
+        if self._draining is None:
+            self._draining = asyncio.ensure_future(part(self.clients))
+        return self._draining
+
+    def _save_secret(self, secret: bytes) -> None:
         """Save the secret that this node generated because it was given none.
 
         Raises:
@@ -390,29 +388,20 @@ class Daemon:
         except OSError as error:
             raise ConfigurationProblem(f"can't write the secret {path}: {error.strerror}") from error
 
-    def _know_cluster(self, cluster_id: UUID) -> None:
-        """Record the cluster's id before the node sends its first message. Raises as ``_keep_secret``."""
-        secret, self._unwritten_secret = self._unwritten_secret, None
-        if secret is not None:
-            self._keep_secret(secret)
-        self.transport.identity = replace(
-            self.transport.identity, host_id=self.node.identity.host_id, cluster_id=cluster_id
-        )
-
     def _on_peer_fault(self, address: Address, fault: PeerFault) -> None:
         if isinstance(fault, Refused) and REMOVED in str(fault):
             # It was away when that was decided, so its own log can't tell.
             self.node.was_removed(str(fault))
             return
         if (
-            not self.node.is_member
+            self.node.member is None
             and self.node.former is None
             and address in (seeds := self.node.seeds.addresses())
         ):
             self.turned_away.seeds = seeds
             reason = self.turned_away.judge(address, fault, self.loop.time())
             if reason is not None:
-                self.node.on_refused(reason)
+                self.on_refused(reason)
 
     def _on_caller_lost(self, source: str, fault: PeerFault) -> None:
         reason = self.guard.judge(source, fault)
@@ -422,13 +411,13 @@ class Daemon:
     def _end(self, reason: OuroError) -> None:
         """End the run: the cluster has removed or refused this node."""
         if isinstance(reason, YetToHandOver):
-            reason.has_left = self._is_leaving or self._parting is not None
+            reason.has_left = self._is_leaving or self._draining is not None
         if not self.ended.done():
             self.ended.set_exception(reason)
 
-    def _look_at_certificates(self, tls: Tls) -> None:
+    def _reload_certificates(self, tls: Tls) -> None:
         tls.look()
-        self.loop.call_later(LOOK_SECONDS, self._look_at_certificates, tls)
+        self.loop.call_later(LOOK_SECONDS, self._reload_certificates, tls)
 
     def _tls_warnings(self) -> list[str]:
         """Return warnings about this node's certificate, and about members whose TLS handshake fails."""
@@ -441,7 +430,7 @@ class Daemon:
             if isinstance(faults.get(member.peer), NoTls)
         ]
 
-    def _openness(self) -> list[str]:
+    def _exposure_warnings(self) -> list[str]:
         """Return warnings about missing passwords or TLS, unless the node listens on loopback."""
         config = self.config
         if ipaddress.ip_address(config.listen).is_loopback:
@@ -453,9 +442,9 @@ class Daemon:
             found.append("traffic of clients and nodes isn't encrypted (--tls-cert)")
         return found
 
-    def _strays(self) -> list[str]:
+    def _security_warnings(self) -> list[str]:
         """Return a warning if this node's security is weaker than other members', or it ignores existing users."""
-        node = self.node
+        node = self.member
         lacked = lacking(demands(self.config), node.others_ask().values())
         if lacked:
             return [f"while the ring is being changed: {refusal(lacked)}"]
@@ -464,13 +453,9 @@ class Daemon:
             return ["there are users, but this node requires no login (--auth password)"]
         return []
 
-    def _tell_commands(self, trust: Trust) -> None:
-        """Publish the contact file, through which local commands find the node by its data folder.
-
-        Args:
-            trust: the TLS files that a client on this machine needs.
-        """
-        config = self.config
+    def _publish_contact(self) -> None:
+        """Publish the contact file, through which local commands find the node by its data folder."""
+        config, trust = self.config, self._trust
         if self.tls is None or not self.tls.is_required:
             trust = Trust()
         elif config.tls_clients != "certificate":
@@ -503,9 +488,46 @@ class Daemon:
         said = self.config.secret or f"@{self.config.data_path / SECRET}"
         return str(expanded(said[1:]).absolute()) if said.startswith("@") else ""
 
-    # What the node asks of its world
+    # The node's runtime
 
-    def _client_infos(self) -> list[ClientInfo]:
+    def on_cluster_known(self, cluster_id: UUID) -> None:
+        """Record the cluster's id before the node sends its first message. Raises as ``_save_secret``."""
+        if self._is_secret_new:
+            self._is_secret_new = False
+            self._save_secret(self._secret)
+        self.transport.identity = replace(
+            self.transport.identity, host_id=self.node.identity.host_id, cluster_id=cluster_id
+        )
+
+    def on_member(self) -> None:
+        if not self._joined.done():
+            self._joined.set_result(None)
+
+    def on_refused(self, error: OuroError) -> None:
+        if self._joined.done():
+            self._end(error)
+        else:
+            self._joined.set_exception(error)
+
+    def on_leaving(self) -> None:
+        self._drain_clients()
+
+    def on_caught_up(self) -> None:
+        (self.config.data_path / RESTORED).unlink(missing_ok=True)
+
+    def audit(self, entry: Mapping[str, Any]) -> None:
+        self._audit_file.write(entry)
+
+    def load_bytes(self) -> int:
+        return self.store.size_bytes()
+
+    def stored_keys(self, start: bytes, end: bytes, bounds: Ascending = ()) -> int:
+        return self.store.count_stored(start, end, bounds)
+
+    def work(self) -> tuple[int, int]:
+        return time.thread_time_ns(), self.transport.bytes_out
+
+    def client_infos(self) -> list[ClientInfo]:
         infos = []
         for client in self.clients.clients():
             session, cipher = client.session, client.cipher
@@ -529,28 +551,28 @@ class Daemon:
             )
         return infos
 
-    def _check_disk(self) -> None:
+    def check_disk(self) -> None:
         usage = shutil.disk_usage(self.config.data_path)
         self.store.check_disk(usage.free, usage.total)
-        if self.node.is_member:
-            self.node.change_indexes.free_bytes = usage.free
-        vitals.tell(self.node, usage.free, resident_bytes())
+        if self.node.member is not None:
+            self.member.change_indexes.free_bytes = usage.free
+            vitals.tell(self.member, usage.free, resident_bytes())
 
     # The admin API
 
     def _status(self, asked: Scope) -> dict[str, Any]:
-        report = status_report(self.node, asked.keyspace, read_only=self.store.read_only)
+        report = status_report(self.member, asked.keyspace, read_only=self.store.read_only)
         return {
             **report,
             "warnings": [
                 *report["warnings"],
                 *self._tls_warnings(),
-                *self._openness(),
-                *self._strays(),
+                *self._exposure_warnings(),
+                *self._security_warnings(),
                 *self.guard.warnings(),
             ],
             "attention": self.overview.attention(),
-            "healing": healing_report(self.node),
+            "healing": healing_report(self.member),
             "version": __version__,
             "page": self._page(),
             "data": str(self.config.data_path.resolve()),
@@ -634,8 +656,8 @@ async def _serve(config: Config) -> int:
             starting.cancel()
             return 0
         starting.result()
-        compiler = daemon.node.processor.compiler
-        garbage = Garbage(daemon.scheduler, lambda: len(daemon.node.slicer) > 0, lambda: compiler.planned)
+        compiler = daemon.member.processor.compiler
+        garbage = Garbage(daemon.scheduler, lambda: len(daemon.member.slicer) > 0, lambda: compiler.planned)
         garbage.start()
         daemon.passes.add_flusher(garbage.end_pass)
         sys.stdout.write(
@@ -644,7 +666,7 @@ async def _serve(config: Config) -> int:
             f" data in {config.data_path.resolve()}\n"
         )
         sys.stdout.flush()
-        if daemon.node.identity.asked == "" and not is_compiled():
+        if daemon.member.identity.asked == "" and not is_compiled():
             # The node has served no client before. Scripts may take the first line for the ready one.
             log.info(NOT_COMPILED)
         daemon.admin.start(daemon.routes, daemon.gate)

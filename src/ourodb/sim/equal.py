@@ -9,7 +9,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
 from ourodb.errors import OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifier import Drift
@@ -21,7 +21,7 @@ SCAN_SECONDS = 5
 SHOWN_MAX = 3
 
 
-def unequal_copies(nodes: Iterable[Node]) -> list[str]:
+def unequal_copies(nodes: Iterable[Member]) -> list[str]:
     """Return the differences between replicas that have applied their range's log up to the same index.
 
     A replica that is incomplete, or lags, is skipped.
@@ -49,7 +49,7 @@ def unequal_copies(nodes: Iterable[Node]) -> list[str]:
     return problems
 
 
-def _stored(node: Node, range_: Range) -> dict[bytes, bytes]:
+def _stored(node: Member, range_: Range) -> dict[bytes, bytes]:
     """Return all keys and values that a node stores for a range."""
     stored: dict[bytes, bytes] = {}
     for table in node.view.schema.keyspaces[range_.keyspace].tables.values():
@@ -73,7 +73,7 @@ def _rejoined(keys: TableKeys, records: Iterable[tuple[bytes, bytes]]) -> dict[b
     return joined
 
 
-def drifts(nodes: Mapping[NodeId, Node], tables: Sequence[Table], stage: Stage) -> Script[list[str]]:
+def drifts(nodes: Mapping[NodeId, Member], tables: Sequence[Table], stage: Stage) -> Script[list[str]]:
     """Return the mismatches between each node's rows and its entries of indexes and views."""
     indexed = [table for table in tables if table.indexed_by]
     found: list[str] = []

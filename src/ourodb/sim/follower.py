@@ -53,7 +53,7 @@ class _Stream:
     @property
     def node(self) -> Any:
         program: Any = self.process.program
-        return program.node
+        return program.member
 
 
 class Follower:

@@ -10,7 +10,7 @@ inside, with the nodes' own code: all hints must be delivered, replicas must be 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from ourodb.base.ports import Address, NodeId, Ports
 from ourodb.base.time_slices import finish
@@ -22,6 +22,7 @@ from ourodb.cql.schema.model import GLOBAL, Table
 from ourodb.cql.schema.tombstone_gc import comparable_s
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError, YetToHandOver
+from ourodb.node.member import Member
 from ourodb.node.node import Node
 from ourodb.replication.consistency import replicas
 from ourodb.replication.peer_admission import REMOVED
@@ -67,7 +68,7 @@ SCRUB_GAP_MS: Final = 500
 
 
 class OuroProgram:
-    """Implements ``program.Program`` with a ``Node``.
+    """Implements ``program.Program`` with a ``Node``, and is its ``Runtime``.
 
     Attributes:
         node: the production node.
@@ -75,26 +76,36 @@ class OuroProgram:
 
     def __init__(self, machine: Machine, ports: Ports) -> None:
         self._machine = machine
-        config = config_of(machine)
-        self.node = node = Node(config, ports, machine.address, machine.native, SECRET)
+        self.node = node = Node(config_of(machine), ports, self, machine.address, machine.native, SECRET)
         self.start, self.stop, self.settle = node.start, node.stop, node.settle
-        self.receive, self.open_session = node.receive, node.open_session
+        self.receive, self.peer_lane_lost = node.receive, node.peer_lane_lost
         self.peer_connected, self.peer_disconnected = node.peer_connected, node.peer_disconnected
-        self.peer_lane_lost = node.peer_lane_lost
-        self.node.on_refused = self._refused
-        node.slow_nodes.work = lambda: (0, machine.world.network.sent_bytes(machine.index))
         self.node.range_logs.entries_max = machine.range_entries_max
         # With few clients and one pass for each message, writes would otherwise never be batched.
         self.node.peers.gathers_ms = GATHERS_MS * (machine.index % 2)
-        if machine.index % 2:
-            self.node.on_member = self._scrub_often
 
-    def _scrub_often(self) -> None:
-        self.node.range_store.scrub.gap_ms_max = SCRUB_GAP_MS
+    def on_member(self) -> None:
+        if self._machine.index % 2:
+            self.member.range_store.scrub.gap_ms_max = SCRUB_GAP_MS
+
+    def work(self) -> tuple[int, int]:
+        return 0, self._machine.world.network.sent_bytes(self._machine.index)
+
+    # A simulated machine has no files to measure or to write, and no connections to list or to drain.
+    on_cluster_known = on_leaving = on_caught_up = audit = check_disk = staticmethod(lambda *_: None)
+    load_bytes = stored_keys = staticmethod(lambda *_: 0)
+    client_infos = staticmethod(list[Any])
+
+    @property
+    def member(self) -> Member:
+        return self.node.as_member()
 
     @property
     def is_ready(self) -> bool:
-        return self.node.is_member
+        return self.node.member is not None
+
+    def open_session(self, *client: Any) -> Any:
+        return self.member.open_session(*client)
 
     def peer_refused(self, reason: str) -> None:
         if REMOVED in reason:
@@ -124,7 +135,7 @@ class OuroProgram:
 
     def even(self) -> None:
         with suppress(InvalidRequest):
-            rebalance(self.node, lambda outcome: None)
+            rebalance(self.member, lambda outcome: None)
 
     def lead_elsewhere(self, chance: Chance) -> None:
         ranges = list(self.node.view.ranges.values())
@@ -132,18 +143,18 @@ class OuroProgram:
             chosen = chance.choice(ranges)
             asked = bodies.Lead(range=chosen.id, node=chance.choice(chosen.nodes))
             with suppress(InvalidRequest):
-                lead(self.node, asked, lambda outcome: None)
+                lead(self.member, asked, lambda outcome: None)
 
     def split_somewhere(self, chance: Chance) -> None:
         ranges = [one for one in self.node.view.ranges.values() if self.node.peers.me in one.nodes]
         if ranges:
-            split(self.node, bodies.Split(range=chance.choice(ranges).id), lambda outcome: None)
+            split(self.member, bodies.Split(range=chance.choice(ranges).id), lambda outcome: None)
 
     def merge_somewhere(self, chance: Chance) -> None:
         ranges = [one for one in self.node.view.ranges.values() if one.start]
         if ranges:
             with suppress(InvalidRequest):
-                merge(self.node, bodies.Merge(range=chance.choice(ranges).id), lambda outcome: None)
+                merge(self.member, bodies.Merge(range=chance.choice(ranges).id), lambda outcome: None)
 
     def alter_something(self, chance: Chance) -> None:
         """Add the column ``SPARE`` to a random table, or drop it."""
@@ -164,7 +175,7 @@ class OuroProgram:
         if not leaver:
             return False
         try:
-            self.node.send_away(leaver, is_dead=is_dead, is_forced=is_forced)
+            self.member.send_away(leaver, is_dead=is_dead, is_forced=is_forced)
         except InvalidRequest:
             return False
         return True
@@ -186,7 +197,7 @@ class OuroProgram:
             AlterKeyspace(KEYSPACE, replication.strategy, options), lambda outcome: None
         )
 
-    def _refused(self, error: OuroError) -> None:
+    def on_refused(self, error: OuroError) -> None:
         if isinstance(error, YetToHandOver) and self._machine.may_be_refused:
             self._machine.begin_anew()
             return
@@ -242,7 +253,7 @@ def refuses(mine: OuroProgram, theirs: OuroProgram, address: Address, called: Ad
     """Make the admission check that the handshake of ``server.net.peers`` makes once both ends have proved the
     secret."""
     one, other = mine.node, theirs.node
-    if one.is_member and other.is_member and one.view.cluster_id != other.view.cluster_id:
+    if mine.is_ready and theirs.is_ready and one.view.cluster_id != other.view.cluster_id:
         return "it belongs to another cluster"
     return one.admit(other.identity.host_id, address, called)
 
@@ -349,14 +360,14 @@ def differences(world: World) -> list[str]:
     ]
 
 
-def nodes(world: World) -> dict[NodeId, Node]:
+def nodes(world: World) -> dict[NodeId, Member]:
     """The nodes by their ids."""
-    return {machine.program.node.peers.me: machine.program.node for machine in world.machines}
+    return {machine.program.node.peers.me: machine.program.member for machine in world.machines}
 
 
 def tables(world: World) -> list[Table]:
     """The tables that the workloads created."""
-    node: Node = world.machines[0].program.node
+    node: Member = world.machines[0].program.member
     keyspace = node.view.schema.keyspaces.get(KEYSPACE)
     return [] if keyspace is None else list(keyspace.tables.values())
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from ourodb.base.ports import MICROS
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ring.repair.requests import Wish
 from ourodb.sim import ouro
 from ourodb.sim.client import CqlClient
@@ -193,6 +193,6 @@ class Outage:
 
 def _compared_s(machine: Machine) -> int:
     """Return the time as of which a machine has recorded the whole table as compared."""
-    node: Node = machine.program.node
+    node: Member = machine.program.member
     table = node.view.schema.keyspaces[OUTAGE].tables[OUTAGE]
     return node.rows.compared.least_since(table.incarnation, b"", None)

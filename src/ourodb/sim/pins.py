@@ -72,7 +72,7 @@ class Pins:
         reports: list[Any] = []
         for _ in range(OBEYED_SECONDS_MAX):
             ranges_report(
-                self._world.machines[0].program.node, bodies.Ranges(keyspace=KEYSPACE), reports.append
+                self._world.machines[0].program.member, bodies.Ranges(keyspace=KEYSPACE), reports.append
             )
             yield self._world.sleep(1)
             if reports and not (problems := check_places(reports[-1], self._keyspace, self._spans)):

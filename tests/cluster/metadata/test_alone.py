@@ -15,7 +15,9 @@ from tests.cluster.metadata.world import ENTRY_PREFIX, Outcome, World, entry_key
 
 from ourodb.base import limits
 from ourodb.base.ports import Ports, Write
+from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import (
@@ -85,7 +87,16 @@ class Alone:
         self.world = World()
         node = self.node = self.world.node()
         ports = Ports(node, node, node, store, node, lambda: None)
-        self.metadata = Metadata(ports, node.host_id, lambda _: None, lambda _: False, node.send)
+        self.metadata = Metadata(
+            ports,
+            node.host_id,
+            lambda _: None,
+            lambda _: False,
+            node.send,
+            node.send,
+            RoundTrips(),
+            lambda: NO_REPORTS,
+        )
         self.metadata.recover()
         if self.metadata.me:
             self.metadata.start()

@@ -147,7 +147,7 @@ def healing_world(count: int, factor: int = 3) -> tuple[World, list[WorldNode]]:
         world.until(lambda told=outcome: bool(told))
     for node in nodes:
         node.running.heal_after(HEAL_AFTER_S)
-        node.running.moves.applied_epoch = lambda _: 1 << 60
+        node.reports = node.reports._replace(applied_epoch=lambda _: 1 << 60)
     return world, nodes
 
 

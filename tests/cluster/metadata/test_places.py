@@ -31,6 +31,7 @@ from ourodb.cluster.metadata.commands import (
     SplitRange,
 )
 from ourodb.cluster.metadata.healing import plan
+from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.range_placement import RangePlacer
 from ourodb.cluster.metadata.ranges import undecided_ranges, wanted_places
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
@@ -152,8 +153,8 @@ def test_the_leader_records_the_level_that_all_members_have(common: int) -> None
     consensus = SimpleNamespace(
         is_leader=True, is_live=lambda node: True, view=ring_of(3), log=log, wall_us=1
     )
-    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide))  # type: ignore[arg-type]
-    placing.all_know = lambda level: level <= common
+    reports = NO_REPORTS._replace(all_know=lambda level: level <= common)
+    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: reports)
     placing.tick(0)
     assert consensus.view.feature_level == RELEASE_1, "the last entry may admit an older node"
     log.applied = 6
@@ -202,7 +203,7 @@ def test_a_node_gets_its_copies_though_others_were_just_on_their_way_to_another_
 
     log = SimpleNamespace(applied=5, last_index=5)
     consensus = SimpleNamespace(is_leader=True, is_live=lambda node: True, view=view, log=log)
-    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide))  # type: ignore[arg-type]
+    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: NO_REPORTS)
     for number in (4, 5, 6):
         consensus.view = grown(consensus.view, AddMember(newcomer(number, knows=RELEASE_2)))
         placing.tick(0)

@@ -13,8 +13,10 @@ from random import Random as Draws
 from uuid import UUID
 
 from ourodb.base.ports import URGENT, Address, Link, NodeId, Ports, Write
+from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.metadata.commands import NewMember
 from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
@@ -222,7 +224,17 @@ class WorldNode:
         self.told = []
         self.heard_ms = {}
         ports = Ports(self, self, self, self.disk, self, lambda: None)
-        self.metadata = Metadata(ports, self.host_id, self._link_of, self._is_up, self.send)
+        self.reports = NO_REPORTS
+        self.metadata = Metadata(
+            ports,
+            self.host_id,
+            self._link_of,
+            self._is_up,
+            self.send,
+            self.send,
+            RoundTrips(),
+            lambda: self.reports,
+        )
         self.metadata.listen(lambda view, events: self.told.append((view, events)))
         self.metadata.recover()
         before_start(self.metadata)

@@ -23,7 +23,7 @@ from ourodb.cql.wire.codes import REGISTER
 from ourodb.cql.wire.connection import ServerConnection
 from ourodb.cql.wire.envelopes import Envelope
 from ourodb.errors import OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.operations import operations_report, rebalance
 from ourodb.sim.client import CqlClient
 from ourodb.sim.faults.paths import between
@@ -71,8 +71,8 @@ class Loaded:
         self.clients = [self.world.spawn(self.workload.run_client(number)) for number in range(3)]
         self.world.run_for(3)
 
-    def node(self, index: int) -> Node:
-        program: Node = self.machines[index].program.node
+    def node(self, index: int) -> Member:
+        program: Member = self.machines[index].program.member
         return program
 
     def until(self, happened: Callable[[], bool], seconds_max: float = 120) -> None:
@@ -210,7 +210,7 @@ def test_one_after_the_other_dies() -> None:
 class Listener:
     """A client that has asked a node for changes of the ring."""
 
-    def __init__(self, node: Node, driver: str) -> None:
+    def __init__(self, node: Member, driver: str) -> None:
         self._client = ClientConnection(version=4)
         self._server = ServerConnection()
         self._session = node.open_session(self._server, ("10.9.9.9", 9), lambda: None)
@@ -283,8 +283,8 @@ def test_a_node_that_is_started_again_goes_on_copying_where_it_was(how: str) -> 
     spare.stream_bytes_per_s = 10_000
     spare.start()
     start_ns = loaded.world.loop.now_ns
-    loaded.until(lambda: spare.is_ready and spare.program.node.copying.progress.rows > 200)
-    before = spare.program.node.copying.progress
+    loaded.until(lambda: spare.is_ready and spare.program.member.copying.progress.rows > 200)
+    before = spare.program.member.copying.progress
     seconds = (loaded.world.loop.now_ns - start_ns) / S
     assert before.ranges_done < before.ranges
     assert before.bytes < 10_000 * seconds + 10_000
@@ -295,9 +295,9 @@ def test_a_node_that_is_started_again_goes_on_copying_where_it_was(how: str) -> 
     loaded.world.run_for(2)
     spare.start()
     assert loaded.world.run_until(
-        lambda: spare.is_ready and bool(spare.program.node.copying.progress.move), 20
+        lambda: spare.is_ready and bool(spare.program.member.copying.progress.move), 20
     )
-    after = spare.program.node.copying.progress
+    after = spare.program.member.copying.progress
     assert after.move == before.move
     # What the last moment brought may be gone with its notes.
     assert before.ranges_done - 8 <= after.ranges_done <= before.ranges_done

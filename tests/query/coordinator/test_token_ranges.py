@@ -54,7 +54,7 @@ def test_a_range_needs_its_own_nodes_only() -> None:
     assert ring.keys("SELECT k FROM ks.t") == in_order
     world = ring.world
     nodes = {machine.program.node.peers.me: machine for machine in world.machines}
-    here = world.machines[0].program.node
+    here = world.machines[0].program.member
     ring_of = here.view.ring.placement(here.view.schema.keyspaces["ks"].replication)
     gone = max(nodes)
     nodes[gone].kill()
@@ -80,6 +80,6 @@ def test_a_range_needs_its_own_nodes_only() -> None:
 
 
 def position(ring: Ring, k: int) -> bytes:
-    node = ring.world.machines[0].program.node
+    node = ring.world.machines[0].program.member
     found: bytes = node.rows.register(node.view.schema.table("ks", "t")).keys.position([number(k)])
     return found

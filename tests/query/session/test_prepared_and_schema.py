@@ -241,7 +241,7 @@ def test_a_node_that_was_started_anew_asks_each_connection(ring: Ring) -> None:
     Connection(ring).query("ALTER TABLE ks.t ADD colour int")
     processor = ring.node(0).processor
     processor.prepared = PreparedStatements()
-    processor.preparing = Preparer(processor.compiler, processor.prepared, processor.clock)
+    processor.preparing = Preparer(processor.compiler, processor.prepared, processor.clock, lambda: False)
     new, old = Connection(ring), Connection(ring)
     assert new.prepare(STAR).statement_id == prepared.statement_id
     assert isinstance(new.execute(prepared), Rows)

@@ -80,7 +80,7 @@ class Distant(Ring):
             self.run_for(0.1)
             assert self.is_whole()
             ends = [{n: r.applied for n, r in self.node(i).range_store.replicas.items()} for i in range(3)]
-            windows = self.node(0).range_logs.windows.values()
+            windows = self.node(0).foundation.range_logs.windows.values()
             if ends[0] == ends[1] == ends[2] and not any(each.bytes or each.waiting for each in windows):
                 return
         pytest.fail("the followers don't catch up")

@@ -34,14 +34,14 @@ class Quiet(Idle):
     def rows(self, incarnation: int) -> list[int]:
         """How many keys of a table each node has on disk."""
         start, end = (number.to_bytes(4, "big") for number in (incarnation, incarnation + 1))
-        stores = [machine.program.node.rows.store for machine in self.machines]
+        stores = [machine.program.member.rows.store for machine in self.machines]
         return [sum(1 for _ in store.scan(DATA, start, end)) for store in stores]
 
 
 def test_all_ranges_that_grew_too_large_are_split() -> None:
     quiet = Quiet()
     for machine in quiet.machines:
-        machine.program.node.range_store.split_past(LARGE_BYTES)
+        machine.program.member.range_store.split_past(LARGE_BYTES)
     # Two of them for each leader.
     starts = range(0, 6_000, 1_000)
     sharding = f"{{'by': 'key', 'key': 'int', 'at': {list(starts[1:])}}}"

@@ -14,7 +14,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.moves import Stage
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.operations import operations_report
 from ourodb.sim.faults.paths import between
 from ourodb.sim.ouro import refuses
@@ -175,7 +175,7 @@ def test_hints_of_a_node_that_leaves_are_with_others_before_it_goes() -> None:
     assert ring.world.run_until(lambda: number not in ring.node(0).view.members, 60)
     assert node.hints.total == 0
     ring.world.remove(ring.machines[leaver])
-    kept = [at_us for machine in ring.machines if machine.is_ready for at_us in ages(machine.program.node)]
+    kept = [at_us for machine in ring.machines if machine.is_ready for at_us in ages(machine.program.member)]
     assert len(kept) == len(keys)
     assert all(abs(at_us - written_us) < 3_000_000 for at_us in kept)
     ring.start(down)
@@ -184,7 +184,7 @@ def test_hints_of_a_node_that_leaves_are_with_others_before_it_goes() -> None:
         assert as_int(ring.done(0, f"SELECT v FROM ks.t WHERE k = {key}").cell("v")) == 7
 
 
-def ages(node: Node) -> list[int]:
+def ages(node: Member) -> list[int]:
     """When the hints that a node keeps were written, in us."""
     return [int.from_bytes(value[:8], "big") for _, value in node.ports.store.scan(HINTS, b"", b"\xff" * 13)]
 

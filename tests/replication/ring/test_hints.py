@@ -51,7 +51,7 @@ def messages(bench: Bench, node: int = 2) -> list[tuple[int, int, bytes]]:
 
 
 def restarted(bench: Bench, window_s: int = limits.HINT_WINDOW_S) -> Hints:
-    hints = Hints(bench.store, bench.peers, bench.clock, lambda: None, window_s)
+    hints = Hints(bench.store, bench.peers, bench.clock, lambda: None, lambda node: None, window_s)
     hints.follow(bench.writes)
     hints.recover()
     return hints

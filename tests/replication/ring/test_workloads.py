@@ -98,7 +98,7 @@ def test_a_voter_that_hears_no_leader_knows_of_none() -> None:
     """What gossip said of the last one is no leader: whoever asks for a change now waits for an election."""
     world = World(1)
     world.start(world.add_machines(4, build_node))
-    nodes = [machine.program.node for machine in world.machines]
+    nodes = [machine.program.member for machine in world.machines]
     assert world.run_until(lambda: all(len(node.metadata.voters) == 3 for node in nodes), 10)
     world.run_for(3)
     assert len({node.metadata.leader for node in nodes}) == 1

@@ -11,7 +11,7 @@ import pytest
 
 from ourodb import __version__
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies, last_hour, vitals
 from ourodb.server.admin.overview import Overview
 from ourodb.server.admin.status import status_report
@@ -37,7 +37,7 @@ class Cluster(NamedTuple):
 
     world: World
     client: CqlClient
-    first: Node
+    first: Member
 
     def execute(self, statement: str) -> None:
         def asking(promise: Promise[Reply]) -> Script[Reply]:

@@ -9,7 +9,7 @@ import pytest
 
 from ourodb.base import limits
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies
 from ourodb.server.admin.overview import held_tokens
 from ourodb.server.admin.tables import Tables, last_compared_s, named_tables
@@ -36,7 +36,7 @@ class Ring(NamedTuple):
     """Two simulated nodes, which have all rows, and one of them."""
 
     world: World
-    node: Node
+    node: Member
 
     def files(self) -> list[DataFile]:
         """One for all tables."""

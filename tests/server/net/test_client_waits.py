@@ -94,7 +94,7 @@ class Processor:
     """What sessions ask of one, beside carrying out their requests."""
 
     tallies = Tallies(time.monotonic_ns, 0)
-    journal = Journal(SystemClock(), "off", 0)
+    journal = Journal(SystemClock(), "off", 0, lambda entry: None)
     listeners = Listeners()
     bundles = NoBundles()
     pause_detector = PauseDetector(SystemClock(), lambda done: False)

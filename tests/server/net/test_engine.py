@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ourodb.base.trust import Trust
 from ourodb.errors import InvalidRequest, Overloaded
 from ourodb.query.sql_messages import Ask, Question, decode_answer, encode
 from ourodb.server.net import engine
@@ -22,7 +23,7 @@ async def answer(arguments: list[str]) -> Any:
     """What somebody hears who asks something."""
     loop = asyncio.get_running_loop()
     heard: asyncio.Future[Any] = loop.create_future()
-    process = EngineProcess(loop, lambda: arguments)
+    process = EngineProcess(loop, lambda: arguments, 60, "", Trust(), None)
     process.ask(1, b"", heard.set_result)
     found = await asyncio.wait_for(heard, SECONDS_MAX)
     await process.stop()
@@ -49,7 +50,9 @@ def test_who_asks_while_it_leaves_waits_for_the_next(monkeypatch: pytest.MonkeyP
 
     async def ask_often() -> list[str]:
         loop = asyncio.get_running_loop()
-        process = EngineProcess(loop, lambda: ["127.0.0.1", "1", str(tmp_path), "64", "1"])
+        process = EngineProcess(
+            loop, lambda: ["127.0.0.1", "1", str(tmp_path), "64", "1"], 60, "", Trust(), None
+        )
         told = []
         for wait_ms in (0, 0, 1, 3, 10, 30):
             heard: asyncio.Future[Any] = loop.create_future()

@@ -170,7 +170,7 @@ def with_writes_that_come_again(patch: pytest.MonkeyPatch) -> None:
         begin(self, *arguments)
         now_s = self.ports.clock.wall_us() // MICROS
         for mutation in earliest.get(self.peers.me, ()):
-            self.writes.write(mutation, now_s, lambda error: None, lambda: None)
+            self.member.writes.write(mutation, now_s, lambda error: None, lambda: None)
 
     patch.setattr(Replica, "_write", remembering)
     patch.setattr(Node, "_become_member", again)

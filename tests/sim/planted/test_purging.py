@@ -21,7 +21,7 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Overloaded
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.replica.replica import Acknowledgement, Replica
 from ourodb.replication.ring.hints import Hint, _Delivery
 from ourodb.replication.ring.paxos import acceptor, proposer
@@ -128,8 +128,8 @@ def with_refusals(patch: pytest.MonkeyPatch) -> dict[NodeId, Sequence[Verb]]:
     return refused
 
 
-def node_of(machine: Machine) -> Node:
-    return machine.program.node
+def node_of(machine: Machine) -> Member:
+    return machine.program.member
 
 
 def strikes_once(patch: pytest.MonkeyPatch, fault: Callable[[Hand, Machine], Script]) -> None:

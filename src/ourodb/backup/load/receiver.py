@@ -37,7 +37,7 @@ from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import recast
 from ourodb.errors import InvalidRequest, OuroError, Overloaded
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.storage.spans import width
 
 LOOKS_PER_COUNT: Final = 10
@@ -53,7 +53,7 @@ class Restorer:
         on_work: called at each look with the restore, if the node misses rows of it; else with None.
     """
 
-    def __init__(self, node: Node, admin: str = "") -> None:
+    def __init__(self, node: Member, admin: str = "") -> None:
         self.admin = admin
         self.error = ""
         self.on_work: Callable[[Restore | None], None] = lambda run: None
@@ -131,7 +131,7 @@ class Restorer:
 
     def _served(self) -> int:
         """A number that grows with each request of a client or of another node."""
-        return self._node.requests_in + self._node.processor.tallies.total_ns
+        return self._node.foundation.requests_in + self._node.processor.tallies.total_ns
 
     def _is_wanted(self, piece: Piece) -> bool:
         """Whether none of a piece's spans is loaded.
@@ -196,7 +196,6 @@ class Restorer:
             node.ports.store.sync(lambda error: None if error else self._submit(said))
 
     def _gossip(self, text: str) -> None:
-        assert self._node.gossip is not None
         self._node.gossip.update(**{LOADING: text[: limits.GOSSIP_TEXT_LENGTH_MAX]})
 
     def _submit(self, command: Command) -> None:
@@ -247,7 +246,6 @@ class Restorer:
         return State(recast(run, Running), view.restores.last, nodes, self._waits_for(run, late))
 
     def _state_of(self, run: Restore, node: NodeId, *, is_done: bool) -> NodeState:
-        assert self._node.gossip is not None
         told = self._node.gossip.state_of(node).text(LOADING).split(" ", 3)
         _, share, admin, error = told if len(told) == 4 and told[0] == str(run.id) else ("", "0", "", "")
         is_up = bool(self._node.peers.up.get(node))

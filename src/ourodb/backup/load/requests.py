@@ -30,11 +30,11 @@ from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.syntax.ast import DdlStatement
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.query.analysis.ddl import analyse_ddl
 
 
-def begin(node: Node, asked: Begin, done: Callable[[Begun | OuroError], None]) -> None:
+def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None]) -> None:
     """Begin a restore, or join the same one, or only check that it could begin."""
     try:
         restored = [keyspace_of(wanted.definition) for wanted in asked.keyspaces]
@@ -90,7 +90,7 @@ def _joined(run: Restore, asked: Begin, sources: tuple[Source, ...]) -> Begun:
     return Begun(run.id, is_joined=True, dropped=run.dropped)
 
 
-def _check(node: Node, sources: tuple[Source, ...]) -> None:
+def _check(node: Member, sources: tuple[Source, ...]) -> None:
     if former := node.members_without(RELEASE_3):
         raise InvalidRequest(
             f"a backup can only be restored once all nodes run this version of OuroDB; upgrade {', '.join(former)}"
@@ -110,7 +110,7 @@ def _check(node: Node, sources: tuple[Source, ...]) -> None:
 
 
 def _command(
-    node: Node, asked: Begin, sources: tuple[Source, ...], restored: list[Keyspace]
+    node: Member, asked: Begin, sources: tuple[Source, ...], restored: list[Keyspace]
 ) -> tuple[BeginRestore, list[str]]:
     """The command, and warnings. Raises what CREATE KEYSPACE would for a missing keyspace."""
     view, clock = node.view, node.ports.clock
@@ -139,7 +139,7 @@ def _command(
     return command, warnings
 
 
-def bring_roles(node: Node, asked: Roles, done: Callable[[list[str] | OuroError], None]) -> None:
+def bring_roles(node: Member, asked: Roles, done: Callable[[list[str] | OuroError], None]) -> None:
     """Create the roles that are missing, with their grants and memberships, all or none. ``done`` gets their names."""
     if former := node.members_without(RELEASE_3):
         done(

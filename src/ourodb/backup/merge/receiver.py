@@ -76,7 +76,7 @@ from ourodb.storage.write.apply import UnknownIncarnation
 
 if TYPE_CHECKING:
     # ``ouro restore`` imports this module for the bodies of its requests, and needs no node.
-    from ourodb.node.node import Node
+    from ourodb.node.member import Member
 
 AHEAD_S_MAX: Final = 3_600
 """How far ahead of this node's clock a row restored through a leader may be: later writes to its range get still later
@@ -147,8 +147,8 @@ def level_of(name: str) -> int:
 class MergeReceiver:
     """Handles the restore requests that reach one node."""
 
-    def __init__(self, node: Node, members_without: Callable[[int], list[str]]) -> None:
-        """The node must be a member. ``members_without`` is as of ``Node``."""
+    def __init__(self, node: Member, members_without: Callable[[int], list[str]]) -> None:
+        """The node must be a member. ``members_without`` is as of ``Member``."""
         self._members_without = members_without
         self._old_keys = RestoredKeys()
         self._metadata = node.metadata

@@ -38,7 +38,7 @@ from ourodb.backup.taking.replica_selection import joined
 from ourodb.base import limits
 from ourodb.base.ports import Timer
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ranges.replica.replica import RangeReplica
 
 log = structlog.get_logger()
@@ -160,7 +160,7 @@ class Copies:
         on_released: called before a copy is deleted.
     """
 
-    def __init__(self, node: Node, calls: Calls, checkpoints: Checkpoints, admin: str) -> None:
+    def __init__(self, node: Member, calls: Calls, checkpoints: Checkpoints, admin: str) -> None:
         """
         Args:
             admin: HOST:PORT at which other machines reach this node's admin port.

@@ -41,7 +41,7 @@ from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError, RequestError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.read_requests import ask_last_change
 from ourodb.replication.ranges.routes import RangeRoute
@@ -71,7 +71,7 @@ class CutRequest(msgspec.Struct, frozen=True):
 class Cuts:
     """The cuts that one node coordinates."""
 
-    def __init__(self, node: Node, calls: Calls) -> None:
+    def __init__(self, node: Member, calls: Calls) -> None:
         self._node = node
         self._calls = calls
         self._waiting: dict[int, list[OnCut]] = {}
@@ -108,7 +108,11 @@ class _Taking:
     """One attempt. ``done`` gets the cut or the reason why there is none, and the nodes that failed."""
 
     def __init__(
-        self, node: Node, calls: Calls, request: CutRequest, done: Callable[[Cut | str, Sequence[int]], None]
+        self,
+        node: Member,
+        calls: Calls,
+        request: CutRequest,
+        done: Callable[[Cut | str, Sequence[int]], None],
     ) -> None:
         self._node = node
         self._calls = calls
@@ -169,7 +173,7 @@ class _Taking:
     def _prepare(self) -> None:
         node = self._node
         led = tuple(keyspace.name for keyspace in self._keyspaces if keyspace.has_leaders)
-        number = node.timestamps.next_us()
+        number = node.peers.timestamps.next_us()
         self._attempt = Attempt(self._request.run, number, self._moment_us, self._view.epoch, led)
         self._since_ms = node.peers.now_ms()
         self._poll()

@@ -27,7 +27,7 @@ from ourodb.cluster.metadata.backups import Backups, Run, Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 log = structlog.get_logger()
 
@@ -85,7 +85,7 @@ class _Since:
 class BackupSchedule:
     """One member's part in the schedule. It sets no timer while there is neither a schedule nor a run."""
 
-    def __init__(self, node: Node, start: Callable[[int, Schedule], Runner]) -> None:
+    def __init__(self, node: Member, start: Callable[[int, Schedule], Runner]) -> None:
         """
         Args:
             start: starts the runner for a run's id.

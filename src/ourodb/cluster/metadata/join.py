@@ -28,7 +28,7 @@ from ourodb.cluster.metadata.commands import AddMember, Command, NewMember
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.entries import decode_snapshot
 from ourodb.cluster.metadata.messages import Join, Joined, decode_body, encode_body
-from ourodb.cluster.metadata.peers import Peers
+from ourodb.cluster.metadata.peers import Peers, Reports
 from ourodb.cluster.metadata.readmission import Obstacle, address_text, former_self, loss, next_step
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cluster.metadata.submissions import Applied, InDoubt, Submissions
@@ -250,23 +250,23 @@ def _failure(attempt: _Attempt) -> str:
 
 
 class Admissions:
-    """The member's side of a join.
+    """The member's side of a join."""
 
-    Attributes:
-        refusal: given what a newcomer requires of its clients, returns why it can't join; empty if it can. Set by
-            the node.
-    """
-
-    __slots__ = ("_catch_up", "_consensus", "_peers", "_submissions", "_waiting", "refusal")
+    __slots__ = ("_catch_up", "_consensus", "_peers", "_reports", "_submissions", "_waiting")
 
     def __init__(
-        self, consensus: Consensus, peers: Peers, submissions: Submissions, catch_up: CatchUp
+        self,
+        consensus: Consensus,
+        peers: Peers,
+        submissions: Submissions,
+        catch_up: CatchUp,
+        reports: Callable[[], Reports],
     ) -> None:
         self._consensus = consensus
         self._peers = peers
         self._submissions = submissions
         self._catch_up = catch_up
-        self.refusal: Callable[[str], str] = lambda asks: ""
+        self._reports = reports
         # By host id of the newcomer: the last of its requests, which is the one that is answered.
         self._waiting: dict[UUID, tuple[Link, int]] = {}
 
@@ -296,7 +296,7 @@ class Admissions:
                 refusal=f"the cluster there is called {view.cluster_name!r} (id {view.cluster_id}), and this node is to"
                 f" be in {join.cluster_name!r}{'' if join.cluster_id is None else f' (id {join.cluster_id})'}"
             )
-        if join.asks and (refusal := self.refusal(join.asks)):
+        if join.asks and (refusal := self._reports().refusal(join.asks)):
             return Joined(refusal=refusal)
         replaces = NodeId(member.replaces)
         if replaces and self._peers.is_up(replaces) and view.member_of_host(member.host_id) is None:

@@ -39,7 +39,7 @@ from ourodb.cluster.metadata.join import Admissions, Joiner, Progress
 from ourodb.cluster.metadata.join import OnJoined as JoinDone
 from ourodb.cluster.metadata.messages import AwaitEpoch, Join, decode_body
 from ourodb.cluster.metadata.move_driver import MoveDriver
-from ourodb.cluster.metadata.peers import Peers, SendMessage
+from ourodb.cluster.metadata.peers import Peers, Reports, SendMessage
 from ourodb.cluster.metadata.range_placement import RangePlacer
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
@@ -71,8 +71,9 @@ class Metadata:
         links: Callable[[NodeId], Link | None],
         is_up: Callable[[NodeId], bool],
         send: SendMessage,
-        send_large: SendMessage | None = None,
-        round_trips: RoundTrips | None = None,
+        send_large: SendMessage,
+        round_trips: RoundTrips,
+        reports: Callable[[], Reports],
     ) -> None:
         """Args:
         host_id: this node's permanent id.
@@ -82,18 +83,17 @@ class Metadata:
         send_large: the same on the data lane.
         """
         self._ports = ports
-        self._peers = Peers(links, is_up, send, send_large or send, round_trips or RoundTrips())
+        self._peers = Peers(links, is_up, send, send_large, round_trips)
         self._consensus = Consensus(ports, host_id, self._peers, self)
         self._catch_up = CatchUp(self._consensus, self._peers)
         self._waiters = Waiters(self._consensus, self._peers)
         self._submissions = Submissions(self._consensus, self._peers, self._catch_up, ports.random)
         self._proposals = Proposals(self._consensus, self._peers)
         self._upkeep = VoterUpkeep(self._consensus, self._peers)
-        self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up)
+        self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up, reports)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
-        self.moves = MoveDriver(self._consensus, self._submissions)
-        self.moves.voters_are_at_rest = lambda: self._upkeep.is_at_rest
-        self.placing = RangePlacer(self._consensus, self._submissions)
+        self.moves = MoveDriver(self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest)
+        self.placing = RangePlacer(self._consensus, self._submissions, reports)
         self._healing = Healing(self._consensus, self._submissions)
         self._recollection = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
         self._joining = Joiner(self._consensus, self._peers, ports.transport)

@@ -25,6 +25,7 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import AbortMove, AdvanceMove, BeginMove, Command
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.healing import whole_domains
+from ourodb.cluster.metadata.peers import Reports
 from ourodb.cluster.metadata.ranges import can_hand_on, holds_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -51,17 +52,18 @@ class MoveDriver:
     """Drives moves while this node leads the metadata log.
 
     Attributes:
-        applied_epoch: the last entry that a member is known to have applied; set by the node.
-        hints_of: how many hints a member holds; set by the node.
-        hands_over: whether a member has yet to hand over rows that it has lost; set by the node.
-        voters_are_at_rest: whether no change of the voters is pending; set by ``Metadata``.
+        voters_are_at_rest: whether no change of the voters is pending.
     """
 
-    def __init__(self, consensus: Consensus, submissions: Submissions) -> None:
-        self.applied_epoch: Callable[[NodeId], int] = lambda node: 0
-        self.hints_of: Callable[[NodeId], int] = lambda node: 0
-        self.hands_over: Callable[[NodeId], bool] = lambda node: False
-        self.voters_are_at_rest: Callable[[], bool] = lambda: True
+    def __init__(
+        self,
+        consensus: Consensus,
+        submissions: Submissions,
+        reports: Callable[[], Reports],
+        voters_are_at_rest: Callable[[], bool],
+    ) -> None:
+        self._reports = reports
+        self.voters_are_at_rest = voters_are_at_rest
         self._consensus = consensus
         self._is_live = consensus.is_live
         self._submissions = submissions
@@ -108,7 +110,7 @@ class MoveDriver:
 
     def _awaits_handover(self, view: ClusterView) -> bool:
         return not any(wish.kind in (HEAL, REMOVE, REPLACE) for wish in view.wishes) and any(
-            self.hands_over(node) and self._is_live(node) for node in view.members
+            self._reports().hands_over(node) and self._is_live(node) for node in view.members
         )
 
     def _check_postponed(self, view: ClusterView, now_ms: int) -> None:
@@ -164,7 +166,11 @@ class MoveDriver:
 
     def _drain_ms(self, move: Move) -> int:
         """How long the cluster has to follow a stage before it ends; longer if a leaving node has hints."""
-        if move.kind == LEAVE and move.stage is Stage.SWITCHED and any(map(self.hints_of, move.tokens)):
+        if (
+            move.kind == LEAVE
+            and move.stage is Stage.SWITCHED
+            and any(map(self._reports().hints, move.tokens))
+        ):
             return limits.MOVE_HINTS_MS
         # Two members may be twice as far from each other as from the leader.
         write_ms = self._consensus.round_trips.timeout_ms(
@@ -219,7 +225,8 @@ class MoveDriver:
         known = [
             node
             for node in view.members
-            if self._is_live(node) and (node == self._consensus.me or self.applied_epoch(node) >= move.since)
+            if self._is_live(node)
+            and (node == self._consensus.me or self._reports().applied_epoch(node) >= move.since)
         ]
         if any(self._is_live(node) and node not in known for node in view.members):
             return False

@@ -1,8 +1,9 @@
-"""Sends the metadata log's messages to other nodes."""
+"""Sends the metadata log's messages to other nodes, and says what is known of them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.base.ports import Link, NodeId
@@ -11,6 +12,28 @@ from ourodb.cluster.peer.messages import FAILED, REPLY, Verb
 
 SendMessage = Callable[[Link, Verb, int, int, bytes], bool]
 """(link, verb, flags, request, body): adds the header and sends the message; False if it was dropped."""
+
+
+class Reports(NamedTuple):
+    """What the members have reported by gossip.
+
+    Attributes:
+        applied_epoch: the last entry that a member is known to have applied.
+        hints: how many hints a member holds.
+        hands_over: whether a member has yet to hand over rows that it has lost.
+        all_know: whether all members have a feature level.
+        refusal: given what a newcomer requires of its clients, returns why it can't join; empty if it can.
+    """
+
+    applied_epoch: Callable[[NodeId], int]
+    hints: Callable[[NodeId], int]
+    hands_over: Callable[[NodeId], bool]
+    all_know: Callable[[int], bool]
+    refusal: Callable[[str], str]
+
+
+NO_REPORTS: Final = Reports(lambda _: 0, lambda _: 0, lambda _: False, lambda _: False, lambda _: "")
+"""Those of a node that is no member yet, and so doesn't gossip."""
 
 
 class Peers:

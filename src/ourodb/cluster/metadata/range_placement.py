@@ -17,6 +17,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import NEWEST, RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import AllKnow, Command, PlaceRanges, SplitRange
 from ourodb.cluster.metadata.consensus import Consensus
+from ourodb.cluster.metadata.peers import Reports
 from ourodb.cluster.metadata.ranges import going_nodes, missing_borders, wanted_places
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
@@ -29,14 +30,12 @@ Places = deque[tuple[int, tuple[NodeId, ...]]]
 
 
 class RangePlacer:
-    """Submits ``PlaceRanges``, ``SplitRange`` and ``AllKnow`` while this node leads the metadata log.
+    """Submits ``PlaceRanges``, ``SplitRange`` and ``AllKnow`` while this node leads the metadata log."""
 
-    Attributes:
-        all_know: whether all members have a feature level; set by the node.
-    """
-
-    def __init__(self, consensus: Consensus, submissions: Submissions) -> None:
-        self.all_know: Callable[[int], bool] = lambda level: False
+    def __init__(
+        self, consensus: Consensus, submissions: Submissions, reports: Callable[[], Reports]
+    ) -> None:
+        self._reports = reports
         self._consensus = consensus
         self._is_live = consensus.is_live
         self._submissions = submissions
@@ -66,7 +65,7 @@ class RangePlacer:
         # An entry that isn't applied yet may admit a node of an older release.
         is_applied = len(view.members) == 1 or consensus.log.applied == consensus.log.last_index
         for level in (NEWEST, RELEASE_3, RELEASE_2):
-            if view.feature_level < level and is_applied and self.all_know(level):
+            if view.feature_level < level and is_applied and self._reports().all_know(level):
                 self._submit(AllKnow(level, consensus.wall_us))
                 return
         if not view.ranges_can_move or not view.ranges:

@@ -88,6 +88,7 @@ class Coordinator:
     def attach(self, range_client: RangeClient) -> RangeReads:
         """Send requests for keyspaces with leaders through this client. Returns what begins their reads."""
         self.range_client = range_client
+        self.range_writes = RangeWrites(range_client)
         self.fetches.ranges = RangeReads(range_client)
         return self.fetches.ranges
 

@@ -63,14 +63,21 @@ class Compiler:
 
     Attributes:
         view, epoch: what statements are compiled against; the processor moves both on.
-        members_without: returns the members that lack a feature level (``cluster.gossip.features``); set by the node.
+        members_without: returns the members that lack a feature level (``cluster.gossip.features``).
         planned: counts the plans that it has made.
     """
 
-    def __init__(self, view: ClusterView, rows: Rows, reads: Reads, tallies: Tallies) -> None:
+    def __init__(
+        self,
+        view: ClusterView,
+        rows: Rows,
+        reads: Reads,
+        tallies: Tallies,
+        members_without: Callable[[int], list[str]],
+    ) -> None:
         self.view = view
         self.epoch = view.epoch
-        self.members_without: Callable[[int], list[str]] = lambda level: []
+        self.members_without = members_without
         self.planned = 0
         self._rows = rows
         self._reads = reads

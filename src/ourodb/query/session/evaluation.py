@@ -72,7 +72,7 @@ class Evaluator:
     """What the jobs of one node share. Implements ``Jobs``.
 
     Attributes:
-        compiling: makes the plan of a text in a keyspace; set by the node.
+        compiling: makes the plan of a text in a keyspace.
     """
 
     def __init__(
@@ -84,6 +84,7 @@ class Evaluator:
         clock: Clock,
         random: Random,
         shards: Shards,
+        compiling: Callable[[str, str | None], SlicedWork[Any]],
     ) -> None:
         self.rows = rows
         self.conditional = conditional
@@ -91,7 +92,7 @@ class Evaluator:
         self.coordinator = coordinator
         self.clock = clock
         self.shards = shards
-        self.compiling: Callable[[str, str | None], SlicedWork[Any]]
+        self.compiling = compiling
         self._random = random
         self._plans: StatementCache[Any] = StatementCache(text_max=KEPT_TEXT_MAX)
 

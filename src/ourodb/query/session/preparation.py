@@ -48,12 +48,17 @@ class MayBeBehind(Exception):
 
 class Preparer:
     """Attributes:
-    has_former_peers: whether the cluster has nodes of the first release, which know only ids without types. The
-    node sets it.
+    has_former_peers: whether the cluster has nodes of the first release, which know only ids without types.
     """
 
-    def __init__(self, compiler: Compiler, prepared: PreparedStatements[Any], clock: Clock) -> None:
-        self.has_former_peers: Callable[[], bool] = lambda: False
+    def __init__(
+        self,
+        compiler: Compiler,
+        prepared: PreparedStatements[Any],
+        clock: Clock,
+        has_former_peers: Callable[[], bool],
+    ) -> None:
+        self.has_former_peers = has_former_peers
         self._compiler = compiler
         self._prepared = prepared
         self._clock = clock

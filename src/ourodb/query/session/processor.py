@@ -143,6 +143,8 @@ class QueryProcessor:
         roles: RoleStatements,
         journal: Journal,
         tallies: Tallies,
+        members_without: Callable[[int], list[str]],
+        has_former_peers: Callable[[], bool],
     ) -> None:
         """Args:
         address: where this node's clients connect.
@@ -151,7 +153,7 @@ class QueryProcessor:
         """
         clock, scheduler, peers = ports.clock, ports.scheduler, coordinator.peers
         self._infos = infos
-        self.compiler = compiler = Compiler(metadata.view, rows, reads, tallies)
+        self.compiler = compiler = Compiler(metadata.view, rows, reads, tallies, members_without)
         self.traces = Traces(ports, coordinator, rows, address, lambda: compiler.view)
         self.prepared: PreparedStatements[Any] = PreparedStatements()
         self.clock = clock
@@ -173,7 +175,7 @@ class QueryProcessor:
         self.listeners = Listeners()
         self.pause_detector = PauseDetector(clock, self.inquire)
         self.index_builds.follow(self.schema)
-        self.preparing = Preparer(compiler, self.prepared, clock)
+        self.preparing = Preparer(compiler, self.prepared, clock, has_former_peers)
         self._long = LongStatements(compiler, self.preparing, ports.in_thread)
         self._schema_barrier = SchemaBarrier(coordinator, scheduler)
         self._leader_hints = LeaderHints(coordinator)

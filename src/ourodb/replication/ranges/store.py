@@ -40,6 +40,7 @@ from ourodb.replication.ranges.placement.range_merge import MergeContext
 from ourodb.replication.ranges.placement.replica_changes import ReplicaChanges, Submit
 from ourodb.replication.ranges.placement.sampled_keys import SampledKeys
 from ourodb.replication.ranges.placement.sizes import RangeSizes
+from ourodb.replication.ranges.replica.amnesia import Memory
 from ourodb.replication.ranges.replica.census import (
     CopyState,
     States,
@@ -115,6 +116,7 @@ class RangeStore:
         logs: LogBudget,
         truncated: Truncated,
         submit: Submit,
+        is_restored: bool,
     ) -> None:
         """
         Args:
@@ -171,11 +173,12 @@ class RangeStore:
             pace,
             epoch,
             Pipelines(peers, Verb.REFILL),
-            may_be_absorbed=self._may_be_absorbed,
+            Memory(is_lost=is_restored),
+            self._may_be_absorbed,
         )
         self.quiescence = Quiescence(self.replicas, peers, ports)
         self.memory = self._snapshot_fetches.memory
-        self._on_remembered: Callable[[], None] | None = None
+        self._on_caught_up: Callable[[], None] | None = None
         self.contention = Contention(peers.now_ms)
         self._followed = blank_view()
         """The view that the replicas, ledgers and histories follow."""
@@ -399,17 +402,17 @@ class RangeStore:
         """Split the ranges that this node leads when they exceed so many bytes."""
         self._auto_split.bytes_max = self.auto_merge.split_bytes = size
 
-    def remember(self, done: Callable[[], None]) -> None:
+    def when_caught_up(self, done: Callable[[], None]) -> None:
         """Call ``done`` once every replica has recovered from a restore; the node knows all ranges by now."""
         self.memory.is_lost = False
-        self._on_remembered = done
+        self._on_caught_up = done
         self._check_amnesia()
 
     def _check_amnesia(self) -> None:
-        done = self._on_remembered
+        done = self._on_caught_up
         if done is not None and all(replica.remembers for replica in self.replicas.values()):
-            self._on_remembered = None
-            self.memory.come_back()
+            self._on_caught_up = None
+            self.memory.announce_recovery()
             done()
 
     def settle(self) -> None:

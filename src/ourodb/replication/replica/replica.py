@@ -107,16 +107,23 @@ class Replica:
     """Handles the requests of peers on this node's rows.
 
     Attributes:
-        catch_up: requests the entries of the metadata log up to an epoch that a peer has applied.
         fence: refuses coordinators with stale metadata; None on a node outside of a cluster.
         holds: whether this node is a replica of (keyspace, position), as far as it knows.
         slicer: runs large requests in time slices.
     """
 
-    def __init__(self, rows: Rows, store: Store, writes: Writes, peers: Peers, clock: Clock) -> None:
-        self.catch_up: Callable[[int], None] = lambda epoch: None
-        self.fence: Fence | None = None
-        self.holds: Callable[[str, bytes], bool] = lambda keyspace, position: True
+    def __init__(
+        self,
+        rows: Rows,
+        store: Store,
+        writes: Writes,
+        peers: Peers,
+        clock: Clock,
+        fence: Fence | None,
+        holds: Callable[[str, bytes], bool],
+    ) -> None:
+        self.fence = fence
+        self.holds = holds
         self.slicer = writes.slicer
         self._rows = rows
         self._store = store
@@ -416,7 +423,6 @@ class Replica:
             refuse(Overloaded("too many requests wait for the metadata log"))
             return
         self._parked.append((epoch, again))
-        self.catch_up(epoch)
 
 
 def _check_kept(command: ReadCommand, since: Cleared) -> None:

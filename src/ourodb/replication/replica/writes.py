@@ -67,7 +67,14 @@ class Writes:
     """
 
     def __init__(
-        self, rows: Rows, store: Store, slicer: Slicer, *, group: bool, arm: Callable[[], None]
+        self,
+        rows: Rows,
+        store: Store,
+        slicer: Slicer,
+        *,
+        group: bool,
+        arm: Callable[[], None],
+        epoch: int = 0,
     ) -> None:
         """
         Args:
@@ -75,7 +82,7 @@ class Writes:
             group: acknowledge after the shared fsync; else as soon as the store has the write.
             arm: asks the owner to call ``settle`` at the end of this loop pass.
         """
-        self.epoch = 0
+        self.epoch = epoch
         self.rows = rows
         self.slicer = slicer
         self._store = store

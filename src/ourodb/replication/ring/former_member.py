@@ -118,7 +118,7 @@ class FormerMember:
             if (now := present_table(view.schema, table_id)) is not None
         ]
         self._giver = Giver(peers, self._rows, host_id, lambda: list(peers.links), is_removed=True)
-        self._hints = Hints(ports.store, peers, ports.clock, ports.arm, config.hint_window)
+        self._hints = Hints(ports.store, peers, ports.clock, ports.arm, lambda node: None, config.hint_window)
         self._hints.recover()
         self._hints.hand_on, self._hints.is_leaving = self._giver.hand_on, True
         self._pace = Pace(ports.clock, ports.scheduler)

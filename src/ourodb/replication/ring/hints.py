@@ -104,7 +104,7 @@ class Hints:
             by the coordinator. May raise OuroError.
         renewed: converts a mutation to its table's current incarnation; returns None if there is no newer one, or if
             nothing of the mutation survives. Set by ``Salvage``.
-        on_lost: called with a node that missed a write for which there is no hint; set by the node.
+        on_lost: called with a node that missed a write for which there is no hint.
     """
 
     def __init__(
@@ -113,6 +113,7 @@ class Hints:
         peers: Peers,
         clock: Clock,
         arm: Callable[[], None],
+        on_lost: Callable[[NodeId], None],
         window_s: int = limits.HINT_WINDOW_S,
     ) -> None:
         """
@@ -127,7 +128,7 @@ class Hints:
         self.is_leaving = False
         self.is_for: Callable[[NodeId, Mutation], bool] | None = None
         self.renewed: Callable[[Mutation], Mutation | None] = lambda mutation: None
-        self.on_lost: Callable[[NodeId], None] = lambda node: None
+        self.on_lost = on_lost
         self.peers = peers
         self.windows = Windows(peers.now_ms)
         self.slow: set[NodeId] = set()

@@ -13,7 +13,7 @@ from typing import Any, Final
 from ourodb.cluster.metadata.commands import Command
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 NAMES_SHOWN: Final = 10
 """Existing names that one error lists."""
@@ -22,7 +22,7 @@ NAMES_SHOWN: Final = 10
 OnAnswer = Callable[[dict[str, Any] | OuroError], None]
 
 
-def carry_out(node: Node, command: Command, done: OnAnswer, then: Callable[[Applied], None]) -> None:
+def carry_out(node: Member, command: Command, done: OnAnswer, then: Callable[[Applied], None]) -> None:
     """Submit a command to the metadata log; call ``then`` once it is applied, or ``done`` with the error."""
     node.metadata.submit_member(
         command, lambda outcome: done(outcome) if isinstance(outcome, OuroError) else then(outcome)

@@ -22,7 +22,7 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.net.admin import Reply, answered
 from ourodb.storage.engine.rocks import RocksStore
 
@@ -63,7 +63,7 @@ class BackupRoutes:
         admin: HOST:PORT at which other machines reach this node's admin port.
     """
 
-    def __init__(self, node: Node, calls: Calls, store: RocksStore, admin: str) -> None:
+    def __init__(self, node: Member, calls: Calls, store: RocksStore, admin: str) -> None:
         self.admin = admin
         self._node = node
         self._calls = calls

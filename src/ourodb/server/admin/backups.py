@@ -12,12 +12,12 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.backups import Backups, Schedule
 from ourodb.cluster.metadata.restore_state import Restore
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 UNITS: Final = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 
 
-def backups_report(node: Node) -> dict[str, Any]:
+def backups_report(node: Member) -> dict[str, Any]:
     """Return the last backup, the last failure since, the schedule, and what is under way; each may be None.
 
     ``texts`` says the same in sentences, and is empty in a cluster that never had a backup.
@@ -67,7 +67,7 @@ def is_overdue(schedule: Schedule, now_us: int) -> bool:
     return age_s > 2 * schedule.every_s + limits.BACKUP_OVERDUE_SECONDS
 
 
-def warnings_of_backups(node: Node) -> tuple[list[str], str]:
+def warnings_of_backups(node: Member) -> tuple[list[str], str]:
     """Return what is wrong with the schedule, and the remedy."""
     backups, now_us = node.view.backups, node.ports.clock.wall_us()
     schedule = backups.schedule

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.cql.auth.resources import SELECT, of_table
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.query.feed.feed import Feed, Refused, name_of
 from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.net.gate import Admitted, Refusal
@@ -26,7 +26,7 @@ _TABLE: Final = re.compile(rf"{_NAME}\.{_NAME}")
 
 
 def changes(
-    node: Node, query: Mapping[str, str], who: Admitted, address: str, receive: Callable[[bytes], None]
+    node: Member, query: Mapping[str, str], who: Admitted, address: str, receive: Callable[[bytes], None]
 ) -> Feed | dict[str, Any] | Refusal:
     """Open the feed that a query asks for, or list a keyspace's tables. Implements ``server.net.streams.Open``."""
     unknown = [name for name in query if name not in PARAMETERS]
@@ -68,7 +68,7 @@ def changes(
         return Refusal(503 if error.retry else 400, str(error))
 
 
-def _tables(node: Node, text: str, who: Admitted) -> dict[str, Any] | Refusal:
+def _tables(node: Member, text: str, who: Admitted) -> dict[str, Any] | Refusal:
     """Say of each table that the caller may read whether it has a feed."""
     keyspaces, named = node.view.schema.keyspaces, _KEYSPACE.fullmatch(text)
     name = text if named is None else _meant(named[1], keyspaces)
@@ -88,7 +88,7 @@ def _meant(text: str, names: Mapping[str, object]) -> str:
     return text if text in names and text.lower() not in names else text.lower()
 
 
-def _lacked(node: Node, who: Admitted, keyspace: str, table: str) -> str:
+def _lacked(node: Member, who: Admitted, keyspace: str, table: str) -> str:
     """Return why a caller may not read a table; empty if it may."""
     if not who.role:
         return ""

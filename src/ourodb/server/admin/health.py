@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 
 LINKS_NAMED_MAX: Final = 8
 
 
-def warnings_of_links(node: Node) -> list[str]:
+def warnings_of_links(node: Member) -> list[str]:
     """Return one warning for both directions of each broken link."""
-    assert node.gossip is not None
     relays = {(min(ends), max(ends)): relay for ends, relay in broken_links(node.gossip).items()}
     found = [
         f"the link between node {one} and node {other} is broken: messages go through node {relay}"
@@ -24,7 +23,7 @@ def warnings_of_links(node: Node) -> list[str]:
     return found
 
 
-def warnings_of_slow_nodes(node: Node) -> list[str]:
+def warnings_of_slow_nodes(node: Member) -> list[str]:
     return [
         f"node {id} is slow, and hands its ranges over until it is well: "
         + (

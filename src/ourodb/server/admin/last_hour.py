@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from ourodb.base.observe.metrics import Tally
 from ourodb.base.ports import MS_NS
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.metrics import quantile_ms, tallies_of
 
 SAMPLE_MS: Final = 2_000
@@ -23,7 +23,7 @@ HOUR_MS: Final = 3_600_000
 class LastHour:
     """One node's history, from the creation of this object; the node must be a member by then."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Member) -> None:
         self._node = node
         self._points: deque[tuple[int, dict[str, float | None]]] = deque(maxlen=HOUR_MS // POINT_MS)
         """Each point with its end time, by the monotonic clock."""
@@ -48,7 +48,6 @@ class LastHour:
     def _sample(self) -> None:
         node = self._node
         node.ports.scheduler.after(SAMPLE_MS, self._sample)
-        assert node.gossip is not None
         me, up = node.peers.me, node.peers.up
         requests = taken_us = 0
         for id, state in node.gossip.states.items():

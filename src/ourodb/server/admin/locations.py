@@ -10,13 +10,13 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.ranges import missing_borders
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.keyspaces import centers_with_replicas
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 
 class Locations:
     """Compares ranges with their rules, by what one node knows at one moment."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Member) -> None:
         self._view = view = node.view
         self._up = node.peers.up
         self._centers = {id: member.data_center for id, member in view.members.items()}
@@ -68,7 +68,7 @@ class Locations:
         return []
 
 
-def locations_report(node: Node) -> list[dict[str, Any]]:
+def locations_report(node: Member) -> list[dict[str, Any]]:
     """The keyspaces with either option: their preferred data centres, and how many spans they have."""
     return [
         {"keyspace": name, "leaders": list(keyspace.leaders), "spans": len(keyspace.spans)}
@@ -77,7 +77,7 @@ def locations_report(node: Node) -> list[dict[str, Any]]:
     ]
 
 
-def warnings_of_locations(node: Node) -> list[str]:
+def warnings_of_locations(node: Member) -> list[str]:
     """Return a warning for each keyspace and each reason why its ranges aren't where it wants them."""
     locations, ranges = Locations(node), node.view.ranges.values()
     totals = Counter(one.keyspace for one in ranges)

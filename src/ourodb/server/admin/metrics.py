@@ -22,7 +22,7 @@ from ourodb.base import limits
 from ourodb.base.observe.metrics import ERROR_NAMES, STEPS, VERBS, VERBS_OF_TABLES, Place, Tally
 from ourodb.base.ports import MICROS, MS_NS, NodeId
 from ourodb.cql.schema.model import Schema, Table
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.detours import broken_links
 from ourodb.server.admin.backups import is_overdue
 from ourodb.server.net.clients import ClientServer
@@ -66,7 +66,7 @@ def _counter(name: str, meaning: str, value: float) -> Family:
 
 
 def exposition(
-    node: Node,
+    node: Member,
     store: RocksStore,
     clients: ClientServer,
     transport: PeerTransport,
@@ -102,7 +102,7 @@ def exposition(
     return text
 
 
-def tallies_of(node: Node) -> dict[Place, Tally]:
+def tallies_of(node: Member) -> dict[Place, Tally]:
     """Return a node's tallies since its start; those of dropped tables are in the shared ones."""
     schema = node.view.schema
     return node.processor.tallies.all(lambda keyspace, table: schema.table(keyspace, table) is not None)
@@ -225,7 +225,7 @@ def sizes_of_tables(
     return sizes
 
 
-def _labelled(node: Node) -> list[Family]:
+def _labelled(node: Member) -> list[Family]:
     members = node.view.members
     labels = "member", "address", "dc", "rack"
     named: dict[NodeId, Labels] = {
@@ -235,7 +235,7 @@ def _labelled(node: Node) -> list[Family]:
     }
     up = {names: bool(node.peers.up.get(id)) for id, names in named.items()}
     hints = {names: node.hints.waiting(id) for id, names in named.items()}
-    skews = {names: node.skews.offset(id) for id, names in named.items()}
+    skews = {names: node.foundation.skews.offset(id) for id, names in named.items()}
     ahead_s = {names: skew.ahead_us / 1_000_000 for names, skew in skews.items() if skew is not None}
     ahead = "How far a member's clock is ahead of this node's."
     return [
@@ -246,8 +246,7 @@ def _labelled(node: Node) -> list[Family]:
     ]
 
 
-def _health(node: Node) -> list[Family]:
-    assert node.gossip is not None
+def _health(node: Member) -> list[Family]:
     links: dict[Labels, float] = {
         (str(origin), str(target)): 1
         for origin, target in list(broken_links(node.gossip))[: limits.MEMBERS_MEASURED_MAX]
@@ -260,11 +259,15 @@ def _health(node: Node) -> list[Family]:
         Family(
             "gauge", "ouro_member_slow", "1 for a member too slow to lead.", ("member", "cause"), slow or none
         ),
-        _counter("ouro_peer_messages_relayed", "Messages carried around broken links.", node.detours.relayed),
+        _counter(
+            "ouro_peer_messages_relayed",
+            "Messages carried around broken links.",
+            node.foundation.detours.relayed,
+        ),
     ]
 
 
-def _change_indexes(node: Node) -> list[Family]:
+def _change_indexes(node: Member) -> list[Family]:
     """Return size and age of the largest indexes of changes; the others are together under an empty name."""
     now_s = node.ports.clock.wall_us() // MICROS
     sizes: dict[Labels, float] = {}
@@ -287,7 +290,7 @@ def _change_indexes(node: Node) -> list[Family]:
     ]
 
 
-def _feeds(node: Node) -> list[Family]:
+def _feeds(node: Member) -> list[Family]:
     """Return this node's feeds of changes."""
     counts: dict[Labels, float] = {}
     lags: dict[Labels, float] = {}
@@ -303,7 +306,7 @@ def _feeds(node: Node) -> list[Family]:
     ]
 
 
-def _backups(node: Node) -> list[Family]:
+def _backups(node: Member) -> list[Family]:
     """Return the cluster's backups as this node's view has them."""
     backups, now_us = node.view.backups, node.ports.clock.wall_us()
     last, schedule = backups.last, backups.schedule
@@ -338,7 +341,7 @@ def _backups(node: Node) -> list[Family]:
 
 
 def _singles(
-    node: Node,
+    node: Member,
     store: RocksStore,
     clients: ClientServer,
     transport: PeerTransport,
@@ -405,7 +408,7 @@ def _singles(
         _gauge("ouro_epoch", "Entries of the metadata log that are applied.", node.view.epoch),
         _gauge("ouro_peer_requests", "Operations that wait for peers.", node.peers.in_flight),
         _counter("ouro_peer_timeouts", "Operations that timed out.", node.peers.expired),
-        _counter("ouro_peer_requests_in", "Requests of peers about rows.", node.requests_in),
+        _counter("ouro_peer_requests_in", "Requests of peers about rows.", node.foundation.requests_in),
         _counter("ouro_peer_messages_in", "Messages of peers.", transport.messages_in),
         _counter("ouro_peer_messages_out", "Messages to peers.", transport.messages_out),
         _counter(

@@ -18,7 +18,7 @@ from ourodb.cluster.topology.rebalancing import evened, unevenness
 from ourodb.cql.auth.changes import AccessChange, AlterRole, CreateRole
 from ourodb.cql.auth.model import Role
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
 from ourodb.server.admin.status import moves_report
@@ -27,7 +27,7 @@ from ourodb.storage.indexes.verifier import Drift
 RESUME: Final = "ouro heal --resume"
 
 
-def heal(node: Node, asked: bodies.Healing, done: OnAnswer) -> None:
+def heal(node: Member, asked: bodies.Healing, done: OnAnswer) -> None:
     """Pause healing, resume it, or remove the nodes that are down right now."""
     if [asked.pause, asked.resume, asked.now].count(True) != 1:
         raise InvalidRequest('exactly one of "pause", "resume" and "now" is required')
@@ -37,7 +37,7 @@ def heal(node: Node, asked: bodies.Healing, done: OnAnswer) -> None:
         carry_out(node, PauseHealing(not asked.resume), done, lambda _: done(healing_report(node)))
 
 
-def _heal_now(node: Node, done: OnAnswer) -> None:
+def _heal_now(node: Member, done: OnAnswer) -> None:
     view = node.view
     down = [id for id, member in view.members.items() if member.tokens and not node.peers.up.get(id)]
     found = plan(view, down, down, is_asked=True)
@@ -51,7 +51,7 @@ def _heal_now(node: Node, done: OnAnswer) -> None:
         done(answer)
 
 
-def rebalance(node: Node, done: OnAnswer) -> None:
+def rebalance(node: Member, done: OnAnswer) -> None:
     """Give some members other tokens, if that makes the ring more even."""
     members = tuple(node.view.members.values())
     down = [member.id for member in members if member.tokens and not node.peers.up.get(member.id)]
@@ -67,7 +67,7 @@ def rebalance(node: Node, done: OnAnswer) -> None:
         done(answer)
 
 
-def remove(node: Node, asked: bodies.Removal, done: OnAnswer, *, is_dead: bool = True) -> None:
+def remove(node: Member, asked: bodies.Removal, done: OnAnswer, *, is_dead: bool = True) -> None:
     """Remove dead nodes or decommission live ones, by default this node; responds once the metadata log has decided.
 
     ``awaits`` names other nodes that are down and block it; ``losses`` says what keyspaces with leaders may have lost.
@@ -84,7 +84,7 @@ def remove(node: Node, asked: bodies.Removal, done: OnAnswer, *, is_dead: bool =
     awaited.extend(node.send_away(*nodes, is_dead=is_dead, is_forced=bool(asked.force), done=decided))
 
 
-def recover(node: Node, asked: bodies.Recovery) -> dict[str, Any]:
+def recover(node: Member, asked: bodies.Recovery) -> dict[str, Any]:
     """Abandon a majority of voters that is lost for good, and make this node the only voter.
 
     Raises:
@@ -103,7 +103,7 @@ def recover(node: Node, asked: bodies.Recovery) -> dict[str, Any]:
     return {"epoch": node.metadata.epoch, "voters": list(node.metadata.voters)}
 
 
-def add_user(node: Node, asked: bodies.User, done: OnAnswer) -> None:
+def add_user(node: Member, asked: bodies.User, done: OnAnswer) -> None:
     """Create a superuser, or make an existing role one with a new password."""
     name, password = asked.name, asked.password
     if not name or not password:
@@ -123,7 +123,7 @@ def add_user(node: Node, asked: bodies.User, done: OnAnswer) -> None:
     node.processor.logins.hash(password, hashed)
 
 
-def healing_report(node: Node) -> dict[str, Any]:
+def healing_report(node: Member) -> dict[str, Any]:
     """Return, for each member that is down, when it will be healed or what prevents that."""
     found = node.metadata.prospects()
     return {
@@ -143,7 +143,7 @@ def healing_report(node: Node) -> dict[str, Any]:
     }
 
 
-def _told(node: Node, prospect: Prospect) -> str:
+def _told(node: Member, prospect: Prospect) -> str:
     """Describe a down member's prospect of healing in one sentence."""
     member = node.view.members[prospect.node]
     seconds = f"{prospect.down_ms // 1000:,}"
@@ -162,7 +162,7 @@ def _told(node: Node, prospect: Prospect) -> str:
     return f"{who}; its ranges get new replicas as soon as most voters take it for dead"
 
 
-def operations_report(node: Node) -> dict[str, Any]:
+def operations_report(node: Member) -> dict[str, Any]:
     """Return the running move with its progress, the waiting moves, and the finished ones, newest first."""
     moves = moves_report(node)
     now_ms = node.ports.clock.wall_us() // 1000
@@ -238,7 +238,7 @@ def _under_way(operation: Operation, move: Mapping[str, Any], now_ms: int) -> di
     }
 
 
-def verify_views(node: Node, asked: bodies.Scope, done: OnAnswer) -> None:
+def verify_views(node: Member, asked: bodies.Scope, done: OnAnswer) -> None:
     """Check this node's view and index entries against its rows, and repair them."""
     schema = node.view.schema
     keyspace, name = asked.keyspace, asked.table

@@ -25,7 +25,7 @@ from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ranges.placement.split_point import key_type
 from ourodb.server.admin import bodies
 from ourodb.server.admin.backups import backups_report, warnings_of_backups
@@ -69,7 +69,7 @@ class Overview:
         read_only: returns why the node refuses writes; None if it accepts them.
     """
 
-    def __init__(self, node: Node, read_only: Callable[[], str | None]) -> None:
+    def __init__(self, node: Member, read_only: Callable[[], str | None]) -> None:
         self._node = node
         self._read_only = read_only
         self._owned: tuple[object, Mapping[NodeId, float]] = None, {}
@@ -83,9 +83,8 @@ class Overview:
         self._last_hour: LastHour | None = None
 
     def begin(self) -> None:
-        """Start recording request rates and latency, if the node is a member."""
-        if self._node.is_member:
-            self._last_hour = LastHour(self._node)
+        """Start recording request rates and latency."""
+        self._last_hour = LastHour(self._node)
 
     def report(self, asked: bodies.Extras) -> dict[str, Any]:
         """Return the nodes, the problems that need attention, the moves, and any requested extras.
@@ -141,7 +140,6 @@ class Overview:
     def _busy(self, id: NodeId) -> Item:
         """Return a node's request rate and latency."""
         node = self._node
-        assert node.gossip is not None
         told = node.request_rate if id == node.peers.me else node.gossip.states.get(id, NodeState())
         return {
             "requests_per_s": told.requests_per_s,
@@ -257,11 +255,13 @@ class Overview:
                 keys, store = TableKeys(table), node.ports.store
                 if table.is_ordered:
                     work = estimate_ordered(
-                        store, keys, [(TOKEN_MIN, TOKEN_MIN)], held, node.stored_keys, keys_max
+                        store, keys, [(TOKEN_MIN, TOKEN_MIN)], held, node.runtime.stored_keys, keys_max
                     )
                     part = 1.0
                 else:
-                    work = estimate(store, keys, slices, int(held * TOKENS), node.stored_keys, keys_max)
+                    work = estimate(
+                        store, keys, slices, int(held * TOKENS), node.runtime.stored_keys, keys_max
+                    )
                     part = held
                 found = yield from work
                 partitions, size = sum(each[0] for each in found), sum(each[0] * each[1] for each in found)
@@ -275,7 +275,7 @@ class Overview:
         self._is_measuring = False
 
 
-def _of_users(node: Node) -> list[Keyspace]:
+def _of_users(node: Member) -> list[Keyspace]:
     """Return the users' keyspaces, sorted by name."""
     return [
         keyspace
@@ -284,7 +284,7 @@ def _of_users(node: Node) -> list[Keyspace]:
     ]
 
 
-def held_tokens(node: Node, keyspace: Keyspace) -> tuple[list[TokenSlice], float]:
+def held_tokens(node: Member, keyspace: Keyspace) -> tuple[list[TokenSlice], float]:
     """Return the merged token slices of a keyspace that this node replicates, and their share of the whole."""
     me = node.peers.me
     placement = node.view.placements(keyspace)[0]
@@ -310,7 +310,7 @@ def held_tokens(node: Node, keyspace: Keyspace) -> tuple[list[TokenSlice], float
 # Ranges and their replicas
 
 
-def _ranges(node: Node, keyspace: Keyspace) -> list[Item]:
+def _ranges(node: Member, keyspace: Keyspace) -> list[Item]:
     """Lay out a keyspace's ranges on a circle.
 
     ``at`` is where a range starts, 0 to 1, and ``share`` is its length. Its first node is the primary, or the preferred
@@ -341,7 +341,7 @@ def _part(token: int) -> float:
     return round((token - TOKEN_MIN) / TOKENS, SHARE_DIGITS)
 
 
-def _led(node: Node, keyspace: Keyspace) -> list[Range]:
+def _led(node: Member, keyspace: Keyspace) -> list[Range]:
     """Ranges of a keyspace with leaders, in position order."""
     ranges = [one for one in node.view.ranges.values() if one.keyspace == keyspace.name]
     return sorted(ranges, key=lambda one: one.start)
@@ -357,7 +357,7 @@ def _around(keyspace: Keyspace, ranges: Sequence[Range]) -> list[tuple[Range, fl
     ]
 
 
-def _led_range(node: Node, keyspace: Keyspace, one: Range, at: float, share: float) -> Item:
+def _led_range(node: Member, keyspace: Keyspace, one: Range, at: float, share: float) -> Item:
     begin, end = bounds_of(one, keyspace)
     return {
         "id": one.id,
@@ -370,7 +370,7 @@ def _led_range(node: Node, keyspace: Keyspace, one: Range, at: float, share: flo
     }
 
 
-def _key(node: Node, keyspace: Keyspace, asked: bodies.Lookup) -> Item:
+def _key(node: Member, keyspace: Keyspace, asked: bodies.Lookup) -> Item:
     """Return the range that holds a partition, and the partition's place on the circle.
 
     Raises:

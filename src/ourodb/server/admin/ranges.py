@@ -19,7 +19,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum
 from ourodb.replication.ranges.placement.range_merge import Progress
 from ourodb.replication.ranges.placement.split_point import key_type, middle
@@ -34,7 +34,7 @@ TAKES_OVER_MS_MAX: Final = 8_000
 WATCH_MS: Final = 50
 
 
-def ranges_report(node: Node, asked: bodies.Ranges, done: OnAnswer) -> None:
+def ranges_report(node: Member, asked: bodies.Ranges, done: OnAnswer) -> None:
     """Report the ranges of one keyspace with leaders, or of all."""
     view, number = node.view, asked.range
     name = asked.keyspace
@@ -60,7 +60,7 @@ def ranges_report(node: Node, asked: bodies.Ranges, done: OnAnswer) -> None:
     node.range_store.states(mine, are_measured=number is None)
 
 
-def _report(node: Node, ranges: Sequence[Range], states: States) -> dict[str, Any]:
+def _report(node: Member, ranges: Sequence[Range], states: States) -> dict[str, Any]:
     view, up = node.view, node.peers.up
     by_range: dict[int, dict[NodeId, CopyState]] = {one.id: {} for one in ranges}
     for holder, told in states.items():
@@ -88,7 +88,7 @@ def _report(node: Node, ranges: Sequence[Range], states: States) -> dict[str, An
 
 
 def _range(
-    node: Node, one: Range, states: Mapping[NodeId, CopyState], locations: Locations
+    node: Member, one: Range, states: Mapping[NodeId, CopyState], locations: Locations
 ) -> dict[str, Any]:
     keyspace = node.view.schema.keyspaces.get(one.keyspace)
     leading = [state for holder, state in states.items() if state.leader == holder and holder in one.holders]
@@ -127,7 +127,7 @@ def _range(
     }
 
 
-def _why_not_led(node: Node, one: Range, states: Mapping[NodeId, CopyState]) -> str:
+def _why_not_led(node: Member, one: Range, states: Mapping[NodeId, CopyState]) -> str:
     down = _down(node, one)
     if len(one.nodes) - len(down) < quorum(len(one.nodes)):
         return f"{_named(down)} down, and most replicas are needed"
@@ -137,7 +137,7 @@ def _why_not_led(node: Node, one: Range, states: Mapping[NodeId, CopyState]) -> 
     return "its replicas are electing a leader"
 
 
-def warnings_of_ranges(node: Node) -> list[str]:
+def warnings_of_ranges(node: Member) -> list[str]:
     """Return warnings about ranges without a leader or in the wrong place, from this node's own knowledge."""
     view = node.view
     ranges = Counter(one.keyspace for one in view.ranges.values())
@@ -173,11 +173,11 @@ def warnings_of_ranges(node: Node) -> list[str]:
     return found + warnings_of_locations(node)
 
 
-def warnings_of_unequal_copies(node: Node) -> list[str]:
+def warnings_of_unequal_copies(node: Member) -> list[str]:
     """Return warnings about replicas that any node's scrub found to differ in the last day."""
     found: Counter[int] = Counter()
     for id in node.view.members:
-        state = None if node.gossip is None else node.gossip.states.get(id)
+        state = node.gossip.states.get(id)
         for told in () if state is None else state.text(UNEQUAL).split():
             holder, _, count = told.partition(":")
             if holder.isdecimal() and count.isdecimal():
@@ -195,7 +195,7 @@ def _count(ranges: int) -> str:
     return "1 range" if ranges == 1 else f"{ranges} ranges"
 
 
-def _down(node: Node, one: Range) -> tuple[NodeId, ...]:
+def _down(node: Member, one: Range) -> tuple[NodeId, ...]:
     return tuple(sorted(holder for holder in one.nodes if not node.peers.up.get(holder)))
 
 
@@ -224,7 +224,7 @@ def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | 
     return text(one.start), text(one.end)
 
 
-def lead(node: Node, asked: bodies.Lead, done: OnAnswer) -> None:
+def lead(node: Member, asked: bodies.Lead, done: OnAnswer) -> None:
     """Make another replica the leader of a range, and wait until it leads."""
     number, heir = asked.range, asked.node
     view = node.view
@@ -239,7 +239,7 @@ def lead(node: Node, asked: bodies.Lead, done: OnAnswer) -> None:
     carry_out(node, LeadRange(number, heir), done, watch)
 
 
-def move(node: Node, asked: bodies.Move, done: OnAnswer) -> None:
+def move(node: Member, asked: bodies.Move, done: OnAnswer) -> None:
     """Move a range's replica to another node; ``done`` is called when the move has started."""
     number, giver, receiver = asked.range, asked.source, asked.to
     command = move_of_copy(node.view, number, giver, receiver)
@@ -254,7 +254,7 @@ def move(node: Node, asked: bodies.Move, done: OnAnswer) -> None:
     carry_out(node, command, done, lambda _: done({"range": number, "from": giver, "to": receiver}))
 
 
-def split(node: Node, asked: bodies.Split, done: OnAnswer) -> None:
+def split(node: Member, asked: bodies.Split, done: OnAnswer) -> None:
     """Split a range in two; ``done`` gets the new range's number."""
     number, at = asked.range, asked.at
     found = node.view.ranges.get(number)
@@ -291,7 +291,7 @@ def split(node: Node, asked: bodies.Split, done: OnAnswer) -> None:
         raise InvalidRequest(f"only the range's replicas know its middle: ask node {holders}, or say --at")
 
 
-def merge(node: Node, asked: bodies.Merge, done: OnAnswer) -> None:
+def merge(node: Member, asked: bodies.Merge, done: OnAnswer) -> None:
     """Merge a range into the one before it. Without "is_merged" it first moves to that one's nodes: ask again then."""
     number = asked.range
 
@@ -318,7 +318,7 @@ def _bound_of(text: str, keyspace: Keyspace) -> bytes:
     return type_.encode_ordered(type_.parse(text))
 
 
-def _watch(node: Node, number: int, heir: NodeId, until_ms: int, done: OnAnswer) -> None:
+def _watch(node: Member, number: int, heir: NodeId, until_ms: int, done: OnAnswer) -> None:
     """Poll until ``heir`` leads the range or the deadline passes, then respond."""
 
     def told(states: Sequence[CopyState]) -> None:

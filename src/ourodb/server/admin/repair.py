@@ -11,13 +11,13 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
 from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ring.repair.requests import Progress
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import no_keyspace, no_table
 
 
-def repair(node: Node, asked: bodies.Scope) -> dict[str, Any]:
+def repair(node: Member, asked: bodies.Scope) -> dict[str, Any]:
     """Start a repair on all nodes, and return its progress."""
     keyspaces = node.view.schema.keyspaces
     name, table = asked.keyspace or "", asked.table or ""
@@ -40,9 +40,9 @@ def repair(node: Node, asked: bodies.Scope) -> dict[str, Any]:
     return repairs_report(node)
 
 
-def repairs_report(node: Node) -> dict[str, Any]:
+def repairs_report(node: Member) -> dict[str, Any]:
     """Return the progress of the last requested repair, and when each node's replicas were last compared."""
-    states = {} if node.gossip is None else node.gossip.states
+    states = node.gossip.states
     wish = node.repairs.progress.wish
     nodes = {}
     for id in node.view.members:
@@ -70,7 +70,7 @@ def repairs_report(node: Node) -> dict[str, Any]:
     }
 
 
-def warnings_of_copies(node: Node) -> list[str]:
+def warnings_of_copies(node: Member) -> list[str]:
     """Return warnings about nodes that have missed writes, and about what blocks repair."""
     missed = node.repairs.missed
     found = [

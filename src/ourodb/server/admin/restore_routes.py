@@ -31,7 +31,7 @@ from ourodb.base import limits
 from ourodb.cluster.metadata.commands import RestoreSeen
 from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.errors import Overloaded, StoreReadOnly
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.net.admin import Reply, answered
 from ourodb.storage.engine.rocks import RocksStore
 
@@ -51,7 +51,7 @@ class RestoreEnd(msgspec.Struct, frozen=True):
 class RestoreRoutes:
     """One node's side of restores from backups; the node must be a member."""
 
-    def __init__(self, node: Node, admin: str, for_jobs: Mapping[str, str]) -> None:
+    def __init__(self, node: Member, admin: str, for_jobs: Mapping[str, str]) -> None:
         """
         Args:
             admin: HOST:PORT of the node's admin port, for other machines.

@@ -12,7 +12,7 @@ from ourodb.backup.taking.cut import CutRequest
 from ourodb.backup.taking.schedule import Wanted
 from ourodb.config import host_and_port
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies, operations, ranges, repair, status, upgrade
 from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
@@ -30,7 +30,7 @@ PAGE: Final = [Route("GET", path, MONITOR, None, page.serve, Kind.RAW) for path 
 
 
 def route_table(
-    node: Node,
+    node: Member,
     transport: PeerTransport,
     overview: Overview,
     tables: Tables,
@@ -116,11 +116,11 @@ def route_table(
     ]
 
 
-def _make_faults(node: Node, transport: PeerTransport, asked: bodies.Faults) -> Reply:
+def _make_faults(node: Member, transport: PeerTransport, asked: bodies.Faults) -> Reply:
     """Cut this node off from others; for tests and demonstrations."""
     try:
         transport.cut_off([host_and_port(text) for text in asked.cut])
     except ValueError as error:
         raise InvalidRequest(f"'{error}' isn't ADDRESS:PEER-PORT") from None
-    node.detours.barred = frozenset(() if asked.detours else transport.cut)
+    node.foundation.detours.barred = frozenset(() if asked.detours else transport.cut)
     return {"cut": [f"{host}:{port}" for host, port in transport.cut]}

@@ -14,7 +14,7 @@ from ourodb.backup.targets.target import Target
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.backup_routes import Run
 from ourodb.server.net.admin import Reply, answered
 
@@ -30,7 +30,7 @@ class Probe(msgspec.Struct, frozen=True):
 class ScheduleRoutes:
     """A member's side of scheduled backups."""
 
-    def __init__(self, node: Node, calls: Calls, access: Mapping[str, str]) -> None:
+    def __init__(self, node: Member, calls: Calls, access: Mapping[str, str]) -> None:
         """
         Args:
             access: what a job needs to call this node's admin port.

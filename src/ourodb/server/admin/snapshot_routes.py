@@ -16,7 +16,7 @@ from ourodb.backup.snapshot import MANIFEST, PARTIAL, SCHEMA, STORE, check_name,
 from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, StoreError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies
 from ourodb.server.net.admin import answered
 from ourodb.storage.engine.rocks import RocksStore
@@ -31,7 +31,7 @@ WRITE_OUT_STEP_S: Final = 0.005
 class SnapshotRoutes:
     """A member's snapshots."""
 
-    def __init__(self, node: Node, store: RocksStore, secret_file: str) -> None:
+    def __init__(self, node: Member, store: RocksStore, secret_file: str) -> None:
         """
         Args:
             secret_file: the absolute path of the node's secret, for manifests; empty if it was given as text.

@@ -13,14 +13,14 @@ from ourodb.base.ports import NodeId, Space
 from ourodb.cluster.gossip.state import COMPARED, COPYING, HINTS, LOAD_BYTES
 from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.ranges import lingering
-from ourodb.cluster.topology.model import Member
+from ourodb.cluster.topology import model
 from ourodb.cluster.topology.moves import HEAL, JOIN, REPLACE
 from ourodb.cluster.topology.placement import Placement, TokenRange
 from ourodb.cql.schema.keyspaces import LOCAL, SIMPLE
 from ourodb.cql.schema.model import Keyspace, Replication, Table
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum, replicas
 from ourodb.replication.ring.streaming.receiver import Progress
 from ourodb.server.admin import bodies
@@ -40,7 +40,7 @@ ENTRIES_SHOWN = 20
 """How many metadata log entries a report lists."""
 
 
-def status_report(node: Node, name: str | None = None, *, read_only: str | None = None) -> dict[str, Any]:
+def status_report(node: Member, name: str | None = None, *, read_only: str | None = None) -> dict[str, Any]:
     """Return every member as this node sees it, and the warnings.
 
     Args:
@@ -87,22 +87,21 @@ def status_report(node: Node, name: str | None = None, *, read_only: str | None 
     }
 
 
-def members_report(node: Node, owned: Mapping[NodeId, float]) -> list[dict[str, Any]]:
+def members_report(node: Member, owned: Mapping[NodeId, float]) -> list[dict[str, Any]]:
     """Return every member as this node sees it.
 
     Args:
         owned: each member's share, 0 to 1, to report as ``owns``.
     """
     view, gossip = node.view, node.gossip
-    assert gossip is not None
     members = []
     given_up = lingering(view)
     for id, member in view.members.items():
         state = gossip.states.get(id)
-        skew = node.skews.offset(id)
+        skew = node.foundation.skews.offset(id)
         load_bytes = epoch = compared_s = hints_kept = None
         if id == node.peers.me:
-            load_bytes, epoch = node.load_bytes(), view.epoch
+            load_bytes, epoch = node.runtime.load_bytes(), view.epoch
             compared_s, hints_kept = node.repairs.compared_s, node.hints.total
         elif state is not None:
             load_bytes, epoch = state.number(LOAD_BYTES), state.epoch
@@ -136,7 +135,7 @@ def members_report(node: Node, owned: Mapping[NodeId, float]) -> list[dict[str, 
     return members
 
 
-def warnings_of_disks(node: Node, read_only: str | None) -> list[str]:
+def warnings_of_disks(node: Member, read_only: str | None) -> list[str]:
     """Name the live nodes that refuse writes; ``read_only`` is this node's own reason."""
     warnings = [f"this node is read-only: {read_only}"] if read_only else []
     for id, space in node.peers.full_disks.items():
@@ -146,7 +145,7 @@ def warnings_of_disks(node: Node, read_only: str | None) -> list[str]:
     return warnings
 
 
-def transactions_report(node: Node) -> dict[str, Any]:
+def transactions_report(node: Member) -> dict[str, Any]:
     """Return counts of the transactions that this node coordinates, and the contended partitions it leads."""
     counts = node.transactions.counts
     return {
@@ -164,7 +163,7 @@ def transactions_report(node: Node) -> dict[str, Any]:
     }
 
 
-def _partition_text(node: Node, name: str, position: bytes) -> str:
+def _partition_text(node: Member, name: str, position: bytes) -> str:
     """Format a partition key by the first table of the keyspace that can decode it; otherwise as hex."""
     keyspace = node.view.schema.keyspaces.get(name)
     for table in () if keyspace is None else keyspace.tables.values():
@@ -175,11 +174,10 @@ def _partition_text(node: Node, name: str, position: bytes) -> str:
     return position.hex()
 
 
-def moves_report(node: Node) -> dict[str, Any]:
+def moves_report(node: Member) -> dict[str, Any]:
     """Return the running move, each receiving node's progress in it, and the waiting moves."""
     view = node.view
     move = view.move
-    assert node.gossip is not None
     wishes = [
         {"node": wish.node, "kind": wish.kind, **({"keyspace": wish.keyspace} if wish.keyspace else {})}
         for wish in view.wishes
@@ -230,7 +228,7 @@ def moves_report(node: Node) -> dict[str, Any]:
     }
 
 
-def _movement(node: Node, id: NodeId) -> str | None:
+def _movement(node: Member, id: NodeId) -> str | None:
     """Whether a member is about to come or to go: "join", "leave", "remove" or "replace"."""
     move = node.view.move
     if move is not None and id in move.tokens:
@@ -238,16 +236,16 @@ def _movement(node: Node, id: NodeId) -> str | None:
     return next((wish.kind for wish in node.view.wishes if wish.node == id), None)
 
 
-def warnings_of_clocks(node: Node) -> list[str]:
+def warnings_of_clocks(node: Member) -> list[str]:
     return [
         f"the clock of node {id} is {offset.ahead_us / 1_000_000:+.1f} s off this node's, more than"
         f" {CLOCK_SKEW_WARNING_MS} ms: of two writes of a cell the newer one may lose"
-        for id, offset in node.skews.warnings()
+        for id, offset in node.foundation.skews.warnings()
         if id in node.view.members
     ]
 
 
-def warnings_of_metadata(node: Node) -> list[str]:
+def warnings_of_metadata(node: Member) -> list[str]:
     view, metadata = node.view, node.metadata
     if metadata.fault is not None:
         return [f"this node can't follow the metadata log any more, restart it: {metadata.fault}"]
@@ -263,7 +261,7 @@ def warnings_of_metadata(node: Node) -> list[str]:
     return found
 
 
-def warnings_of_keyspaces(node: Node) -> tuple[list[str], list[str]]:
+def warnings_of_keyspaces(node: Member) -> tuple[list[str], list[str]]:
     """Return two lists: keyspaces with too few live replicas, worst first, and with too few nodes at all."""
     view, up = node.view, node.peers.up
     without_copy, without_quorum, found = [], [], []
@@ -303,7 +301,7 @@ def warnings_of_keyspaces(node: Node) -> tuple[list[str], list[str]]:
     return without_copy + without_quorum, found
 
 
-def replicated_keyspace(node: Node, name: str) -> Keyspace:
+def replicated_keyspace(node: Member, name: str) -> Keyspace:
     """A replicated keyspace by its name.
 
     Raises:
@@ -317,7 +315,7 @@ def replicated_keyspace(node: Node, name: str) -> Keyspace:
     return keyspace
 
 
-def _placement(node: Node, name: str | None) -> Placement:
+def _placement(node: Member, name: str | None) -> Placement:
     """Return a keyspace's placement; without a name, that of the ring's primaries."""
     return (
         node.view.ring.placement(PRIMARY)
@@ -330,7 +328,7 @@ def _is_replicated(keyspace: Keyspace) -> bool:
     return not keyspace.virtual and keyspace.replication.strategy != LOCAL
 
 
-def ring_report(node: Node, asked: bodies.Lookup) -> dict[str, Any]:
+def ring_report(node: Member, asked: bodies.Lookup) -> dict[str, Any]:
     """The ranges of the ring, or where one key is and why.
 
     Raises:
@@ -386,7 +384,7 @@ def key_values(table: Table, key: Any) -> list[bytes]:
     return values
 
 
-def _range(node: Node, one: TokenRange) -> dict[str, Any]:
+def _range(node: Member, one: TokenRange) -> dict[str, Any]:
     up = node.peers.up
     acting = next((id for id in one.replicas.nodes if up.get(id)), None)
     return {
@@ -399,10 +397,9 @@ def _range(node: Node, one: TokenRange) -> dict[str, Any]:
     }
 
 
-def gossip_report(node: Node) -> dict[str, Any]:
+def gossip_report(node: Member) -> dict[str, Any]:
     """What this node's gossip knows of each member."""
     gossip = node.gossip
-    assert gossip is not None
     now_ms = node.peers.now_ms()
     return {
         "rounds": gossip.rounds,
@@ -426,7 +423,7 @@ def gossip_report(node: Node) -> dict[str, Any]:
     }
 
 
-def metadata_report(node: Node) -> dict[str, Any]:
+def metadata_report(node: Member) -> dict[str, Any]:
     """Return the metadata log's leader, voters and last entries."""
     metadata = node.metadata
     view = node.view
@@ -445,7 +442,7 @@ def metadata_report(node: Node) -> dict[str, Any]:
     }
 
 
-def _nodes(node: Node) -> dict[str, dict[str, Any]]:
+def _nodes(node: Member) -> dict[str, dict[str, Any]]:
     """The members by id, as JSON has it."""
     return {
         str(id): {
@@ -457,7 +454,7 @@ def _nodes(node: Node) -> dict[str, dict[str, Any]]:
     }
 
 
-def _named(member: Member) -> dict[str, str]:
+def _named(member: model.Member) -> dict[str, str]:
     return {
         "address": f"{member.peer[0]}:{member.peer[1]}",
         "dc": member.data_center,

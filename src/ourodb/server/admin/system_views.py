@@ -14,7 +14,7 @@ from ourodb.cluster.gossip.state import LOAD_BYTES
 from ourodb.cql.schema.index_classes import IndexKind, kind_of
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.virtual import Row, row_of
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.metrics import quantile_ms, sized_tables, tallies_of
 from ourodb.storage.engine.rocks import RocksStore
 
@@ -24,7 +24,7 @@ Values = Iterator[dict[str, Any]]
 class Monitoring:
     """Produces the rows of one node's monitoring tables."""
 
-    def __init__(self, node: Node, store: RocksStore) -> None:
+    def __init__(self, node: Member, store: RocksStore) -> None:
         self._node = node
         self._store = store
         self._since_s = node.ports.clock.monotonic_ns() / 1e9
@@ -80,7 +80,6 @@ class Monitoring:
 
     def _gossip(self) -> Values:
         node = self._node
-        assert node.gossip is not None
         for id, member in node.view.members.items():
             state = node.gossip.states.get(id)
             cql = f"{member.native[0]}:{member.native[1]}"

@@ -20,7 +20,7 @@ from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.cql.types.murmur3 import TOKEN_MIN
 from ourodb.errors import InvalidRequest, OuroError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
 from ourodb.server.admin.metrics import sizes_of_tables
@@ -58,7 +58,7 @@ class Measured:
 class Tables:
     """Measures one node's tables, and caches the results."""
 
-    def __init__(self, node: Node, files: Callable[[], Sequence[DataFile]]) -> None:
+    def __init__(self, node: Member, files: Callable[[], Sequence[DataFile]]) -> None:
         """Start with an empty cache.
 
         Args:
@@ -152,7 +152,7 @@ class Tables:
         self._answer()
 
 
-def _changes(node: Node, table: Table) -> dict[str, Any] | None:
+def _changes(node: Member, table: Table) -> dict[str, Any] | None:
     """Return what the node keeps of a table's changes; None if it keeps none."""
     index = node.change_indexes.get(table.incarnation)
     if index is None:
@@ -163,7 +163,9 @@ def _changes(node: Node, table: Table) -> dict[str, Any] | None:
 class _Large:
     """Estimates the contents of tables that are too large to count."""
 
-    def __init__(self, node: Node, files: Sequence[DataFile], large: Mapping[int, Table], now_s: int) -> None:
+    def __init__(
+        self, node: Member, files: Sequence[DataFile], large: Mapping[int, Table], now_s: int
+    ) -> None:
         """Estimate the key counts from the data files.
 
         Args:
@@ -225,7 +227,7 @@ def _share_out(
         measured[large[number].incarnation].bytes += round(size)
 
 
-def last_compared_s(node: Node, table: Table, held: Iterable[TokenSlice]) -> int | None:
+def last_compared_s(node: Member, table: Table, held: Iterable[TokenSlice]) -> int | None:
     """Return when the least recently repaired range of this node's part of a table was repaired; None if one never was.
 
     Args:

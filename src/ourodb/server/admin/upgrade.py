@@ -10,12 +10,12 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.errors import InvalidRequest
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out
 
 
-def upgrade_report(node: Node) -> dict[str, Any]:
+def upgrade_report(node: Member) -> dict[str, Any]:
     """Return the cluster's level, and the members that keep it below this release's."""
     upgrade = node.upgrade
     holders, older = upgrade.holders(), upgrade.older()
@@ -36,17 +36,17 @@ def upgrade_report(node: Node) -> dict[str, Any]:
     }
 
 
-def warnings_of_upgrade(node: Node) -> list[str]:
+def warnings_of_upgrade(node: Member) -> list[str]:
     """Remind the operator of a held upgrade, and name the members that a finished one keeps out."""
     held = [upgrade_report(node)["text"]] if node.upgrade.holders() else []
     return held + [
         f"node {id} is refused: it runs an older version, and the upgrade to {__version__} is finished; upgrade it"
-        for id in node.peer_admission.too_old
+        for id in node.foundation.peer_admission.too_old
         if id in node.view.members
     ]
 
 
-def finish_upgrade(node: Node, asked: bodies.Upgrade, done: OnAnswer) -> None:
+def finish_upgrade(node: Member, asked: bodies.Upgrade, done: OnAnswer) -> None:
     """Raise the cluster's level to this release's, for good."""
     if not asked.finish:
         raise InvalidRequest('"finish" must be true: a finished upgrade can\'t be taken back')

@@ -11,22 +11,20 @@ from typing import Final
 
 from ourodb import __version__
 from ourodb.cluster.gossip.state import DISK_FREE_BYTES, MEMORY_BYTES, VERSION, NodeState, Value
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 NEWS_PARTS: Final = {DISK_FREE_BYTES: 64, MEMORY_BYTES: 8}
 """A size is updated when it changes by more than one part in this many. Memory swings with each memtable flush."""
 NEWS_BYTES_MIN: Final = 8 << 20
 
 
-def tell(node: Node, disk_free_bytes: int, memory_bytes: int | None) -> None:
+def tell(node: Member, disk_free_bytes: int, memory_bytes: int | None) -> None:
     """Put the values that have changed enough into this node's gossip state.
 
     Args:
         memory_bytes: the process's resident memory; None if the system doesn't report it.
     """
     gossip = node.gossip
-    if gossip is None:
-        return
     told = vitals_of(gossip.states.get(node.peers.me))
     news = {
         name: value

@@ -26,7 +26,7 @@ from typing import Final, cast
 
 from ourodb.cluster.peer.faults import Refused, WrongSecret
 from ourodb.errors import ConfigurationProblem
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.peer_admission import UP_ELSEWHERE
 from ourodb.server.net.peer_links import PeerLink
 
@@ -44,7 +44,7 @@ LOOK_LATER_S: Final = 0.5
 class Acceptance:
     """Watches whether the peers accept this member after its start."""
 
-    def __init__(self, node: Node, secret: bytes) -> None:
+    def __init__(self, node: Member, secret: bytes) -> None:
         self._is_over = False
         self._began_s = time.monotonic()
         self._is_awaited = True

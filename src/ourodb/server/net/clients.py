@@ -247,10 +247,17 @@ class ClientServer:
             that schedules a write.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, passes: Passes, open_session: OpenSession) -> None:
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        passes: Passes,
+        open_session: OpenSession,
+        authenticator: str | None = None,
+        tls: Tls | None = None,
+    ) -> None:
         self.open_session = open_session
-        self.authenticator: str | None = None
-        self.tls: Tls | None = None
+        self.authenticator = authenticator
+        self.tls = tls
         self.tick = 0
         self.refused = 0
         self.cut_off = 0

@@ -107,16 +107,22 @@ class EngineProcess:
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, arguments: Callable[[], Sequence[str]], seconds: float = 60
+        self,
+        loop: asyncio.AbstractEventLoop,
+        arguments: Callable[[], Sequence[str]],
+        seconds: float,
+        password: str,
+        trust: Trust,
+        hatch: Hatch | None,
     ) -> None:
         """
         Args:
             arguments: of ``ourodb.sql``.
             seconds: a statement's timeout. If the process can't cancel the statement then, it is killed.
         """
-        self.password = ""
-        self.trust = Trust()
-        self.hatch: Hatch | None = None
+        self.password = password
+        self.trust = trust
+        self.hatch = hatch
         self._loop = loop
         self._arguments = arguments
         self._seconds = seconds

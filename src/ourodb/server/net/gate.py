@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from ourodb.base.secret import is_proof, new_secret
 from ourodb.cql.auth.resources import ADMIN, CREATE, DATA, EXECUTE, MODIFY, SELECT
 from ourodb.errors import RequestError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 Needs = tuple[tuple[str, str], ...]
 """The (permission, resource) pairs that a request needs, all of them."""
@@ -76,7 +76,7 @@ class Gate:
         key: admits this node's own jobs.
     """
 
-    def __init__(self, node: Node, secret: bytes, port: int, *, asks_all: bool) -> None:
+    def __init__(self, node: Member, secret: bytes, port: int, *, asks_all: bool) -> None:
         """
         Args:
             asks_all: CQL clients have to log in, and so do all callers here; else only for ``SUPERUSER``.

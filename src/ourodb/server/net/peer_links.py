@@ -400,7 +400,7 @@ class Dialer(LinkOwner):
         messages_out, bytes_out: sent on established connections.
         messages_shed: not queued because their peer is too slow, or they are too large.
         cut: the peers that are cut off.
-        tls: None: connections are plain; set before ``start``.
+        tls: None: connections are plain.
     """
 
     def __init__(
@@ -411,6 +411,7 @@ class Dialer(LinkOwner):
         secret: bytes,
         identity: PeerIdentity,
         bind_address: str | None,
+        tls: Tls | None,
     ) -> None:
         super().__init__(LoopScheduler(loop), random)
         self.loop = loop
@@ -426,7 +427,7 @@ class Dialer(LinkOwner):
         self.identity = identity
         self._dirty: list[Lane] = []
         self._complaints: dict[str, tuple[float, int]] = {}
-        self.tls: Tls | None = None
+        self.tls = tls
         passes.add_flusher(self.flush)
 
     @property

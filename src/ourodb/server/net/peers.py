@@ -31,7 +31,7 @@ from ourodb.server.net.clients import bind
 from ourodb.server.net.loop import Passes
 from ourodb.server.net.peer_links import Dialer, PeerLink
 from ourodb.server.net.peer_sockets import fit_to_distance, watch
-from ourodb.server.net.tls import Mixed, serve
+from ourodb.server.net.tls import Mixed, Tls, serve
 
 
 class IncomingProtocol(asyncio.Protocol):
@@ -143,6 +143,7 @@ class PeerTransport(Dialer):
         identity: PeerIdentity,
         *,
         bind_address: str | None = None,
+        tls: Tls | None = None,
     ) -> None:
         """A node's transport; it neither listens nor connects yet.
 
@@ -153,7 +154,7 @@ class PeerTransport(Dialer):
         Raises:
             LocalFault: the identity is too long.
         """
-        super().__init__(loop, passes, random, secret, identity, bind_address)
+        super().__init__(loop, passes, random, secret, identity, bind_address, tls)
         self.receive: Receive = _ignore
         self.on_messages: Callable[[PeerLink, list[bytes]], None] = self.deliver
         self.on_caller_lost: Callable[[str, PeerFault], None] = lambda source, fault: None

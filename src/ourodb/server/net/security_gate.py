@@ -15,7 +15,7 @@ from ourodb.cli.bench.options import BenchError, LoginWanted
 from ourodb.client.connection import Client
 from ourodb.cql.auth.demands import NOTHING, PASSWORD, demands, is_as_before, lacking, refusal, waived
 from ourodb.errors import ConfigurationProblem
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 
 log = structlog.get_logger()
 
@@ -24,7 +24,7 @@ ANSWER_S: Final = 2.0
 AGAIN_S: Final = 0.5
 
 
-async def wait_until_allowed(node: Node, trust: Trust) -> None:
+async def wait_until_allowed(node: Member, trust: Trust) -> None:
     """Wait until this node may serve clients.
 
     Args:
@@ -56,7 +56,7 @@ async def wait_until_allowed(node: Node, trust: Trust) -> None:
         await asyncio.sleep(AGAIN_S)
 
 
-async def _asked(node: Node, other: int, text: str, trust: Trust) -> str:
+async def _asked(node: Member, other: int, text: str, trust: Trust) -> str:
     """Return what another node demands of its clients; empty if that is unknown."""
     if text or node.config.auth != "off":
         return text

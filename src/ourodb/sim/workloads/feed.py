@@ -238,11 +238,11 @@ class FeedWorkload:
 
     def _note_ttl(self, ttl: int) -> None:
         if ttl:
-            clocks = [node.timestamps.now_us() for node in self._nodes()]
+            clocks = [node.peers.timestamps.now_us() for node in self._nodes()]
             self._expired_us = max([self._expired_us, *(now_us + (ttl + 1) * MICROS for now_us in clocks)])
 
     def _nodes(self) -> list[Any]:
-        return [machine.program.node for machine in self._world.machines if machine.is_ready]
+        return [machine.program.member for machine in self._world.machines if machine.is_ready]
 
     # The operator
 
@@ -314,7 +314,7 @@ class FeedWorkload:
     def _on_each_node(self, action: Callable[[Any], None]) -> Script[None]:
         for machine in self._world.machines:
             if machine.is_ready and machine.process is not None:
-                machine.process.post(Kind.CALLED, action, machine.program.node)
+                machine.process.post(Kind.CALLED, action, machine.program.member)
         yield self._world.sleep(0.01)
 
     # The end

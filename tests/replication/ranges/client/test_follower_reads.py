@@ -11,7 +11,7 @@ from tests.replication.ranges.client.test_read_batches import Noting
 from ourodb.cluster.peer.messages import HEADER_BYTES, Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Unavailable
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.query.coordinator.fetches import AnyFetch
 from ourodb.replication.ranges.client.staleness import STALE_MS_MAX
 from ourodb.replication.ranges.read_messages import NEAREST, decode_question
@@ -66,8 +66,8 @@ class Spread:
         """No range is on its way."""
         return not any(one.target_replicas for one in self.node(self.machines[0]).view.ranges.values())
 
-    def node(self, machine: Machine) -> Node:
-        return machine.program.node
+    def node(self, machine: Machine) -> Member:
+        return machine.program.member
 
     def group(self, machine: Machine):
         return self.node(machine).range_store.replicas.get(self.range.id)

@@ -15,7 +15,7 @@ from ourodb.base.ports import Link
 from ourodb.cluster.peer.messages import HEADER_BYTES, POSITIONED, Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure, ReadTimeout, StoreError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.query.coordinator.fetches import AnyFetch
 from ourodb.replication.ranges.replica.intents import noted
 from ourodb.replication.ranges.replica.transaction_records import Promise
@@ -48,7 +48,7 @@ class Readers(Crowd):
         self.write()
         assert self.led.world.run_until(self.are_told, 1)
         self.fetches: list[AnyFetch] = []
-        self.node: Node = self.asked.program.node
+        self.node: Member = self.asked.program.member
         leader = self.leader.program.node.peers.me
         self.way = self.node.peers.links[leader] = Noting(self.node.peers.links[leader])
 
@@ -107,7 +107,7 @@ def test_until_all_members_know_the_message_each_goes_alone() -> None:
 def test_a_node_of_b5f00b0_is_answered_in_its_words() -> None:
     """It reads the answer to LEAD_READS as an array of four, and looks for the position after a LEAD_READ's chunk."""
     readers = Readers()
-    leader, number = readers.leader.program.node, readers.group.range.id
+    leader, number = readers.leader.program.member, readers.group.range.id
     rows = leader.rows.of(readers.table)
     commands = [RowCommand(rows, position, b"", 0) for position in readers.positions[:2]]
     reads = [(int(Verb.READ_ROW), command.body(digest=False)) for command in commands]
@@ -117,7 +117,7 @@ def test_a_node_of_b5f00b0_is_answered_in_its_words() -> None:
         (16, Verb.LEAD_READ, struct.pack(">IB", number, Verb.READ_ROW) + reads[0][1]),
         (24, Verb.READ_NEAR, struct.pack(">IBBQ", number, Verb.READ_ROW, 0, 1) + reads[1][1]),
     ):
-        leader.receive(back, readers.node.peers.message(verb, body, request))
+        leader.foundation.receive(back, readers.node.peers.message(verb, body, request))
     assert readers.led.world.run_until(lambda: len(back.messages) == 3, 1)
     several, one, near = sorted(back.messages, key=lambda message: message[2:6])
     chunks = [command.run().encode() for command in commands]

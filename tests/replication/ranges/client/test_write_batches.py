@@ -13,7 +13,7 @@ from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ranges.client import writes
 from ourodb.replication.ranges.replica.locks import Holder, Intent
 from ourodb.replication.ranges.replica.queue import Change
@@ -67,7 +67,7 @@ class Crowd:
         )
 
     def write(self) -> None:
-        node: Node = self.asked.program.node
+        node: Member = self.asked.program.member
         leader = self.leader.program.node.peers.me
         self.link = node.peers.links[leader] = Counting(node.peers.links[leader])
         node.peers.gathers_ms = 1
@@ -86,7 +86,7 @@ class Crowd:
 
     def rows(self, machine: Machine) -> int:
         """How many of the changes a machine's copy has."""
-        rows = machine.program.node.rows.of(self.table)
+        rows = machine.program.member.rows.of(self.table)
         return sum(rows.get_row(position, b"", 0) is not None for position in self.positions)
 
 
@@ -103,7 +103,7 @@ def test_they_go_in_one_message() -> None:
 def test_what_the_end_of_a_pass_brings_has_an_end_of_its_own() -> None:
     """Also if a range has something to settle in that pass: else both would wait until somebody speaks again."""
     crowd = Crowd()
-    node: Node = crowd.leader.program.node
+    node: Member = crowd.leader.program.member
     armed: list[bool] = []
     heard: list[int] = []
 

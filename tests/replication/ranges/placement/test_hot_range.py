@@ -28,7 +28,7 @@ def test_one_node_that_leads_everything_is_relieved(monkeypatch: pytest.MonkeyPa
     for name, value in {"BUSY": 1 << 30, "TICKS": 1, "STEADY": 1, "REST_TICKS": 2}.items():
         monkeypatch.setattr(load_balancer, name, value)
     led = Led("append")
-    nodes = [machine.program.node for machine in led.machines]
+    nodes = [machine.program.member for machine in led.machines]
     me = nodes[0].peers.me
     for number in nodes[0].view.ranges:
         nodes[0].metadata.submit_member(LeadRange(number, me), lambda outcome: None)

@@ -120,16 +120,18 @@ def test_a_slow_node_hands_over_until_it_is_well(harm: str) -> None:
 
 
 def busy(ring: Ring) -> None:
-    ring.node(0).slow_nodes.work = lambda: (ring.world.loop.now_ns, 0)
+    ring.node(0).foundation.slow_nodes.work = lambda: (ring.world.loop.now_ns, 0)
     throttle(ring, 0, 0.09, 0.01)
 
 
 def of_an_older_release(ring: Ring) -> None:
     """Machine 2 sends no probes and takes them for pings, so the throttled machine has only one witness."""
     node = ring.node(2)
-    node.slow_nodes.stop()
-    node.slow_nodes.tick = lambda *arguments: None
-    node.slow_nodes.heard = lambda link, peer, flags, body: node._pings.heard(link, peer, flags, PROBE, body)
+    node.foundation.slow_nodes.stop()
+    node.foundation.slow_nodes.tick = lambda *arguments: None
+    node.foundation.slow_nodes.heard = lambda link, peer, flags, body: node.foundation.pings.heard(
+        link, peer, flags, PROBE, body
+    )
     throttle(ring, 0)
 
 
@@ -178,5 +180,5 @@ def test_a_node_that_its_own_location_finds_quick_is_not_slow() -> None:
         ring.world.network.set_latency(0, other, Latency(20_000, 200_000))
     for index in range(5):
         # They were never near.
-        ring.node(index).slow_nodes.stop()
+        ring.node(index).foundation.slow_nodes.stop()
     assert not ring.world.run_until(lambda: bool(ring.node(1).peers.slow), 30)

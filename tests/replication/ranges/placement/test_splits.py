@@ -33,7 +33,7 @@ def ranges_of(led: Led) -> dict[int, int]:
 def split_all(led: Led, machine: Machine) -> int:
     """Split what can be; how many were."""
     told: list[object] = []
-    node = machine.program.node
+    node = machine.program.member
     numbers = [one.id for one in node.view.ranges.values() if node.peers.me in one.nodes]
     for number in numbers:
         split(node, bodies.Split(range=number), told.append)
@@ -82,7 +82,7 @@ def test_a_copy_that_missed_two_splits_gets_all_parts_though_nobody_writes() -> 
     """A part that was split again is older than its bounds."""
     led = Led("append")
     led.machines[2].kill()
-    node = led.machines[0].program.node
+    node = led.machines[0].program.member
     told: list[dict[str, int]] = []
     split(node, bodies.Split(range=1, at=str(-8 * 10**18)), told.append)
     assert led.world.run_until(lambda: told, 10)
@@ -145,7 +145,7 @@ def test_who_has_not_heard_of_a_split_is_sent_back() -> None:
     assert split_all(led, led.machines[0])
     assert led.world.run_until(lambda: set(ranges_of(led).values()) == {3}, 30)
     node, group = next(
-        (machine.program.node, group)
+        (machine.program.member, group)
         for machine in led.machines
         for group in groups(machine)
         if group.leads and group.range.since
@@ -154,7 +154,7 @@ def test_who_has_not_heard_of_a_split_is_sent_back() -> None:
     for epoch in group.range.since - 1, group.range.since:
         link = Heard()
         body = encode(RangeWrite(group.range.id, [b""]))
-        node._handlers[Verb.RANGE_WRITE](link, 2, 1, epoch, body)
+        node.handlers[Verb.RANGE_WRITE](link, 2, 1, epoch, body)
         assert led.world.run_until(lambda link=link: link.messages, 5)
         (message,) = link.messages
         told[epoch] = decode_failure(message[HEADER_BYTES:])[0] if message[1] & FAILED else None

@@ -45,7 +45,9 @@ class Idle:
             yield from insist(SimStage(self.world), statement, (), is_prepared=False)
 
     def copies(self, machines: Iterable[Machine]) -> list[RangeReplica]:
-        return [group for machine in machines for group in machine.program.node.range_store.replicas.values()]
+        return [
+            group for machine in machines for group in machine.program.member.range_store.replicas.values()
+        ]
 
     def await_rest(self, seconds: float = 20) -> None:
         copies = self.copies(self.machines)

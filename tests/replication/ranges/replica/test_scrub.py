@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 from tests.replication.ranges.replica.test_snapshot_fetch import Led
 
 from ourodb.cql.schema.model import Table
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.ranges import warnings_of_unequal_copies
 from ourodb.sim.equal import unequal_copies
 from ourodb.sim.machine import Machine
@@ -23,8 +23,8 @@ from ourodb.storage.records.keys import TableKeys
 pytestmark = pytest.mark.slow
 
 
-def node_of(machine: Machine) -> Node:
-    node: Node = machine.program.node
+def node_of(machine: Machine) -> Member:
+    node: Member = machine.program.member
     return node
 
 
@@ -58,12 +58,12 @@ class Scrubbed(Led):
         )
 
 
-def table_of(node: Node) -> Table:
+def table_of(node: Member) -> Table:
     """The one that the workload made."""
     return next(iter(node.view.schema.keyspaces[KEYSPACE].tables.values()))
 
 
-def change_a_row(node: Node, number: int | None = None) -> int:
+def change_a_row(node: Member, number: int | None = None) -> int:
     """Behind its back; returns in which range.
 
     Args:
@@ -78,7 +78,7 @@ def change_a_row(node: Node, number: int | None = None) -> int:
     raise AssertionError("the range is empty")
 
 
-def lose_rows(node: Node, number: int | None = None) -> int:
+def lose_rows(node: Member, number: int | None = None) -> int:
     """As ``change_a_row``; all rows of a range are gone."""
     keys, store = TableKeys(table_of(node)), node.ports.store
     ranges = node.view.ranges
@@ -91,7 +91,7 @@ def lose_rows(node: Node, number: int | None = None) -> int:
 
 @pytest.mark.parametrize(("damage", "leads"), [(change_a_row, False), (lose_rows, True)])
 def test_a_copy_that_is_wrong_gets_the_rows_of_the_others(
-    damage: Callable[[Node, int | None], int], leads: bool
+    damage: Callable[[Member, int | None], int], leads: bool
 ) -> None:
     led = Scrubbed()
     number = next(iter(led.nodes[0].view.ranges))

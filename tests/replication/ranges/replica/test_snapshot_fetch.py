@@ -15,7 +15,7 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.errors import StoreReadOnly
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ranges.placement.preferred_leader import PreferredLeader
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.snapshot_fetch import unfinished
@@ -62,7 +62,7 @@ def groups(machine: Machine) -> Iterable[RangeReplica]:
     """The copies that a machine has, if it runs."""
     if not machine.is_ready:
         return ()
-    node: Node = machine.program.node
+    node: Member = machine.program.member
     return node.range_store.replicas.values()
 
 

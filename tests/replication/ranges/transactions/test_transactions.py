@@ -243,7 +243,7 @@ def test_a_logged_batch_over_several_ranges_takes_place_as_a_whole(ring: Ring) -
     statements = [f"UPDATE bank.accounts SET balance = 9 WHERE id = {id}" for id in (1, 2, 3)]
     ring.done(0, f"BEGIN BATCH {'; '.join(statements)}; APPLY BATCH")
     assert balances(ring) == {1: 9, 2: 9, 3: 9}
-    counts = ring.machines[0].program.node.transactions.counts
+    counts = ring.machines[0].program.member.transactions.counts
     assert counts.over_ranges
 
 
@@ -272,7 +272,7 @@ def test_who_has_to_wait_learns_for_what(ring: Ring) -> None:
     payments = [ring.ask(at, f"BEGIN TRANSACTION {transfer(1)} COMMIT TRANSACTION") for at in (0, 1, 2) * 4]
     assert ring.world.run_until(lambda: all(payment.is_kept for payment in payments), 30)
     assert balances(ring) == {1: 88, 2: 62, 3: 0}
-    reports = [transactions_report(machine.program.node) for machine in ring.machines]
+    reports = [transactions_report(machine.program.member) for machine in ring.machines]
     assert sum(report["waits"] for report in reports) >= 5
     assert {one["partition"] for report in reports for one in report["waited_for"]} <= {"id = 1", "id = 2"}
     assert all(report["under_way"] == 0 for report in reports)

@@ -36,7 +36,9 @@ class Asked:
 
     def acceptor(self) -> Acceptor:
         bench = self.bench
-        replica = Replica(bench.rows, bench.store, bench.writes, bench.peers, bench.clock)
+        replica = Replica(
+            bench.rows, bench.store, bench.writes, bench.peers, bench.clock, None, lambda *_: True
+        )
         return Acceptor(bench.rows, bench.store, bench.writes, bench.peers, bench.clock, replica)
 
     def _answer(self, outcomes: list[bytes | RequestError]) -> bytes:

@@ -595,7 +595,7 @@ def jump_and_purge(ring: Ring, seconds: int) -> None:
         machine.jump(seconds * 1_000_000)
     ring.run_for(1)
     for machine in ring.machines:
-        node = machine.program.node
+        node = machine.program.member
         for _ in purge(node.rows, node.ports.clock.wall_us() // 1_000_000):
             pass
         node.settle()
@@ -621,7 +621,7 @@ def test_a_commit_that_is_old_doesn_t_bring_back_what_was_deleted(
     ring.done(0, "DELETE FROM ks.g WHERE k = 1", Consistency.ALL)
     for machine in ring.machines:
         # All replicas have the deletion, and say so.
-        rows = machine.program.node.rows
+        rows = machine.program.member.rows
         [incarnation] = [table.incarnation for table, _ in rows.registered() if table.name == "g"]
         rows.compared.note(
             incarnation, b"", None, machine.program.node.ports.clock.wall_us() // 1_000_000 + 60

@@ -82,7 +82,7 @@ def test_a_deletion_under_a_clock_that_is_behind_waits_for_the_node_that_is_away
     ring.machines[2].kill()
     restart(ring, ring.machines[0], -2 * HOUR_S)
     restart(ring, ring.machines[1])
-    left = [machine.program.node for machine in ring.machines[:2]]
+    left = [machine.program.member for machine in ring.machines[:2]]
     assert all(
         node.ports.clock.wall_us() < ring.machines[2].clock.wall_us() - HOUR_S * MICROS for node in left
     )

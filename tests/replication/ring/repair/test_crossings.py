@@ -13,7 +13,7 @@ from tests.replication.ring.repair.test_repair import Ring
 from tests.sim.planted.test_repair import where_nodes_are_away_for_long
 
 from ourodb.cql.types.native import INT
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.server.admin.repair import warnings_of_copies
 from ourodb.sim.network import Latency
 from ourodb.sim.ouro import build_node
@@ -29,7 +29,7 @@ TABLE = "forgetful"
 ONE = INT.encode(1)
 
 
-def write(ring: Ring, nodes: list[Node], row: Row | None = None, static: Row | None = None) -> None:
+def write(ring: Ring, nodes: list[Member], row: Row | None = None, static: Row | None = None) -> None:
     """Write a row of the table, or its partition's static one, to some of the copies alone."""
     table = ring.table(TABLE)
     keys = TableKeys(table)

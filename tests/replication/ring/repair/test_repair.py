@@ -19,7 +19,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cql.schema.model import Table
 from ourodb.cql.types.native import INT
 from ourodb.cql.wire.codes import Consistency
-from ourodb.node.node import Node
+from ourodb.node.member import Member
 from ourodb.replication.ring.repair import comparison
 from ourodb.replication.ring.repair.messages import Ready
 from ourodb.replication.ring.repair.repairs import Wish
@@ -59,8 +59,8 @@ class Ring:
         self.world.carry_out(set_up_tables(SimStage(self.world), texts), 20)
 
     @property
-    def nodes(self) -> list[Node]:
-        return [machine.program.node for machine in self.machines]
+    def nodes(self) -> list[Member]:
+        return [machine.program.member for machine in self.machines]
 
     def table(self, name: str) -> Table:
         return self.machines[0].program.node.view.schema.keyspaces[KEYSPACE].tables[name]
@@ -179,7 +179,7 @@ def test_deletions_wait_for_a_node_that_is_away_for_long(monkeypatch: pytest.Mon
 
     def stored() -> list[int]:
         """How many keys of rows each running node has."""
-        running = [machine.program.node for machine in ring.machines if machine.is_ready]
+        running = [machine.program.member for machine in ring.machines if machine.is_ready]
         keys = TableKeys(running[0].view.schema.keyspaces["ks"].tables["t"])
         return [len([*node.ports.store.scan(DATA, keys.incarnation, keys.end)]) for node in running]
 

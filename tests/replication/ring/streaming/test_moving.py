@@ -719,7 +719,7 @@ def test_all_is_there_when_a_node_has_left_and_another_has_come(ring: Ring) -> N
     # What nobody holds any more is deleted.
     ring.run_for(6)
     for machine in ring.machines:
-        node = machine.program.node
+        node = machine.program.member
         placement = node.view.ring.placement(node.view.schema.keyspaces["ks"].replication)
         table = node.view.schema.table("ks", "t")
         for key in KEYS:
@@ -748,7 +748,7 @@ def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
         if fails == "deleting":
             raise StoreReadOnly("the disk is full")
         empty(emptying, *arguments)
-        machine = next(one for one in ring.machines if one.program.node.copying._emptying is emptying)
+        machine = next(one for one in ring.machines if one.program.member.copying._emptying is emptying)
         machine.disk.conditions.refuses_settle_one_in = 1
 
     monkeypatch.setattr(RangeReset, "_empty", broken)
@@ -823,7 +823,7 @@ def test_all_is_there_with_another_number_of_copies(ring: Ring, factors: tuple[i
         # As many nodes hold each row as there are copies.
         ring.run_for(6)
         table = view(ring).schema.table("ks", "t")
-        nodes = [machine.program.node for machine in ring.machines]
+        nodes = [machine.program.member for machine in ring.machines]
         for key in KEYS:
             position = ring.position("t", key)
             assert sum(bool(list(node.rows.register(table).read(position, 0))) for node in nodes) == factor

@@ -97,13 +97,15 @@ class Journal:
         slow: the entries of the latest slow statements.
     """
 
-    def __init__(self, clock: Clock, audit: str, slow_ms: int) -> None:
+    def __init__(
+        self, clock: Clock, audit: str, slow_ms: int, write: Callable[[Mapping[str, Any]], None]
+    ) -> None:
         """
         Args:
             audit: ``off``, ``changes`` or ``statements``.
             slow_ms: 0: no statement is slow.
         """
-        self.write: Callable[[Mapping[str, Any]], None] = lambda entry: None
+        self.write = write
         self._clock = clock
         self._is_on = audit != "off"
         self._notes_all = audit == "statements"

@@ -66,13 +66,19 @@ Rows = Sequence[Sequence[Any]]
 class RoleStatements:
     """Runs one node's statements on roles and permissions."""
 
-    def __init__(self, metadata: Metadata, logins: Logins, *, are_open: bool) -> None:
+    def __init__(
+        self,
+        metadata: Metadata,
+        logins: Logins,
+        members_without: Callable[[int], list[str]],
+        *,
+        are_open: bool,
+    ) -> None:
         """Args:
         are_open: clients that haven't logged in may run them, too.
         """
         self._are_open = are_open
-        self.members_without: Callable[[int], list[str]] = lambda level: []
-        """Returns the members below a feature level. The node sets it."""
+        self.members_without = members_without
         self._metadata = metadata
         self.logins = logins
 

@@ -104,11 +104,11 @@ class SlowNodes:
     """Judges this node, and keeps ``Peers.slow`` up to date.
 
     Attributes:
-        work: returns the loop's processor time in nanoseconds, and the bytes sent to peers; the daemon sets it.
+        work: returns the loop's processor time in nanoseconds, and the bytes sent to peers.
     """
 
-    def __init__(self, ports: Ports, peers: Peers) -> None:
-        self.work: Callable[[], tuple[int, int]] = lambda: (0, 0)
+    def __init__(self, ports: Ports, peers: Peers, work: Callable[[], tuple[int, int]]) -> None:
+        self.work = work
         self._ports = ports
         self._peers = peers
         self._neighbours: dict[NodeId, Neighbour] = {}

@@ -48,12 +48,12 @@ class Memory:
     is_lost: bool = False
     gossip: Gossip | None = None
 
-    def lose(self, gossip: Gossip) -> None:
+    def announce_restore(self, gossip: Gossip) -> None:
         """Announce that this node has started from a restored store."""
         self.gossip = gossip
         gossip.update(**{FROM_SNAPSHOT: "yes"})
 
-    def come_back(self) -> None:
+    def announce_recovery(self) -> None:
         """Announce that all replicas of this node have recovered."""
         if self.gossip is not None:
             self.gossip.update(**{FROM_SNAPSHOT: ""})
@@ -62,9 +62,9 @@ class Memory:
         """Whether all nodes of a range were restored, and none has fully recovered. A range that is split off now may
         then have started elsewhere before the snapshots were taken.
         """
-        return all(self.hears(FROM_SNAPSHOT, node) for node in (me, *range_.nodes))
+        return all(self.has_announced(FROM_SNAPSHOT, node) for node in (me, *range_.nodes))
 
-    def hears(self, name: str, node: NodeId) -> bool:
+    def has_announced(self, name: str, node: NodeId) -> bool:
         """Whether a node's gossip state has this field set."""
         state = None if self.gossip is None else self.gossip.states.get(node)
         return state is not None and bool(state.text(name))
@@ -104,7 +104,7 @@ class Amnesia:
         peers, memory, range_ = self._peers, self._memory, self._range_of()
         others = [node for node in range_.nodes if node != peers.me]
         live = [node for node in others if peers.up.get(node)]
-        knowing = [node for node in live if not memory.hears(FROM_SNAPSHOT, node)]
+        knowing = [node for node in live if not memory.has_announced(FROM_SNAPSHOT, node)]
         if len(live) == len(others) and not knowing:
             self.stop()
             self._begin()

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -139,8 +139,8 @@ class SnapshotFetches:
     pace: Pace
     epoch: Callable[[], int]
     pipelines: Pipelines
-    memory: Memory = field(default_factory=Memory)
-    may_be_absorbed: Callable[[Range], bool] = field(default=lambda range_: False)
+    memory: Memory
+    may_be_absorbed: Callable[[Range], bool]
 
 
 class SnapshotFetch:

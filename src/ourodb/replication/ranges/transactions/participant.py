@@ -48,7 +48,7 @@ class Participants:
     """What the commands at one node's leaders share.
 
     Attributes:
-        compile: makes the job of a command's program; set by the node, since this layer knows no statements.
+        compile: makes the job of a command's program, since this layer knows no statements.
     """
 
     def __init__(
@@ -59,6 +59,7 @@ class Participants:
         rows: Rows,
         slicer: Slicer,
         random: Random,
+        compile: Compile,
     ) -> None:
         self.writes = writes
         self.client = writes.client
@@ -66,7 +67,7 @@ class Participants:
         self.heartbeats = heartbeats
         self.rows = rows
         self.slicer = slicer
-        self.compile: Compile
+        self.compile = compile
         self._random = random
         self._drawn = b""
 

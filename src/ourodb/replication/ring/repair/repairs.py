@@ -84,7 +84,7 @@ class Repairs:
         compared_s: the time as of which all ranges of this node have been compared; 0: some never were.
         waits: why nothing is being compared; empty if nothing prevents it.
         obstacle: a problem that blocks some ranges until an operator fixes it.
-        members_without: returns the members that are too old to compare; set by the node.
+        members_without: returns the members that are too old to compare.
     """
 
     def __init__(
@@ -94,6 +94,8 @@ class Repairs:
         peers: Peers,
         pace: Pace,
         view: Callable[[], ClusterView],
+        missed: Missed,
+        members_without: Callable[[int], list[str]],
         every_s: int,
     ) -> None:
         """
@@ -104,10 +106,10 @@ class Repairs:
         self.tally = Tally()
         self.answers = Answers(ports.random.below(1 << 62), view, writes, peers, clock, pace)
         self.progress = Progress()
-        self.missed = Missed(ports.store, clock)
+        self.missed = missed
         self.compared_s = 0
         self.waits = self.obstacle = ""
-        self.members_without: Callable[[int], list[str]] = lambda level: []
+        self.members_without = members_without
         self._comparing = Comparisons(self.answers, writes, peers, clock, pace, self.tally)
         self._view = view
         self._rows = writes.rows
