@@ -50,7 +50,7 @@ import ourodb.node.node
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import environment, run
 from ourodb.cli.bench.workload import INSERT, Workload, statements_of
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 from ourodb.cql.schema.evolution import apply
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.system import initial_schema
@@ -630,7 +630,7 @@ def main() -> int:
         return 0 if versus.compare(arguments, facts) else 1
     try:
         gathered = measure(arguments)
-    except BenchError as error:
+    except (BenchError, ClientError) as error:
         print(f"accept: {error}", file=sys.stderr)
         return 1
     text, as_json = report(gathered, facts)

@@ -36,11 +36,11 @@ from typing import Final, NamedTuple
 from chart import Axis, Line, draw
 from loads import FAILURES, Server, create, fill, ouro, processor_s, settle
 
-from ourodb.cli.bench.generator import Channel
+from ourodb.cli.bench.generator import Channel, Router, connect
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.workload import Operation, Workload, statements_of
-from ourodb.client.connection import RECEIVE_BYTES, Client, connect
-from ourodb.client.routing import Ways, ring_of
+from ourodb.client.connection import RECEIVE_BYTES, Client
+from ourodb.client.routing import ring_of
 from ourodb.testing.ring import RingError
 
 CLIENTS: Final = ("tokens", "all ports", "one port")
@@ -124,10 +124,10 @@ def senders_of(options: Options, client: str, stack: ExitStack) -> list[Sender]:
     hosts = options.hosts[:1] * len(options.hosts) if client == "one port" else options.hosts
     clients: list[Client] = [stack.enter_context(closing(connect(options, at))) for at in hosts * CONNECTIONS]
     channels = [Channel(one, options, statements_of(options)) for one in clients]
-    ways = Ways(channels, ring_of(clients[0]) if client == "tokens" else ())
+    router = Router(channels, ring_of(clients[0]) if client == "tokens" else ())
     dealt: dict[Channel, list[Operation]] = {channel: [] for channel in channels}
     for at, operation in enumerate(Workload(options, 0).draw(FRAMES * len(channels))):
-        dealt[ways.of(operation, channels[at % len(channels)])].append(operation)
+        dealt[router.channel_for(operation, channels[at % len(channels)])].append(operation)
     return [Sender(channel, operations) for channel, operations in dealt.items()]
 
 

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from unittest.mock import patch
 
-from ourodb.cli.bench.generator import SECOND_NS, Generator, Phase, clock
+from ourodb.cli.bench.generator import SECOND_NS, Generator, Phase, clock, connect
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import PhaseResult, prepare_schema
 from ourodb.cli.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.bench.workloads import statements_of
-from ourodb.client.connection import connect
+from ourodb.client.connection import ClientError
 from ourodb.errors import RequestError
 from ourodb.testing.ring import Ring
 
@@ -36,7 +36,7 @@ AGREE_S_MAX: Final = 60.0
 LOST_SHARE_MAX: Final = 0.01
 """A load has failed if more of its requests fail, or miss their rows. Conditions that meet on a key may fail."""
 
-FAILURES: Final = (BenchError, RequestError, OSError)
+FAILURES: Final = (BenchError, ClientError, RequestError, OSError)
 """What a load raises."""
 
 _LIBC: Final = ctypes.CDLL(None)

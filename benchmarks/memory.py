@@ -28,7 +28,7 @@ from typing import Any, Final
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import run
 from ourodb.cli.bench.workload import Payloads
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 from ourodb.cql.types.fixed import BIGINT
 from ourodb.cql.wire.client_messages import encode_execute
 from ourodb.cql.wire.codes import EXECUTE, Consistency
@@ -293,7 +293,7 @@ def main() -> None:
     try:
         with control_group(arguments.cgroup, arguments.memory_mib) as within:
             measure_all(arguments, within)
-    except BenchError as error:
+    except (BenchError, ClientError) as error:
         sys.exit(str(error))
 
 

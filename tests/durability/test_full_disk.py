@@ -26,8 +26,7 @@ from tests.durability.small_disk import SmallDisk, small_disk
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base import limits
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 from ourodb.errors import Overloaded, StoreError, StoreReadOnly
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks import RocksStore
@@ -83,7 +82,7 @@ class Writer:
                 except Overloaded as error:
                     self.refusals.append(str(error))
                     self._stop.wait(0.1)
-        except BenchError:
+        except ClientError:
             until(lambda: not self._node.alive())
         except BaseException as error:
             self.surprise = error

@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 
 pytestmark = pytest.mark.slow
 
@@ -60,7 +59,7 @@ class Writer:
             while True:
                 self._write_one(client, draw)
                 self.acknowledged += 1
-        except BenchError:
+        except ClientError:
             pass
         except BaseException as error:
             self.surprise = error

@@ -16,13 +16,13 @@ from tests.cql.wire.test_cells import some_rows
 
 from ourodb.cql.types import parse_type
 from ourodb.cql.wire.cells import transposed
+from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.columns import encode_row
 from ourodb.errors import InvalidRequest
 from ourodb.sql.fetch import arrow, batches
 from ourodb.sql.fetch.batches import Batch, Condition
 from ourodb.sql.fetch.catalog import Table
 from ourodb.sql.fetch.cells import Cells
-from ourodb.sql.fetch.client import Page
 from ourodb.sql.translate.compiler import read
 
 
@@ -32,7 +32,7 @@ def test_pages_keep_their_cells(monkeypatch: pytest.MonkeyPatch) -> None:
     for _ in range(100):
         parts = [some_rows(chance, 3) for _ in range(chance.randrange(5))]
         pages = [
-            Page(None, len(rows), transposed(b"".join(map(encode_row, rows)), len(rows), 3)) for rows in parts
+            Page(transposed(b"".join(map(encode_row, rows)), len(rows), 3), 0, len(rows), 3) for rows in parts
         ]
         found = list(batches.batches_of(pages, "abc"))
         assert sum(batch.wire_bytes for batch in found) == sum(len(page.body) for page in pages)

@@ -21,7 +21,7 @@ from ourodb.query.sql_messages import Ask, NotUnderstood, Question
 from ourodb.sql.engine.engine import Engine, Task
 from ourodb.sql.fetch import fetcher
 from ourodb.sql.fetch.batches import Batch
-from ourodb.sql.fetch.client import NodeClient
+from ourodb.sql.fetch.connections import NodeClient
 
 pytestmark = pytest.mark.slow
 
@@ -64,14 +64,14 @@ def engine(node: NodeProcess) -> Engine:
 
 @pytest.fixture
 def watched(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> Iterator[Watched]:
-    found, send = Watched(engine), NodeClient._send
+    found, send = Watched(engine), NodeClient._request
 
-    def noting(client: NodeClient, stream: int, prepared: Any, parameters: Any) -> None:
+    def noting(client: NodeClient, prepared: Any, parameters: Any) -> Any:
         if parameters.paging_state is None and parameters.page_size == fetcher.PAGE_ROWS:
             found.sent += [text for text, each in client._prepared.items() if each is prepared]
-        send(client, stream, prepared, parameters)
+        return send(client, prepared, parameters)
 
-    monkeypatch.setattr(NodeClient, "_send", noting)
+    monkeypatch.setattr(NodeClient, "_request", noting)
     monkeypatch.setattr(fetcher, "PAGE_ROWS", 70)
     monkeypatch.setattr(fetcher, "PAGE_CELLS", 0)
     yield found
@@ -150,7 +150,7 @@ def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(
     watched: Watched, node: NodeProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     older = NodeClient((node.host, node.port))
-    look, pages = older._look, []
+    look, pages = older._decode_page, []
 
     def failing(*response: Any) -> Any:
         if pages:
@@ -158,10 +158,10 @@ def test_the_own_node_goes_on_where_an_older_one_met_too_many_tombstones(
         pages.append(look(*response))
         return pages[0]
 
-    monkeypatch.setattr(older, "_look", failing)
+    monkeypatch.setattr(older, "_decode_page", failing)
     monkeypatch.setattr(watched.engine._connections, "others", lambda role: [older])
     assert watched.number("SELECT count(up) FROM t WHERE v < 250") == 250
-    assert pages[0].state is not None
+    assert pages[0].paging_state is not None
 
 
 @pytest.mark.parametrize(("keys", "requests"), [(90, 0), (20, 20)])

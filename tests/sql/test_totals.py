@@ -16,14 +16,13 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import InvalidRequest, RequestError
 from ourodb.query.sql_messages import Ask, Question
 from ourodb.sql.engine.engine import Engine, Task
-from ourodb.sql.fetch.client import NodeClient
+from ourodb.sql.fetch.connections import NodeClient
 from ourodb.sql.fetch.fetcher import AT_NODES
 
 pytestmark = pytest.mark.slow
@@ -161,7 +160,8 @@ def test_a_patient_client_outlasts_its_timeout_until_it_is_closed(engine: Engine
     client.socket.close()
     client.socket, silent = socket.socketpair()
     client.socket.settimeout(0.01)
+    client.is_patient = True
     with closing(silent):
         threading.Timer(0.2, client.close).start()
-        with pytest.raises(BenchError, match=r"is lost|closed the connection"):
-            list(client.pages(prepared, QueryParameters(Consistency.ONE, True, []), is_patient=True))
+        with pytest.raises(ClientError, match=r"is lost|closed the connection"):
+            list(client.pages(prepared, QueryParameters(Consistency.ONE, True, [])))

@@ -1,6 +1,7 @@
 """Asks a cluster one thing at a time, at QUORUM, and asks another node if one fails.
 
-Every statement that is sent here can be repeated: reads, changes of the schema, TRUNCATE. Writes go through ``writer``.
+Every statement that is sent here can be repeated: reads, changes of the schema, TRUNCATE. Writes go through
+``importing.writer``.
 """
 
 from __future__ import annotations
@@ -9,21 +10,16 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from ipaddress import ip_address
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 from ourodb.base import limits
 from ourodb.base.trust import NO_TLS, Trust
-from ourodb.cli.bench.options import BenchError, LoginRefused, LoginWanted
-from ourodb.client.connection import Client
-from ourodb.client.routing import STARTUP
+from ourodb.client.connection import Client, ClientError, LoginRefused, LoginWanted, paged
+from ourodb.client.routing import WITH_HINTS, host_id_of, peers_of
 from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire import codes
-from ourodb.cql.wire.client_messages import decode_response, encode_execute, encode_query, read_specs
-from ourodb.cql.wire.columns import ColumnSpec
-from ourodb.cql.wire.envelopes import Envelope
-from ourodb.cql.wire.primitives import Reader
+from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import (
     ConfigurationException,
@@ -57,6 +53,12 @@ class Access:
     password: str = field(default="", repr=False)
     trust: Trust = NO_TLS
 
+    def connect(self, host: Host, name: str, startup: Mapping[str, str]) -> Client:
+        login = (self.user, self.password)
+        client = Client(host, VERSION, "", login, _HANDSHAKE_SECONDS, name, startup, trust=self.trust)
+        client.socket.settimeout(limits.IMPORT_SILENCE_SECONDS_MAX)
+        return client
+
 
 class Refused(ImportProblem):
     """The cluster refuses a statement."""
@@ -64,70 +66,6 @@ class Refused(ImportProblem):
     def __init__(self, text: str, error: RequestError | None = None) -> None:
         super().__init__(text)
         self.error = error
-
-
-class Page(NamedTuple):
-    """Rows as they are on the wire, from ``start`` in ``body`` to its end."""
-
-    body: bytes
-    start: int
-    rows: int
-    width: int
-    specs: tuple[ColumnSpec, ...] = ()
-    is_in_columns: bool = False
-    """Only on a link that has asked for ``codes.IN_COLUMNS``."""
-
-    def cells(self) -> list[list[bytes | None]]:
-        reader = Reader(self.body[self.start :])
-        return [[reader.nullable_bytes() for _ in range(self.width)] for _ in range(self.rows)]
-
-
-class Link(Client):
-    """A connection to one node."""
-
-    def __init__(
-        self, access: Access, host: Host, name: str = "OuroDB import", startup: Mapping[str, str] = STARTUP
-    ) -> None:
-        """Raises as ``Client``."""
-        login = (access.user, access.password)
-        super().__init__(host, VERSION, "", login, _HANDSHAKE_SECONDS, name, startup, trust=access.trust)
-        self.socket.settimeout(limits.IMPORT_SILENCE_SECONDS_MAX)
-
-    def page(self, statement: str, parameters: QueryParameters) -> tuple[Page, bytes | None]:
-        """Return one page without decoding its rows, and where the next one begins. Raises as ``query``."""
-        self.wire.send(0, codes.QUERY, encode_query(VERSION, statement, parameters))
-        answers: list[Envelope] = []
-        while not answers:
-            answers = [one for one in self._receive() if one[0] == 0]
-        _, opcode, flags, body, _ = answers[0]
-        if opcode == codes.ERROR:
-            raise decode_response(VERSION, opcode, flags, body).message
-        reader = Reader(body)
-        if flags & codes.FLAG_WARNING:
-            reader.string_list(0xFFFF)
-        if flags & codes.FLAG_CUSTOM_PAYLOAD:
-            reader.bytes_map(0xFFFF)
-        if reader.int32() != codes.RESULT_ROWS:
-            return Page(b"", 0, 0, 0), None
-        shape, width = reader.int32(), reader.int32()
-        state = reader.nullable_bytes() if shape & codes.ROWS_MORE_PAGES else None
-        specs = () if shape & codes.ROWS_NO_METADATA else read_specs(reader, shape, width)
-        rows = reader.int32()
-        return Page(body, reader.offset, rows, width, specs, bool(shape & codes.ROWS_IN_COLUMNS)), state
-
-    def first_rows(self, statement: str, each: Sequence[QueryParameters]) -> list[list[bytes | None] | None]:
-        """Run a SELECT with each of the parameters, all at once. Raises as ``query``."""
-        prepared = self.prepare(statement).statement_id
-        for stream, parameters in enumerate(each):
-            self.wire.send(stream, codes.EXECUTE, encode_execute(VERSION, prepared, b"", parameters))
-        answers: dict[int, Any] = {}
-        while len(answers) < len(each):
-            for stream, opcode, flags, body, _ in self._receive():
-                answers[stream] = decode_response(VERSION, opcode, flags, body).message
-        for answer in answers.values():
-            if isinstance(answer, RequestError):
-                raise answer
-        return [next(iter(answers[stream].rows), None) for stream in range(len(each))]
 
 
 class Cluster:
@@ -152,7 +90,7 @@ class Cluster:
         self.tell = tell
         self._name = name
         self._level = level
-        self._link: Link | None = None
+        self._client: Client | None = None
 
     def connect(self, login: str, address: str) -> None:
         """Connect at once. Raises ImportProblem: at the start, a cluster that is away has a wrong address.
@@ -163,32 +101,24 @@ class Cluster:
         failures = []
         for host in self.hosts:
             try:
-                self._link = self.open_link(host)
+                self._client = self.open_client(host)
                 return
             except LoginWanted as error:
                 raise Refused(f"{error}; {login}") from None
             except LoginRefused as error:
                 raise Refused(f"{error}; check the user and its password") from None
-            except BenchError as error:
+            except ClientError as error:
                 failures.append(str(error))
         raise ImportProblem(f"{self._name} can't be reached: {failures[0]}; {address}")
 
-    def open_link(self, host: Host) -> Link:
-        return Link(self.access, host)
+    def open_client(self, host: Host) -> Client:
+        return self.access.connect(host, "OuroDB import", WITH_HINTS)
 
     def members(self) -> dict[bytes, Host]:
         """Return the addresses of all nodes by their ids, and use all of them from now on."""
-
-        def ask(link: Link) -> dict[bytes, Host]:
-            found = {own or b"": link.address for (own,) in link.query("SELECT host_id FROM system.local")}
-            for node, host, port in link.query(
-                "SELECT host_id, native_address, native_port FROM system.peers_v2"
-            ):
-                if node and host and port:
-                    found[node] = (str(ip_address(host)), int.from_bytes(port, "big"))
-            return found
-
-        members = self.attempt(ask, "read its system tables")
+        members = self.attempt(
+            lambda client: {host_id_of(client): client.address, **peers_of(client)}, "read its system tables"
+        )
         self.hosts = list(dict.fromkeys([*self.hosts, *members.values()]))
         return members
 
@@ -201,10 +131,15 @@ class Cluster:
         self, statement: str, keys: Sequence[list[bytes | None]]
     ) -> Iterator[list[bytes | None] | None]:
         """Give the first row that a SELECT finds for each of the keys, or None. Raises as ``attempt``."""
+
+        def ask(client: Client) -> dict[int, Page]:
+            each = [QueryParameters(self._level, False, list(key)) for key in some]
+            return dict(client.page_of_each(client.prepare(statement), each, len(each)))
+
         for start in range(0, len(keys), limits.IMPORT_LOOKUPS_MAX):
             some = keys[start : start + limits.IMPORT_LOOKUPS_MAX]
-            each = [QueryParameters(self._level, False, list(key)) for key in some]
-            yield from self.attempt(partial(Link.first_rows, statement=statement, each=each), statement)
+            for _, page in sorted(self.attempt(ask, statement).items()):
+                yield next(iter(page.cells()), None)
 
     def texts(self, statement: str, *values: str) -> list[list[str]]:
         """Run a statement whose values and results are text."""
@@ -224,22 +159,18 @@ class Cluster:
             skips_metadata: only the first page has ``specs``.
         """
         parameters = QueryParameters(self._level, False, list(values), page_size=_PAGE_ROWS_MIN)
-        while True:
-            page, parameters.paging_state = self.attempt(
-                lambda link: link.page(statement, parameters), statement
-            )
+        fetch = partial(self.attempt, lambda client: client.page(statement, parameters), statement)
+        for page in paged(fetch, parameters):
             yield page
-            if parameters.paging_state is None:
-                return
             parameters.skip_metadata = skips_metadata
-            fitting = limits.IMPORT_BATCH_BYTES_MAX * max(page.rows, 1) // len(page.body)
+            fitting = limits.IMPORT_BATCH_BYTES_MAX * max(page.rows, 1) // max(len(page.body), 1)
             parameters.page_size = max(1, min(fitting, 16 * parameters.page_size, _PAGE_ROWS_MAX))
 
     def prepare(self, statement: str) -> bytes:
         """Return the statement's id, which is the same on all nodes."""
-        return self.attempt(lambda link: link.prepare(statement).statement_id, statement)
+        return self.attempt(lambda client: client.prepare(statement).statement_id, statement)
 
-    def attempt(self, ask: Callable[[Link], T], what: str) -> T:
+    def attempt(self, ask: Callable[[Client], T], what: str) -> T:
         """Raises:
         Refused: the statement is wrong, or forbidden.
         ImportProblem: no node has served it for IMPORT_PATIENCE_SECONDS.
@@ -248,11 +179,11 @@ class Cluster:
         tries = 0
         while True:
             try:
-                self._link = self._link or self.open_link(self.hosts[0])
-                return ask(self._link)
+                self._client = self._client or self.open_client(self.hosts[0])
+                return ask(self._client)
             except REFUSALS as error:
                 raise Refused(f"{self._name} refuses {what:.300}: {error.message}", error) from None
-            except (BenchError, RequestError) as error:
+            except (ClientError, RequestError) as error:
                 self.close()
                 self.hosts.append(self.hosts.pop(0))
                 tries += 1
@@ -270,9 +201,9 @@ class Cluster:
         self.tell(f"waiting for {self._name}: {cause}")
 
     def close(self) -> None:
-        if self._link is not None:
-            self._link.close()
-            self._link = None
+        if self._client is not None:
+            self._client.close()
+            self._client = None
 
 
 def qualified(keyspace: str, name: str) -> str:

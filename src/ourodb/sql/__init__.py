@@ -2,7 +2,7 @@
 
 A query that CQL refuses, and wouldn't run with ALLOW FILTERING either, goes to a process beside the node (``python -m
 ourodb.sql``; ``query.session.sql`` decides, ``server.net.engine`` starts it). The node sends it requests through a pipe
-(``query.sql_messages``). The process is an ordinary client of the ring (``fetch.client``, ``fetch.connections``), and
+(``query.sql_messages``). The process is an ordinary client of the ring (``fetch.connections``), and
 runs a query in four steps:
 
 1. ``translate.compiler`` parses the text (``translate.parser``), allows only functions without side effects

@@ -14,11 +14,11 @@ from uuid import UUID
 import pytest
 from cassandra.cqltypes import lookup_casstype
 
+from ourodb.cli.bench.generator import Router
 from ourodb.cli.bench.workload import READ, Operation
-from ourodb.client.routing import Ways
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
-from ourodb.cql.wire.codes import TABLETS_PAYLOAD
+from ourodb.cql.wire.codes import FLAG_CUSTOM_PAYLOAD, TABLETS_PAYLOAD
 from ourodb.cql.wire.primitives import write_bytes_map
 from ourodb.query.coordinator.leader_hints import tablet_of
 from ourodb.storage.tokens import bound_of
@@ -55,7 +55,7 @@ def test_a_range_as_drivers_read_it() -> None:
 def test_operations_go_where_they_were_last_told_to() -> None:
     random = Random(7)
     connections = [Connection(HOSTS[number % 3]) for number in range(6)]
-    ways = Ways(connections)
+    router = Router(connections)
     leads: dict[int, bytes] = {}
     """By token of a key, as it was told last."""
     tokens = {key: token(key.to_bytes(8, "big")) for key in range(200)}
@@ -63,8 +63,8 @@ def test_operations_go_where_they_were_last_told_to() -> None:
         after, last = sorted(random.randint(TOKEN_MIN, TOKEN_MAX) for _ in range(2))
         host = random.choice(HOSTS)
         payload = write_bytes_map({TABLETS_PAYLOAD: tablet_of(range_of(after, last), host.bytes)})
-        overlap = [one for one in ways.tablets if one[0] < last and after < one[1]]
-        assert ways.learn(payload + b"answer") == b"answer"
+        overlap = [one for one in router.tokens.tablets if one[0] < last and after < one[1]]
+        assert router.tokens.learn(FLAG_CUSTOM_PAYLOAD, payload + b"answer") == b"answer"
         for key, at in tokens.items():
             if any(start < at <= end for start, end, _ in overlap):
                 leads.pop(key, None)
@@ -72,17 +72,20 @@ def test_operations_go_where_they_were_last_told_to() -> None:
                 leads[key] = host.bytes
         for key in tokens:
             other = random.choice(connections)
-            way = ways.of(read(key), other)
+            way = router.channel_for(read(key), other)
             assert way.host_id == leads.get(key, other.host_id)
             assert key in leads or way is other
 
 
 def test_requests_are_shared_by_the_connections_of_a_node() -> None:
     connections = [Connection(HOSTS[0]), *(Connection(HOSTS[1]) for _ in range(3))]
-    ways = Ways(connections)
-    ways.learn(write_bytes_map({TABLETS_PAYLOAD: tablet_of(range_of(TOKEN_MIN, TOKEN_MAX), HOSTS[1].bytes)}))
-    taken = Counter(connections.index(ways.of(read(key), connections[0])) for key in range(30))
+    router = Router(connections)
+    router.tokens.learn(
+        FLAG_CUSTOM_PAYLOAD,
+        write_bytes_map({TABLETS_PAYLOAD: tablet_of(range_of(TOKEN_MIN, TOKEN_MAX), HOSTS[1].bytes)}),
+    )
+    taken = Counter(connections.index(router.channel_for(read(key), connections[0])) for key in range(30))
     assert taken == {1: 10, 2: 10, 3: 10}
-    assert ways.of(read(1), connections[2]) is connections[2]
-    ways.lose(connections[2])
-    assert ways.of(read(1), connections[0]) is connections[0]
+    assert router.channel_for(read(1), connections[2]) is connections[2]
+    router.lose(connections[2])
+    assert router.channel_for(read(1), connections[0]) is connections[0]

@@ -14,8 +14,9 @@ from tests.cli.bench.servers import MILLISECOND, Sums, count_of, options_for, re
 
 from ourodb.cli.bench.generator import Generator, Phase, clock
 from ourodb.cli.bench.histogram import bounds_of
-from ourodb.cli.bench.options import BenchError, Options
+from ourodb.cli.bench.options import Options
 from ourodb.cli.bench.workload import statements_of
+from ourodb.client.connection import ClientError
 from ourodb.cql.wire.connection import Request
 from ourodb.errors import Overloaded, RequestError
 
@@ -167,5 +168,5 @@ def test_an_interrupt_ends_the_phase_with_what_there_is() -> None:
 def test_nobody_listens() -> None:
     with responder() as server:
         options = options_for(server)
-    with pytest.raises(BenchError, match=r"can't connect to 127\.0\.0\.1:\d+: Connection refused"):
+    with pytest.raises(ClientError, match=r"can't connect to 127\.0\.0\.1:\d+: Connection refused"):
         generate(options, count_of(1))

@@ -12,12 +12,12 @@ import pytest
 from tests.cli.bench.servers import Sums, count_of
 
 from ourodb.cli.bench import partitions
-from ourodb.cli.bench.generator import Generator, Phase, clock
+from ourodb.cli.bench.generator import Generator, Phase, clock, connect
 from ourodb.cli.bench.options import Options
 from ourodb.cli.bench.run import prepare_schema
 from ourodb.cli.bench.workload import Payloads
 from ourodb.cli.bench.workloads import statements_of
-from ourodb.client.connection import Client, connect
+from ourodb.client.connection import Client
 from ourodb.testing import cluster
 
 pytestmark = pytest.mark.slow

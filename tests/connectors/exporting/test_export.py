@@ -21,6 +21,7 @@ from tests.connectors.importing.imports import Lines
 from ourodb import testing
 from ourodb.base import limits
 from ourodb.cli.import_progress import Progress
+from ourodb.client.connection import Client
 from ourodb.connectors import cluster
 from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.run import Target, run
@@ -121,14 +122,14 @@ def test_late_values_choose_the_types_too(numbers):
 )
 def test_all_rows_are_of_one_moment(node, source, options, monkeypatch):
     keyspace = Keyspace(node, f"AND consistency = 'global' {options}").with_numbers(50)
-    page = cluster.Link.page
+    page = Client.page
 
     def after_a_change(link, statement, parameters):
         if " AS OF " in statement:
             keyspace.cql("DELETE FROM ks.numbers WHERE id IN (1, 2, 3, 4, 5, 6)")
         return page(link, statement, parameters)
 
-    monkeypatch.setattr(cluster.Link, "page", after_a_change)
+    monkeypatch.setattr(Client, "page", after_a_change)
     assert keyspace.ouro("export", source.format(keyspace.name), "a.parquet") == 0
     assert sorted(rows_of("a.parquet")) == NUMBERS[:50]
     assert len(keyspace.cql("SELECT id FROM ks.numbers")) == 44

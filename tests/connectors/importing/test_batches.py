@@ -9,7 +9,6 @@ import mmh3
 import pytest
 
 from ourodb.base import limits
-from ourodb.connectors.cluster import Page
 from ourodb.connectors.importing.checksums import page_entries, source_entries
 from ourodb.connectors.importing.encoded_rows import encode_rows
 from ourodb.connectors.importing.files.cells import MISSING, Exact
@@ -20,6 +19,7 @@ from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.plan import Column, Table
 from ourodb.connectors.importing.values import Cell, Converter
 from ourodb.connectors.problems import Unfit
+from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.columns import encode_row
 
 VALUES = {

@@ -24,8 +24,7 @@ from tests.cli import ouro, refused, said
 from tests.cql.auth.conftest import SUPERUSER
 from tests.harness.nodes import NodeProcess
 
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 
 pytestmark = pytest.mark.slow
 
@@ -263,7 +262,7 @@ def test_commands_say_who_asks(asking: NodeProcess, admin: Any, tmp_path: Any) -
     try:
         with logged_in(asking, "cassandra", "found again") as session:
             session.execute("SELECT * FROM system_auth.roles")
-        with pytest.raises(BenchError, match="incorrect"):
+        with pytest.raises(ClientError, match="incorrect"):
             Client((asking.host, asking.port), credentials=SUPERUSER)
         shell = ("shell", f"{asking.host}:{asking.port}", "-e", "SELECT key FROM system.local")
         assert "local" in said(ouro("--user=cassandra", "--password=found again", *shell, cwd=tmp_path))

@@ -20,10 +20,9 @@ from tests.harness.ring import eventually
 from tests.server.net.issued import CHAIN, FOR_SERVERS, KEY, Authority, put, serial_at, serial_of
 
 from ourodb.base.trust import Trust
-from ourodb.cli.bench.options import BenchError
 from ourodb.cli.certificates import certificates
 from ourodb.client.admin import split
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 from ourodb.errors import RequestError
 from ourodb.server.net.tls import UNUSED
 from ourodb.testing.ring import Ring, RingNode
@@ -174,7 +173,7 @@ def test_join_renewal_join_of_tables_backup_and_page(
             for path in ("/", "/status", "/metrics", "/ready/../status"):
                 assert (get(node, path, context)[0] == 403) == is_refused
     if trust != anonymous:
-        with pytest.raises(BenchError):
+        with pytest.raises(ClientError):
             Client((first.address, first.port), trust=anonymous)
         eventually(lambda: "a certificate is refused" in first.log, "the node says why")
 

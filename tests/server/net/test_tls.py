@@ -21,8 +21,7 @@ from tests.cli import ouro, refused, said
 from tests.server.net.ring import run
 
 from ourodb.base.trust import Trust
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError
 from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.server.net.tls import Tls, serve
@@ -85,7 +84,7 @@ def test_nothing_is_told_without_it(secure: Ring, port: str) -> None:
 def test_whoever_another_authority_has_signed_is_no_node(secure: Ring, tmp_path: Path) -> None:
     make_authority(tmp_path, ["127.0.0.1"])
     node = secure.nodes[0]
-    with pytest.raises(BenchError, match="no TLS with"):
+    with pytest.raises(ClientError, match="no TLS with"):
         Client((node.address, node.port), trust=Trust(str(tmp_path / CA)))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE

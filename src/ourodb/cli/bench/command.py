@@ -24,6 +24,7 @@ from ourodb.cli.bench.worker import MEASURE, PRELOAD
 from ourodb.cli.console import console
 from ourodb.cli.output import refuse
 from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
+from ourodb.client.connection import ClientError
 
 
 def bench(options: Options, json_file: str, quiet: bool) -> int:
@@ -36,7 +37,7 @@ def bench(options: Options, json_file: str, quiet: bool) -> int:
         live = _Live(options, out, quiet)
         with live.progress:
             outcome = run(options, live.watch)
-    except (BenchError, OSError) as error:
+    except (BenchError, ClientError, OSError) as error:
         return refuse(f"ouro bench: {with_way_in(str(error), 'ouro bench --hosts HOST:PORT')}")
     if not quiet or json_file != "-":
         out.print(render(outcome))

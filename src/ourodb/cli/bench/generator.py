@@ -22,7 +22,7 @@ import ssl
 import sys
 import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
@@ -42,8 +42,8 @@ from ourodb.cli.bench.workload import (
     Statements,
 )
 from ourodb.cli.bench.workloads import workload_of
-from ourodb.client.connection import RECEIVE_BYTES, Client, connect
-from ourodb.client.routing import STARTUP, Ways, ring_of
+from ourodb.client.connection import RECEIVE_BYTES, Client
+from ourodb.client.routing import WITH_HINTS, Tablet, TokenMap, host_id_of, ring_of
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import (
     ExecuteTemplate,
@@ -68,6 +68,8 @@ _PREPARING: Final = -1
 """Kind of a slot whose statement is being prepared again."""
 _UNRECORDED_MAX: Final = 2_000
 """Latencies that wait in lists. They enter the histograms together, since many responses have the same."""
+_KEY: Final = slice(4, 12)
+"""Every table's partition key is the first value, a bigint."""
 _HEAP_BLOCK_BYTES: Final = 16 << 20
 """Once a block of this size was freed, glibc reuses smaller ones instead of mapping each anew (mallopt(3),
 M_MMAP_THRESHOLD). Page faults would be most of what a page of a scan costs."""
@@ -139,8 +141,16 @@ class Interval(Counts):
     second: int
 
 
+def connect(options: Options, address: tuple[str, int], startup: Mapping[str, str] | None = None) -> Client:
+    """Connect as a run's options say. Raises ClientError."""
+    version, compression, login = options.protocol, options.wire_compression, (options.user, options.password)
+    return Client(
+        address, version, compression, login, options.timeout_s, "OuroDB bench", startup, trust=options.trust
+    )
+
+
 class Channel:
-    """One connection under load. Implements ``Way``."""
+    """One connection under load."""
 
     __slots__ = (
         "client", "due", "encoders", "fileno", "free", "host_id", "kinds", "lost", "operations", "prepared", "send",
@@ -169,9 +179,7 @@ class Channel:
         self.operations: list[Operation] = [(INSERT, 0, b"")] * slots
         self.unsent = b""
         self.lost = False
-        self.host_id = (
-            client.query("SELECT host_id FROM system.local")[0][0] or b"" if options.is_routed else b""
-        )
+        self.host_id = host_id_of(client) if options.is_routed else b""
         self.waiting: deque[tuple[Operation, int]] = deque()
 
     def put_waiting(self) -> None:
@@ -219,6 +227,28 @@ class Channel:
             sent = 0
         self.unsent = data[sent:] if sent < len(data) else b""
         return not self.unsent
+
+
+class Router:
+    """Deals each operation to a connection to the node that has its row."""
+
+    def __init__(self, channels: Iterable[Channel], tablets: Iterable[Tablet] = ()) -> None:
+        self.tokens = TokenMap(tablets)
+        self._by_host: dict[bytes, deque[Channel]] = {}
+        for channel in channels:
+            self._by_host.setdefault(channel.host_id, deque()).append(channel)
+
+    def channel_for(self, operation: Operation, default: Channel) -> Channel:
+        host_id = self.tokens.host_id(operation[2][_KEY]) if self.tokens.tablets else b""
+        if host_id == default.host_id or not (channels := self._by_host.get(host_id)):
+            return default
+        channels.rotate(1)
+        return channels[0]
+
+    def lose(self, channel: Channel) -> None:
+        """Drop a lost connection, and forget which ranges its node led: its other connections will fail too."""
+        self._by_host[channel.host_id].remove(channel)
+        self.tokens.forget(channel.host_id)
 
 
 def _encoder(kind: int, prepared: Prepared, options: Options) -> Encoder:
@@ -269,7 +299,7 @@ class Generator:
             interrupt: a descriptor that becomes readable when the run must stop; -1: none.
 
         Raises:
-            BenchError, RequestError: connecting or preparing failed.
+            ClientError, RequestError: connecting or preparing failed.
         """
         bytes(_HEAP_BLOCK_BYTES)
         self.workload = workload_of(options, process)
@@ -286,7 +316,7 @@ class Generator:
         for index in range(options.connections):
             # The processes start at different hosts.
             address = options.hosts[(index + process) % len(options.hosts)]
-            client = connect(options, address, STARTUP if options.follow_leaders else None)
+            client = connect(options, address, WITH_HINTS if options.follow_leaders else None)
             channel = Channel(client, options, statements)
             if options.follow_tokens and not index:
                 ring = ring_of(client)
@@ -296,7 +326,7 @@ class Generator:
             self._poll.register(channel.fileno, select.EPOLLIN)
         if interrupt >= 0:
             self._poll.register(interrupt, select.EPOLLIN)
-        self._ways = Ways(self._channels, ring) if options.is_routed else None
+        self._router = Router(self._channels, ring) if options.is_routed else None
         self._latencies: list[list[int]] = [[] for _ in KIND_NAMES]
         self._unrecorded = 0
         opened = (PAGE, READ, SLICE) if options.verify else (PAGE,)
@@ -397,7 +427,7 @@ class Generator:
         """Fill every free slot with a request. Used at full speed."""
         if not self._exhausted:
             count = min(
-                len(channel.free) if self._ways is None else self._slots - self._in_flight, self._left
+                len(channel.free) if self._router is None else self._slots - self._in_flight, self._left
             )
             operations = self._source.draw(count)
             if len(operations) < count or count == self._left:
@@ -405,26 +435,26 @@ class Generator:
             self._left -= len(operations)
             self._in_flight += len(operations)
             self._put(channel, operations, [now] * len(operations))
-        elif self._ways is not None:
+        elif self._router is not None:
             channel.put_waiting()
         self._flush(channel)
 
     def _put(self, channel: Channel, operations: list[Operation], due_ns: list[int]) -> None:
         """Send operations over this connection, or over those to their nodes."""
-        ways = self._ways
-        if ways is None:
+        router = self._router
+        if router is None:
             channel.put(operations, due_ns)
             return
         others = {}
         for operation, due in zip(operations, due_ns, strict=True):
-            way = ways.of(operation, channel)
-            way.waiting.append((operation, due))
-            if way is not channel:
-                others[way.fileno] = way
+            routed = router.channel_for(operation, channel)
+            routed.waiting.append((operation, due))
+            if routed is not channel:
+                others[routed.fileno] = routed
         channel.put_waiting()
-        for way in others.values():
-            way.put_waiting()
-            self._flush(way)
+        for routed in others.values():
+            routed.put_waiting()
+            self._flush(routed)
 
     def _send_due(self, now: int, end_ns: int) -> int:
         """Send the due requests while slots are free, and return when the next one is due."""
@@ -474,8 +504,8 @@ class Generator:
         self._poll.unregister(channel.fileno)
         open_count = self._options.streams - len(channel.free) + len(channel.waiting)
         channel.waiting.clear()
-        if self._ways is not None:
-            self._ways.lose(channel)
+        if self._router is not None:
+            self._router.lose(channel)
         self._in_flight -= open_count
         self._interval.errors["ConnectionLost"] += open_count
         channel.client.close()
@@ -538,8 +568,8 @@ class Generator:
     def _take_result(self, channel: Channel, slot: int, flags: int, body: bytes) -> None:
         """Look into a result that has flags, is too short, is a page, or has to be verified."""
         kind, key, _ = channel.operations[slot]
-        if flags == FLAG_CUSTOM_PAYLOAD and self._ways is not None:
-            flags, body = 0, self._ways.learn(body)
+        if flags == FLAG_CUSTOM_PAYLOAD and self._router is not None:
+            flags, body = 0, self._router.tokens.learn(flags, body)
         if kind == PAGE:
             assert isinstance(self.workload, Scans)
             rows, missing = self.workload.turn_page(key, flags, body)

@@ -18,14 +18,6 @@ class BenchError(Exception):
     """The run can't proceed. The message is one line for the user."""
 
 
-class LoginWanted(BenchError):
-    """The server requires a login, and no credentials were given."""
-
-
-class LoginRefused(BenchError):
-    """The server doesn't accept the credentials."""
-
-
 @dataclass(frozen=True, slots=True)
 class Options:
     """The options of a run.

@@ -18,16 +18,8 @@ from typing import Final
 from ourodb.cli.bench import workload
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.workload import BATCH, INSERT, PAGE, SLICE, Operation, Statements, Workload
-from ourodb.cql.wire.client_messages import Rows, decode_response, encode_parameters
-from ourodb.cql.wire.codes import (
-    BATCH_UNLOGGED,
-    RESULT,
-    RESULT_ROWS,
-    ROWS_METADATA_CHANGED,
-    ROWS_MORE_PAGES,
-    ROWS_NO_METADATA,
-)
-from ourodb.cql.wire.primitives import Reader
+from ourodb.cql.wire.client_messages import decode_page, encode_parameters
+from ourodb.cql.wire.codes import BATCH_UNLOGGED
 from ourodb.cql.wire.requests import QueryParameters
 
 BATCH_ROWS: Final = 10
@@ -117,20 +109,9 @@ class Scans(Workload):
 
     def turn_page(self, rows_before: int, flags: int, body: bytes) -> tuple[int, bool]:
         """Queue the page after this one. Return this one's rows, and whether the scan has ended with too few."""
-        reader = Reader(body)
-        kind, rows_flags = (reader.int32(), reader.int32()) if not flags and len(body) > 8 else (0, 0)
-        if (
-            kind == RESULT_ROWS
-            and rows_flags & (ROWS_NO_METADATA | ROWS_METADATA_CHANGED) == ROWS_NO_METADATA
-        ):
-            reader.skip(4, "number of columns")
-            state = reader.nullable_bytes() if rows_flags & ROWS_MORE_PAGES else None
-            rows = reader.int32()
-        else:
-            message = decode_response(self._options.protocol, RESULT, flags, body).message
-            if not isinstance(message, Rows):
-                raise BenchError("the server answered a SELECT with a result that isn't rows")
-            state, rows = message.metadata.paging_state, len(message.rows)
+        _, _, rows, width, _, state = decode_page(flags, body)
+        if not width:
+            raise BenchError("the server answered a SELECT with a result that isn't rows")
         if state is not None:
             self._next_pages.append(self._page(rows_before + rows, state))
         return rows, state is None and rows_before + rows < self._options.keys

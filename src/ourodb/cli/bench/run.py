@@ -21,12 +21,11 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.base.machine import memory_bytes
-from ourodb.cli.bench.generator import SECOND_NS, Counts, Interval, Phase
+from ourodb.cli.bench.generator import SECOND_NS, Counts, Interval, Phase, connect
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.worker import MEASURE, PRELOAD, WARM_UP, Ready, work
 from ourodb.cli.bench.workloads import statements_of
-from ourodb.client.connection import connect
-from ourodb.client.routing import hosts_of
+from ourodb.client.routing import peers_of
 from ourodb.errors import RequestError
 
 _HEAD_START_NS: Final = 50_000_000
@@ -106,7 +105,7 @@ def run(options: Options, watch: Watch) -> Outcome:
     """Run all phases and return their results.
 
     Raises:
-        BenchError: the run can't start, or a process exited.
+        BenchError, ClientError: the run can't start, or a process exited.
     """
     options.check()
     if options.follow_tokens:
@@ -133,7 +132,7 @@ def _with_all_nodes(options: Options) -> Options:
     """Return the options for all nodes of the first host's cluster, with as many connections to each."""
     with closing(connect(options, options.hosts[0])) as client:
         try:
-            hosts = hosts_of(client)
+            hosts = client.address, *peers_of(client).values()
         except RequestError as error:
             raise BenchError(f"the server doesn't name the other nodes: {error.message}") from error
     return replace(options, hosts=hosts, connections=math.ceil(options.connections / len(hosts)) * len(hosts))
@@ -143,7 +142,7 @@ def prepare_schema(options: Options) -> dict[str, str]:
     """Create the keyspace and table, and return the server's description of itself and of the keyspace's replication.
 
     Raises:
-        BenchError: the server is unreachable, or refuses the schema.
+        ClientError, BenchError: the server is unreachable, or refuses the schema.
     """
     client = connect(options, options.hosts[0])
     try:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from ourodb.cli.bench.generator import Generator, Phase
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.workloads import statements_of
+from ourodb.client.connection import ClientError
 from ourodb.errors import RequestError
 
 PRELOAD = "preload"
@@ -43,7 +44,7 @@ def work(options: Options, process: int, pipe: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         _serve(options, process, pipe)
-    except (BenchError, RequestError) as error:
+    except (BenchError, ClientError, RequestError) as error:
         pipe.send(BenchError(str(error)))
     except (EOFError, BrokenPipeError):
         os._exit(1)  # the parent is gone

@@ -12,7 +12,8 @@ from typing import Final
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
 from prompt_toolkit.document import Document
 
-from ourodb.cli.shell.session import ConnectionLost, Session
+from ourodb.cli.shell.session import Session
+from ourodb.client.connection import ClientError
 from ourodb.cql.syntax.lexer import pieces
 from ourodb.cql.types.identifiers import RESERVED_KEYWORDS, quote_identifier
 from ourodb.errors import RequestError
@@ -48,7 +49,7 @@ class CqlCompleter(Completer):
         try:
             keyspaces = self._ask("SELECT keyspace_name FROM system_schema.keyspaces")
             columns = self._ask("SELECT keyspace_name, table_name, column_name FROM system_schema.columns")
-        except (ConnectionLost, RequestError):
+        except (ClientError, RequestError):
             return
         self._tables = {keyspace: {} for (keyspace,) in keyspaces}
         for keyspace, table, column in columns:

@@ -16,9 +16,9 @@ from ourodb.cli.output import say
 from ourodb.cli.shell.commands import Exit
 from ourodb.cli.shell.completion import CqlCompleter
 from ourodb.cli.shell.output import visible
-from ourodb.cli.shell.session import ConnectionLost
 from ourodb.cli.shell.shell import Shell
 from ourodb.cli.shell.statements import is_whole
+from ourodb.client.connection import ClientError
 
 
 class _Kept(FileHistory):
@@ -66,7 +66,7 @@ def converse(shell: Shell) -> None:
             shell.run_text(text)
         except Exit:
             return
-        except ConnectionLost as error:
+        except ClientError as error:
             shell.tell(str(error))
         except KeyboardInterrupt:
             shell.tell("Stopped. What was under way may still take effect.")

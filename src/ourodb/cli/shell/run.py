@@ -9,8 +9,9 @@ from collections.abc import Callable, Sequence
 from ourodb.cli.output import refuse, set_encoding_errors
 from ourodb.cli.shell.addresses import with_way_in
 from ourodb.cli.shell.commands import CommandError, Exit
-from ourodb.cli.shell.session import ConnectionLost, Session
+from ourodb.cli.shell.session import Session
 from ourodb.cli.shell.shell import Shell
+from ourodb.client.connection import ClientError
 from ourodb.errors import RequestError
 
 
@@ -44,7 +45,7 @@ def shell(
         )
     except RequestError as error:
         return refuse(f"ouro shell: {error.message}")
-    except (ConnectionLost, CommandError) as error:
+    except (ClientError, CommandError) as error:
         return refuse(f"ouro shell: {with_way_in(str(error), 'ouro shell HOST PORT')}")
     except KeyboardInterrupt:
         return 130

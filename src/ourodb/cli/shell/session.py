@@ -12,22 +12,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError, paged
 from ourodb.client.credentials import current as credentials
 from ourodb.cql.types.identifiers import quote_identifier
-from ourodb.cql.wire.client_messages import Response, Rows, SetKeyspace, encode_query
-from ourodb.cql.wire.codes import FLAG_TRACING, QUERY, Consistency
+from ourodb.cql.wire.client_messages import Response, Rows, SetKeyspace
+from ourodb.cql.wire.codes import FLAG_TRACING, Consistency
 from ourodb.cql.wire.requests import QueryParameters
 
 PAGE_ROWS: Final = 1000
 
 _TRACE_SECONDS_MAX: Final = 3.0
 """A trace is written after the answer."""
-
-
-class ConnectionLost(Exception):
-    """No node responds, or the connection broke; the message is one line for the user."""
 
 
 @dataclass
@@ -55,7 +50,7 @@ class Session:
         """Connect to the first that answers.
 
         Raises:
-            ConnectionLost: none does.
+            ClientError: none does.
             RequestError: there is no such keyspace.
         """
         self.settings = Settings()
@@ -65,7 +60,7 @@ class Session:
         self._timeout_s = timeout_s
         self._client: Client | None = None
         if keyspace:
-            self.ask("USE " + quote_identifier(keyspace))
+            self.rows("USE " + quote_identifier(keyspace))
         else:
             self._connected()
 
@@ -75,35 +70,22 @@ class Session:
         Args:
             settings: replace the session's settings.
         Raises:
-            ConnectionLost: the node went away; the statement may have taken effect.
+            ClientError: the node went away; the statement may have taken effect.
             RequestError: the node refused it.
         """
-        page = self.ask(statement, settings)
-        yield page
-        while isinstance(page.message, Rows) and page.message.metadata.paging_state is not None:
-            page = self.ask(statement, settings, page.message.metadata.paging_state)
-            yield page
-
-    def ask(
-        self, statement: str, settings: Settings | None = None, paging_state: bytes | None = None
-    ) -> Response:
-        """One page of a statement's answer; raises as ``pages``."""
         settings = settings or self.settings
+        parameters = QueryParameters(settings.consistency, False, [], page_size=PAGE_ROWS)
+        parameters.serial_consistency = settings.serial_consistency
+        flags = FLAG_TRACING if settings.is_traced else 0
+        return paged(lambda: self._execute(statement, parameters, flags), parameters)
+
+    def _execute(self, statement: str, parameters: QueryParameters, flags: int) -> Response:
         client = self._connected()
-        parameters = QueryParameters(
-            settings.consistency,
-            False,
-            [],
-            page_size=PAGE_ROWS,
-            paging_state=paging_state,
-            serial_consistency=settings.serial_consistency,
-        )
-        body = encode_query(client.wire.version, statement, parameters)
         try:
-            response = client.ask(QUERY, body, FLAG_TRACING if settings.is_traced else 0)
-        except BenchError as error:
+            response = client.execute(statement, parameters, flags)
+        except ClientError as error:
             self.disconnect()
-            raise ConnectionLost(f"{error}; the statement may have taken effect") from error
+            raise ClientError(f"{error}; the statement may have taken effect") from error
         except KeyboardInterrupt:
             self.disconnect()
             raise
@@ -128,7 +110,7 @@ class Session:
         events = (
             f"SELECT activity, source, source_elapsed FROM system_traces.events WHERE session_id = {session}"
         )
-        answer = self.ask(events, _OWN).message
+        answer = next(self.pages(events, _OWN)).message
         assert isinstance(answer, Rows)
         return answer
 
@@ -139,11 +121,8 @@ class Session:
             self._client = None
 
     def _connected(self) -> Client:
-        if self._client is None:
-            self._client = self._connect()
-        return self._client
-
-    def _connect(self) -> Client:
+        if self._client is not None:
+            return self._client
         failures = []
         for address in self._addresses:
             if credentials.is_stopped(address):
@@ -158,9 +137,9 @@ class Session:
                 )
                 if self.keyspace:
                     client.query("USE " + quote_identifier(self.keyspace))
-            except BenchError as error:
+            except ClientError as error:
                 failures.append(str(error))
                 continue
-            self.address = address
+            self._client, self.address = client, address
             return client
-        raise ConnectionLost(failures[0] if failures else f"no node in {credentials.folder} runs")
+        raise ClientError(failures[0] if failures else f"no node in {credentials.folder} runs")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from ourodb.connectors.cluster import Page
 from ourodb.connectors.exporting import csv_fields
 from ourodb.connectors.importing.spelled import text_writer
 from ourodb.cql.types import CqlType
 from ourodb.cql.wire.cells import gathered, listed
+from ourodb.cql.wire.client_messages import Page
 from ourodb.query.feed.json_values import object_template, spelling_of
 
 

@@ -21,12 +21,11 @@ from nanoarrow.c_array_stream import CArrayStream
 from nanoarrow.ipc import InputStream, StreamWriter
 
 from ourodb.base import limits
-from ourodb.connectors.cluster import Page
 from ourodb.connectors.exporting.parquet_columns import ParquetColumn
 from ourodb.connectors.importing.manifest import PARQUET_KEY
 from ourodb.cql.types import CqlType
 from ourodb.cql.types.base import quote_string
-from ourodb.sql.fetch import client
+from ourodb.cql.wire.client_messages import Page
 from ourodb.sql.fetch.batches import Batch, batches_of
 
 _SETTINGS: Final = {
@@ -58,7 +57,7 @@ class ParquetFile:
 
     def write(self, pages: Iterable[Page]) -> bool:
         """Return whether the file is whole; if not, it needs all pages again. Raises OSError."""
-        filled = (client.Page(None, page.rows, page.body) for page in pages if page.rows)
+        filled = (page for page in pages if page.rows)
         batches = map(self._adapt, batches_of(filled, [column.name for column in self._columns]))
         first = list(islice(batches, 1))
         self._is_outdated, self._rows = False, 0

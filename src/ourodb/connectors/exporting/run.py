@@ -16,7 +16,7 @@ import msgspec
 import xxhash
 from msgspec.structs import replace
 
-from ourodb.connectors.cluster import Access, Page, Refused
+from ourodb.connectors.cluster import Access, Refused
 from ourodb.connectors.exporting.destination import is_stream, replacing
 from ourodb.connectors.exporting.lines import csv_lines, json_lines
 from ourodb.connectors.exporting.problems import ExportProblem
@@ -27,6 +27,7 @@ from ourodb.connectors.importing.manifest import Format, Manifest, path_beside
 from ourodb.connectors.importing.values import column_type
 from ourodb.cql.types import CqlType, UserType
 from ourodb.cql.types.civil import timestamp_text
+from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.column_types import type_of
 from ourodb.cql.wire.columns import ColumnSpec
 

@@ -14,9 +14,9 @@ from zlib import crc32
 from mmh3 import mmh3_x64_128_uintdigest
 
 from ourodb.base import limits
-from ourodb.connectors.cluster import Page
 from ourodb.connectors.importing.encoded_rows import EncodedRows
 from ourodb.connectors.importing.values import Converter
+from ourodb.cql.wire.client_messages import Page
 
 Sums = Counter[int]
 """By bucket: its rows times ``ROW``, plus their hashes."""

@@ -19,15 +19,13 @@ import itertools
 import select
 import struct
 import time
-from bisect import bisect_left
 from collections.abc import Callable
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.cli.bench.options import BenchError
-from ourodb.client.connection import RECEIVE_BYTES
-from ourodb.client.routing import Tablet, ring_of, tablet_of
-from ourodb.connectors.cluster import REFUSALS, VERSION, Cluster, Host, Link, Refused
+from ourodb.client.connection import RECEIVE_BYTES, Client, ClientError
+from ourodb.client.routing import TokenMap, ring_of
+from ourodb.connectors.cluster import REFUSALS, VERSION, Cluster, Host, Refused
 from ourodb.cql.types.murmur3 import token
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import decode_response, encode_prepare
@@ -94,7 +92,7 @@ class _Node:
 
     def __init__(self, host: Host) -> None:
         self.host = host
-        self.link: Link | None = None
+        self.client: Client | None = None
         self.pending: dict[int, Write] = {}
         self.prepared: set[Statement] = set()
         self.streams = itertools.cycle(range(_PREPARING + 1, _STREAMS))
@@ -114,10 +112,8 @@ class Pipeline:
         self._nodes = {host: _Node(host) for host in cluster.hosts}
         self._by_id = {node: self._nodes[host] for node, host in members.items()}
         self._any = self._nodes[cluster.hosts[0]]
-        self._tablets: list[Tablet] = []
-        self._ends: list[int] = []
-        if len(members) > 1 and not has_leaders:
-            self._know(cluster.attempt(ring_of, "read its tokens"))
+        is_ring = len(members) > 1 and not has_leaders
+        self._tokens = TokenMap(cluster.attempt(ring_of, "read its tokens") if is_ring else ())
         self._behind: dict[bytes, Write | None] = {}
         """The keys in flight, each with the write that waits for it."""
         self._later: list[tuple[float, int, Write]] = []
@@ -187,9 +183,9 @@ class Pipeline:
         """Send what is queued, without waiting for answers."""
         self._unsent = 0
         for node in self._nodes.values():
-            if node.link is not None and (data := node.link.wire.take_outgoing()):
+            if node.client is not None and (data := node.client.wire.take_outgoing()):
                 try:
-                    node.link.socket.sendall(data)
+                    node.client.socket.sendall(data)
                 except OSError as error:
                     self._lose(node, str(error))
 
@@ -202,9 +198,9 @@ class Pipeline:
 
     def close(self) -> None:
         for node in self._nodes.values():
-            if node.link is not None:
-                node.link.close()
-                node.link = None
+            if node.client is not None:
+                node.client.close()
+                node.client = None
 
     # Sending
 
@@ -213,21 +209,18 @@ class Pipeline:
         if write.tries > 1:
             # The best node may be cut off from the others, so all get their turn.
             node = list(self._nodes.values())[write.tries % len(self._nodes)]
-        elif self._ends:
-            at = token(write.partition)
-            index = bisect_left(self._ends, at)
-            if index < len(self._ends) and at > self._tablets[index][0]:
-                node = self._by_id.get(self._tablets[index][2], node)
-        if node.link is None:
+        elif self._tokens.tablets:
+            node = self._by_id.get(self._tokens.host_id(write.partition), node)
+        if node.client is None:
             node = self._reachable(node)
-        link = node.link
-        if link is None:
+        client = node.client
+        if client is None:
             self._put_off(write, f"{node.host[0]}:{node.host[1]} can't be reached, nor any other node", 0.5)
             return
         statement = write.statement
         if statement not in node.prepared:
             node.prepared.add(statement)
-            link.wire.send(_PREPARING, codes.PREPARE, encode_prepare(VERSION, statement.text))
+            client.wire.send(_PREPARING, codes.PREPARE, encode_prepare(VERSION, statement.text))
         if not node.pending:
             node.heard_s = self._waited_s
         stream = next(node.streams)
@@ -237,31 +230,27 @@ class Pipeline:
         write.sent_s = self._waited_s
         head = statement.head
         header = pack_header(VERSION, 0, stream, codes.EXECUTE, len(head) + len(write.body))
-        link.wire.send_envelope(header + head + write.body)
+        client.wire.send_envelope(header + head + write.body)
         self._unsent += 1
 
     def _reachable(self, wanted: _Node) -> _Node:
-        """Return ``wanted`` if it can be reached, else any node that can; it has no link if none can."""
+        """Return ``wanted`` if it can be reached, else any node that can; it has no client if none can."""
         if self._connect(wanted):
             return wanted
         self._any = next(filter(self._connect, [self._any, *self._nodes.values()]), self._any)
         return self._any
 
     def _connect(self, node: _Node) -> bool:
-        if node.link is None and time.monotonic() >= node.next_try_s:
+        if node.client is None and time.monotonic() >= node.next_try_s:
             began_s = time.monotonic()
             try:
-                node.link = Link(self._cluster.access, node.host)
-            except BenchError:
+                node.client = self._cluster.open_client(node.host)
+            except ClientError:
                 # An attempt holds up all writes, so a node that stays silent is tried more rarely.
                 node.next_try_s = time.monotonic() + min(
                     0.5 + 12 * (time.monotonic() - began_s), _ABSENT_S_MAX
                 )
-        return node.link is not None
-
-    def _know(self, tablets: list[Tablet]) -> None:
-        self._tablets = tablets
-        self._ends = [last for _, last, _ in tablets]
+        return node.client is not None
 
     # Answers
 
@@ -271,7 +260,7 @@ class Pipeline:
             self._route(heapq.heappop(self._later)[2])
         self.send()
         owing = {
-            node.link.socket.fileno(): node for node in self._nodes.values() if node.link and node.pending
+            node.client.socket.fileno(): node for node in self._nodes.values() if node.client and node.pending
         }
         poll = select.poll()
         for descriptor in owing:
@@ -287,12 +276,12 @@ class Pipeline:
                 self._lose(node, "it doesn't answer")
 
     def _receive(self, node: _Node) -> None:
-        assert node.link is not None
+        assert node.client is not None
         try:
-            data = node.link.socket.recv(RECEIVE_BYTES)
+            data = node.client.socket.recv(RECEIVE_BYTES)
         except OSError as error:
             return self._lose(node, str(error))
-        answers = node.link.wire.receive(data)
+        answers = node.client.wire.receive(data)
         node.heard_s = self._waited_s
         done, took_s = 0, 0.0
         for stream, opcode, flags, body, _ in answers:
@@ -303,26 +292,16 @@ class Pipeline:
                 self._failed(node, write, decode_response(VERSION, opcode, flags, body).message)
                 continue
             if flags & codes.FLAG_CUSTOM_PAYLOAD:
-                self._learn(decode_response(VERSION, opcode, flags, body).payload.get(codes.TABLETS_PAYLOAD))
+                self._tokens.learn(flags, body)
             done += 1
             took_s = self._waited_s - write.sent_s
             self._end(write)
         if done:
             self._failing_since_s = None
             self._pace(done, took_s)
-        if not data or node.link.wire.error is not None:
+        if not data or node.client.wire.error is not None:
             self._lose(node, "it closed the connection")
         return None
-
-    def _learn(self, payload: bytes | None) -> None:
-        """A node names the leader of a write's range."""
-        if payload is not None:
-            found = before, last, _ = tablet_of(payload)
-            index = bisect_left(self._ends, last)
-            if self._tablets[index : index + 1] != [found]:
-                self._know(
-                    sorted([*(one for one in self._tablets if one[1] <= before or one[0] >= last), found])
-                )
 
     def _end(self, write: Write) -> None:
         self._open -= 1
@@ -370,9 +349,9 @@ class Pipeline:
             self._doubt(write, error.message)
 
     def _lose(self, node: _Node, cause: str) -> None:
-        assert node.link is not None
-        node.link.close()
-        node.link = None
+        assert node.client is not None
+        node.client.close()
+        node.client = None
         node.next_try_s = time.monotonic() + 0.2
         node.prepared.clear()
         writes, node.pending = node.pending, {}

@@ -1,4 +1,4 @@
-"""The client's side of the messages: encoding requests, decoding responses. For the load generator, and tests.
+"""The client's side of the messages: encoding requests, decoding responses.
 
 ``ExecuteTemplate`` is the hot path: only an EXECUTE's stream and values change, so the rest is encoded once and a
 request is one concatenation. A load generator needs only a response's opcode and error code; other callers
@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from ourodb.cql.wire.cells import transposed
 from ourodb.cql.wire.codes import (
     AUTH_CHALLENGE,
     AUTH_SUCCESS,
@@ -42,6 +43,7 @@ from ourodb.cql.wire.codes import (
     RESULT_SET_KEYSPACE,
     RESULT_VOID,
     ROWS_GLOBAL_SPEC,
+    ROWS_IN_COLUMNS,
     ROWS_METADATA_CHANGED,
     ROWS_MORE_PAGES,
     ROWS_NO_METADATA,
@@ -223,6 +225,27 @@ class Rows(NamedTuple):
     rows: list[list[bytes | None]]
 
 
+class Page(NamedTuple):
+    """RESULT Rows whose cells aren't cut apart: they lie in ``body``, from ``start`` to its end.
+
+    Attributes:
+        specs: empty when the server left them out.
+        paging_state: where the next page starts, or None on the last one.
+    """
+
+    body: bytes
+    start: int
+    rows: int
+    width: int
+    specs: tuple[ColumnSpec, ...] = ()
+    paging_state: bytes | None = None
+
+    def cells(self) -> list[list[bytes | None]]:
+        """Only for a page in rows."""
+        reader, columns = Reader(self.body[self.start :]), range(self.width)
+        return [[reader.nullable_bytes() for _ in columns] for _ in range(self.rows)]
+
+
 class Prepared(NamedTuple):
     """RESULT Prepared; ``result_metadata_id`` is b"" and ``partition_key_indexes`` empty where the version has none."""
 
@@ -267,9 +290,7 @@ class Response(NamedTuple):
 def decode_response(version: int, opcode: int, flags: int, body: bytes) -> Response:
     """Decode any response. Raises ProtocolError when it is malformed; an ERROR is returned, not raised."""
     reader = Reader(body)
-    tracing_id = reader.uuid() if flags & FLAG_TRACING else None
-    warnings = reader.string_list(_LISTED_MAX) if flags & FLAG_WARNING else []
-    payload = reader.bytes_map(_LISTED_MAX) if flags & FLAG_CUSTOM_PAYLOAD else {}
+    tracing_id, warnings, payload = read_extras(reader, flags)
     message: Any = None
     if opcode == RESULT:
         message = _read_result(version, reader)
@@ -286,12 +307,38 @@ def decode_response(version: int, opcode: int, flags: int, body: bytes) -> Respo
     return Response(message, tracing_id, warnings, payload)
 
 
+def decode_page(flags: int, body: bytes, *, in_columns: bool = False) -> Page:
+    """Decode the head of a RESULT; any kind but Rows gives a page of no width.
+
+    With ``in_columns``, the page's body has only the cells, as ``cells`` lays them out, even if the server sent rows.
+    """
+    reader = Reader(body)
+    if flags:
+        read_extras(reader, flags)
+    if reader.int32() != RESULT_ROWS:
+        return Page(b"", 0, 0, 0)
+    rows_flags = reader.int32()
+    width, specs, paging_state, _ = _read_metadata(reader, rows_flags)
+    rows, start = reader.int32(), reader.offset
+    if in_columns:
+        cells, start = body[start:], 0
+        body = cells if rows_flags & ROWS_IN_COLUMNS else transposed(cells, rows, width)
+    return Page(body, start, rows, width, specs or (), paging_state)
+
+
+def read_extras(reader: Reader, flags: int) -> tuple[bytes | None, list[str], dict[str, bytes | None]]:
+    """Read what precedes a response's message: its tracing id, warnings and custom payload."""
+    tracing_id = reader.uuid() if flags & FLAG_TRACING else None
+    warnings = reader.string_list(_LISTED_MAX) if flags & FLAG_WARNING else []
+    return tracing_id, warnings, reader.bytes_map(_LISTED_MAX) if flags & FLAG_CUSTOM_PAYLOAD else {}
+
+
 def _read_result(version: int, reader: Reader) -> Rows | Prepared | SetKeyspace | SchemaChange | None:
     kind = reader.int32()
     if kind == RESULT_VOID:
         return None
     if kind == RESULT_ROWS:
-        metadata = _read_metadata(reader)
+        metadata = _read_metadata(reader, reader.int32())
         row_count = reader.int32()
         if row_count < 0 or row_count * max(metadata.column_count, 1) * 4 > reader.remaining():
             raise ProtocolError(f"Invalid number of rows {row_count}")
@@ -313,7 +360,7 @@ def _read_count(reader: Reader, item_bytes_min: int, what: str) -> int:
     return count
 
 
-def read_specs(reader: Reader, flags: int, count: int) -> tuple[ColumnSpec, ...]:
+def _read_specs(reader: Reader, flags: int, count: int) -> tuple[ColumnSpec, ...]:
     shared = flags & ROWS_GLOBAL_SPEC != 0
     keyspace, table = (reader.string(), reader.string()) if shared else ("", "")
     columns = []
@@ -324,8 +371,7 @@ def read_specs(reader: Reader, flags: int, count: int) -> tuple[ColumnSpec, ...]
     return tuple(columns)
 
 
-def _read_metadata(reader: Reader) -> ResultMetadata:
-    flags = reader.int32()
+def _read_metadata(reader: Reader, flags: int) -> ResultMetadata:
     column_count = reader.int32()
     if not 0 <= column_count <= _LISTED_MAX:
         raise ProtocolError(f"Invalid number of columns {column_count}")
@@ -333,7 +379,7 @@ def _read_metadata(reader: Reader) -> ResultMetadata:
     new_id = reader.short_bytes() if flags & ROWS_METADATA_CHANGED else b""
     columns = None
     if not flags & ROWS_NO_METADATA:
-        columns = read_specs(reader, flags, column_count)
+        columns = _read_specs(reader, flags, column_count)
     return ResultMetadata(column_count, columns, paging_state, new_id)
 
 
@@ -346,8 +392,8 @@ def _read_prepared(version: int, reader: Reader) -> Prepared:
     if version >= 4:
         key_count = _read_count(reader, 2, "partition key indexes")
         key_indexes = tuple(reader.short() for _ in range(key_count))
-    markers = read_specs(reader, flags, marker_count)
-    return Prepared(statement_id, metadata_id, markers, key_indexes, _read_metadata(reader))
+    markers = _read_specs(reader, flags, marker_count)
+    return Prepared(statement_id, metadata_id, markers, key_indexes, _read_metadata(reader, reader.int32()))
 
 
 def _read_schema_change(reader: Reader) -> SchemaChange:

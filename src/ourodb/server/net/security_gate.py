@@ -11,8 +11,7 @@ from typing import Final
 import structlog
 
 from ourodb.base.trust import Trust
-from ourodb.cli.bench.options import BenchError, LoginWanted
-from ourodb.client.connection import Client
+from ourodb.client.connection import Client, ClientError, LoginWanted
 from ourodb.cql.auth.demands import NOTHING, PASSWORD, demands, is_as_before, lacking, refusal, waived
 from ourodb.errors import ConfigurationProblem
 from ourodb.node.member import Member
@@ -69,6 +68,6 @@ def _tried(address: tuple[str, int], trust: Trust) -> str:
         Client(address, timeout_s=ANSWER_S, trust=trust).close()
     except LoginWanted:
         return PASSWORD
-    except BenchError:
+    except ClientError:
         return ""
     return NOTHING

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import duckdb
 
-from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import ClientError
 from ourodb.cql.types import CqlType, ListType, native
 from ourodb.errors import InvalidRequest, Overloaded, RequestError
 from ourodb.query.sql_messages import Answer, NotUnderstood, Question, too_long
@@ -211,7 +211,7 @@ class Engine:
         except BaseException as error:
             for each in (client, *fetching.borrowed):
                 each.close()
-            if isinstance(error, BenchError):
+            if isinstance(error, ClientError):
                 raise Overloaded(f"The rows can't be read: {error}") from None
             raise
         self._connections.give_back([client, *fetching.borrowed])

@@ -18,8 +18,8 @@ import numpy as np
 from ourodb.cql.types import CqlType
 from ourodb.cql.types.collection import join_collection
 from ourodb.cql.wire.cells import gathered
+from ourodb.cql.wire.client_messages import Page
 from ourodb.sql.fetch.cells import WHOLE, Cells, Flags
-from ourodb.sql.fetch.client import Page
 
 BATCH_BYTES: Final = 512 << 10
 """Pages are gathered up to this size: a batch costs as much as thousands of rows, however few it has."""

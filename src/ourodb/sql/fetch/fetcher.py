@@ -13,19 +13,19 @@ keys, if its table turns out to be small.
 from __future__ import annotations
 
 import math
-import queue
-import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from functools import cmp_to_key
 from itertools import chain, islice, product
 from typing import Final, NamedTuple
 
-from ourodb.cli.bench.options import BenchError
+from ourodb.client.connection import ClientError
+from ourodb.client.readers import Pages, interleaved
 from ourodb.cql.types import ListType
 from ourodb.cql.types.identifiers import quote_identifier
+from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.codes import LOCAL_SERIAL, SERIAL
 from ourodb.cql.wire.primitives import Value
 from ourodb.cql.wire.requests import QueryParameters
@@ -34,8 +34,7 @@ from ourodb.query.sql_messages import Question
 from ourodb.sql.fetch.arrow import Relation
 from ourodb.sql.fetch.batches import Batch, Condition, batches_of
 from ourodb.sql.fetch.cells import ORDERED
-from ourodb.sql.fetch.client import NodeClient, Page
-from ourodb.sql.fetch.connections import RingConnections
+from ourodb.sql.fetch.connections import NodeClient, RingConnections
 from ourodb.sql.fetch.keys import (
     TERM_BYTES_MAX,
     as_bound,
@@ -76,8 +75,7 @@ COMBINATIONS_MAX: Final = 1_000
 """Combinations of clustering values that the IN lists of one partition's read may have."""
 FIRST_KEYS: Final = 4
 """Partitions that are read at first where a part may do; then twice as many each time."""
-LOOK_S: Final = 0.2
-"""How often a fetch that is waiting for rows checks for cancellation."""
+IN_FLIGHT_MAX: Final = 64
 IN_PART: Final = ", as far as LIMIT needs"
 IN_SCAN: Final = ", among the rows of a scan"
 AT_NODES: Final = ", counted and summed by the nodes"
@@ -415,7 +413,7 @@ class Fetching:
         if asked != query:
             untested = asked._replace(conditions=[])
             sample = self._page(untested, SAMPLE_ROWS)
-            if sample.state is None:
+            if sample.paging_state is None:
                 asked, whole = untested, [sample]
             elif len(sample.body) > SMALL_ROW_BYTES * sample.rows:
                 asked = query
@@ -449,7 +447,7 @@ class Fetching:
                 self._check()
                 page = self._page(kept.query, min(rows_left, PAGE_ROWS) if state else SAMPLE_ROWS, state)
                 kept.add(Batch.of([page], query.source.columns))
-                rows_left, state = rows_left - page.rows, page.state
+                rows_left, state = rows_left - page.rows, page.paging_state
                 if state is None:
                     return kept
         return None
@@ -474,10 +472,9 @@ class Fetching:
         """Read one page of a scan through this process's node."""
         parameters = self._parameters(query)
         parameters.page_size, parameters.paging_state = rows, state
-        ((_, page),) = self.client.first_pages(self.client.prepare(self._text(query)), [parameters])
-        return page
+        return self.client.page(self.client.prepare(self._text(query)), parameters)
 
-    def _all_pages(self, query: Query) -> Generator[Page, None, None]:
+    def _all_pages(self, query: Query) -> Pages:
         """Scan all partitions, with each node reading one token slice in parallel."""
         source = query.source
         names = ", ".join(map(quote_identifier, source.table.partition_key))
@@ -493,61 +490,24 @@ class Fetching:
             slices.append(slice_)
         if query.conditions and not self._is_taken(query, slices[0]):
             query = query._replace(conditions=())
-        yield from self._slices(query, list(zip(clients, slices, strict=True)))
+        parts = [self._slice(query, *each) for each in zip(clients, slices, strict=True)]
+        yield from interleaved(parts, PAGES_AHEAD * len(parts), self._check)
 
-    def _slices(self, query: Query, slices: Sequence[tuple[NodeClient, Sequence[str]]]) -> Iterator[Page]:
-        """Yield the pages of several nodes' token slices as they arrive."""
-        pages: queue.SimpleQueue[Page | Exception | None] = queue.SimpleQueue()
-        room = threading.Semaphore(PAGES_AHEAD * len(slices))
-
-        def read(client: NodeClient, slice_: Sequence[str]) -> None:
-            text, parameters = self._text(query, slice_), self._parameters(query)
-            parameters.page_size = max(PAGE_ROWS, PAGE_CELLS // len(query.source.columns))
-            try:
-                try:
-                    pages_of(client, text, parameters)
-                except (BenchError, InvalidRequest, ReadFailure):
-                    if client is self.client or is_over:
-                        raise
-                    # This node can go on where the other was. An older release sends no columns, may lack the
-                    # query's functions, and meets more tombstones, since its filtered pages are longer.
-                    client.close()
-                    with closing(self._connections.own(self._question.role)) as own:
-                        pages_of(own, text, parameters)
-                pages.put(None)
-            except Exception as error:
-                pages.put(error)
-
-        def pages_of(client: NodeClient, text: str, parameters: QueryParameters) -> None:
-            # A page may come only after a long scan. This node's silence is no failure; the statement's time limits it.
-            for page in client.pages(client.prepare(text), parameters, is_patient=client.is_own):
-                room.acquire()
-                if is_over:
-                    return
-                pages.put(page)
-
-        is_over = False
-        for each in slices:
-            threading.Thread(target=read, args=each, daemon=True).start()
-        left = len(slices)
+    def _slice(self, query: Query, client: NodeClient, slice_: Sequence[str]) -> Pages:
+        """Yield the pages of one node's token slice."""
+        text, parameters = self._text(query, slice_), self._parameters(query)
+        parameters.page_size = max(PAGE_ROWS, PAGE_CELLS // len(query.source.columns))
         try:
-            while left:
-                self._check()
-                try:
-                    page = pages.get(timeout=LOOK_S)
-                except queue.Empty:
-                    continue
-                if page is None:
-                    left -= 1
-                elif isinstance(page, Exception):
-                    raise page
-                else:
-                    room.release()
-                    yield page
-        finally:
-            is_over = True
-            for _ in slices:
-                room.release()
+            yield from client.scan(text, parameters)
+        except (ClientError, InvalidRequest, ReadFailure):
+            # The engine closes the connections of a statement that has failed.
+            if client is self.client or self.client.socket.fileno() < 0:
+                raise
+            # This node can go on where the other was. An older release sends no columns, may lack the query's
+            # functions, and meets more tombstones, since its filtered pages are longer.
+            client.close()
+            with closing(self._connections.own(self._question.role)) as own:
+                yield from own.scan(text, parameters)
 
     def _conditions(self, source: Source, way: Way) -> list[Condition]:
         """Return the further conditions that CQL can apply; it takes one bound on each side of a column."""
@@ -617,11 +577,10 @@ class Fetching:
         prepared = self.client.prepare(self._text(query))
         requests = [self._parameters(query, key) for key in keys]
         unfinished = []
-        for number, page in self.client.first_pages(prepared, requests):
+        for number, page in self.client.page_of_each(prepared, requests, IN_FLIGHT_MAX):
             self._count(len(page.body))
             yield number, page
-            if page.state is not None:
-                requests[number].paging_state = page.state
+            if page.paging_state is not None:
                 unfinished.append(number)
         for number in unfinished:
             for page in self.client.pages(prepared, requests[number]):
