@@ -242,3 +242,25 @@ def test_nodes_that_are_gone_for_good_are_removed_together(make_node: Callable[[
     assert [json.loads(line)["node"] for line in result.stdout.splitlines()] == [3, 4]
     assert "node 5 is down, too" in result.stderr
     assert "ouro remove 3 4 5" in result.stderr
+
+
+def test_a_patient_client_fails_over_until_a_node_accepts(make_node: Callable[[Say], FakeNode]) -> None:
+    busy = make_node(lambda path: (503, {"error": "busy"}))
+    free = make_node(lambda path: (200, {"done": True}) if path == "/do" else (400, {"error": "wrong"}))
+    with admin.AdminClient([busy.address, free.address], patience_s=600) as client:
+        assert client.ask("/do", {}) == {"done": True}
+        with pytest.raises(admin.AdminError, match="wrong"):
+            client.ask("/other", {})
+    assert (changed(busy), changed(free)) == (["/do"], ["/do", "/other"])
+
+
+def test_a_client_never_turns_to_another_cluster(make_node: Callable[[Say], FakeNode]) -> None:
+    first, foreign, third = (
+        make_node(lambda path, name=name: (200, {"cluster_id": name, "members": []})) for name in "aba"
+    )
+    client = admin.AdminClient([first.address])
+    client.connect()
+    client.learn([foreign.address, third.address])
+    first.close()
+    client.connect()
+    assert client.address == third.address

@@ -27,14 +27,13 @@ from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.exporting import export
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
-from ourodb.cli.heal import heal
 from ourodb.cli.importing import import_
 from ourodb.cli.metadata import metadata, recover
 from ourodb.cli.operations import operations, rebalance
 from ourodb.cli.output import folding, refuse, set_encoding_errors
 from ourodb.cli.ranges import lead, merge, move, ranges, split
-from ourodb.cli.removal import decommission, remove
-from ourodb.cli.repair import repair
+from ourodb.cli.removal import decommission, heal, remove
+from ourodb.cli.repair import repair, verify
 from ourodb.cli.restore.command import restore
 from ourodb.cli.ring import ring
 from ourodb.cli.snapshot import snapshot, snapshots
@@ -43,7 +42,6 @@ from ourodb.cli.status import status
 from ourodb.cli.tables import tables
 from ourodb.cli.upgrade import upgrade
 from ourodb.cli.users import add
-from ourodb.cli.views import verify
 from ourodb.client.admin import AdminError
 from ourodb.client.credentials import current
 

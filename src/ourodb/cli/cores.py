@@ -30,7 +30,7 @@ from ourodb.base.children import child_command
 from ourodb.base.contact import is_running
 from ourodb.base.trust import Trust
 from ourodb.cli.output import say
-from ourodb.cli.rejoin_command import program
+from ourodb.cli.rejoin import program
 from ourodb.client.credentials import Credentials
 from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look

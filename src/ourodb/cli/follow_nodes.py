@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import http.client
-import json
 import re
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
-from itertools import chain
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 from urllib.parse import urlencode
 
 from ourodb.base import limits
 from ourodb.cli.admin import candidates
-from ourodb.client.admin import UNAUTHORIZED, AdminError, connection_to, not_admitted, response_to, split
-from ourodb.client.credentials import current
+from ourodb.client.admin import (
+    AdminError,
+    call,
+    stream,
+)
 from ourodb.connectors.following.sink import Away, FollowProblem, Say, Table
 from ourodb.cql.types.identifiers import quote_identifier
 
@@ -34,28 +35,11 @@ class AdminPorts:
     @contextmanager
     def get(self, address: str, path: str) -> Iterator[http.client.HTTPResponse]:
         """As ``Nodes.get``."""
-        place = split(address)
-        if current.is_stopped(place):
-            raise Away(f"the node at {address} doesn't run")
         try:
-            connection = connection_to(*place, limits.FOLLOW_SILENCE_SECONDS_MAX, current)
-        except AdminError as error:
-            raise FollowProblem(str(error)) from None
-        with closing(connection):
-            try:
-                response = response_to(connection, path, None, {}, chain([""], current.authorizations(place)))
-                if response.status != 200:
-                    raise _refusal(address, response)
-            except (OSError, UnicodeError) as error:
-                raise Away(
-                    f"no node answers on {address} ({getattr(error, 'strerror', None) or error})"
-                ) from None
-            except http.client.HTTPException:
-                raise Away(
-                    f"{address} is no admin port of a node, or it speaks TLS (--tls-ca FILE)"
-                ) from None
-            with response:
+            with stream(address, path, timeout_s=limits.FOLLOW_SILENCE_SECONDS_MAX) as response:
                 yield response
+        except AdminError as error:
+            raise _problem(address, error) from None
 
     def tables(self, names: Sequence[str], say: Say) -> list[Table]:
         """The tables that these names of tables and keyspaces mean, as CQL reads them. Raises FollowProblem."""
@@ -121,16 +105,14 @@ class AdminPorts:
         refusal = None
         for address in self.addresses:
             try:
-                with self.get(address, f"/changes?{urlencode(query)}") as response:
-                    return dict(json.load(response))
-            except Away as away:
-                reason = str(away)
-            except FollowProblem as problem:
-                refusal = problem
-            except (OSError, ValueError, http.client.HTTPException):
-                reason = f"{address} doesn't answer as a node does"
+                return call(
+                    address, f"/changes?{urlencode(query)}", timeout_s=limits.FOLLOW_SILENCE_SECONDS_MAX
+                )
+            except AdminError as error:
+                problem = _problem(address, error)
+                refusal = refusal if isinstance(problem, Away) else problem
         raise refusal or FollowProblem(
-            f"{reason}; name a node with --admin HOST:PORT, or the folder of a ring with --data"
+            f"{problem}; name a node with --admin HOST:PORT, or the folder of a ring with --data"
         )
 
 
@@ -142,13 +124,9 @@ def _meant(written: str, keyspace: str, tables: Sequence[str]) -> str:
     raise FollowProblem(f"the keyspace {keyspace} has no table {written} that you may SELECT from")
 
 
-def _refusal(address: str, response: http.client.HTTPResponse) -> FollowProblem:
-    try:
-        reason = str(json.loads(response.read(limits.FOLLOW_READ_BYTES))["error"])
-    except (ValueError, LookupError, TypeError):
-        reason = (
-            f"{address} has no change feed ({response.status} {response.reason}); is its release too old?"
-        )
-    if response.status == UNAUTHORIZED:
-        return FollowProblem(str(not_admitted(address, reason, current)))
-    return Away(f"{address}: {reason}") if response.status >= 500 else FollowProblem(reason)
+def _problem(address: str, error: AdminError) -> FollowProblem:
+    if error.status >= 500:
+        return Away(f"{address}: {error}")
+    if str(error).endswith("404 Not Found"):
+        return FollowProblem(f"{address} has no change feed (404 Not Found); is its release too old?")
+    return Away(str(error)) if error.is_temporary else FollowProblem(str(error))

@@ -3,21 +3,30 @@
 It does so only after it has handed over its writes (``replication.ring.former_member``). Snapshots, the audit log and
 the secret stay in the folder, and so do the files of a node that wasn't decommissioned. A marker file says that the
 store is being deleted: half a store would look like a damaged one at the next start.
+
+A node that has lost its disk rejoins at its old address by the command that ``advice`` builds.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
+import shutil
 import signal
 import sys
+from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 from typing import Final, NoReturn
 
-from ourodb.errors import ConfigurationProblem, StoreError
+from ourodb.config import CORES_VARIABLE, Config
+from ourodb.errors import AddressOfDeadMember, ConfigurationProblem, StoreError
 
 EMPTYING: Final = "emptying"
 """The marker file, in the data folder."""
+
+PORT_OFFSET: Final = 100
+"""The offset from a node's usual ports to the temporary ones that it uses until it has joined."""
 
 
 def keep(folder: Path) -> Path:
@@ -91,3 +100,44 @@ def wait_until_stopped() -> NoReturn:
     )
     while True:
         signal.pause()
+
+
+def advice(problem: AddressOfDeadMember, arguments: Sequence[str], config: Config) -> str:
+    """What went wrong, and the whole command line by which the node joins.
+
+    Args:
+        arguments: after ``ouro serve``, as they were given.
+    """
+    replacing = [*arguments, "--replace", str(problem.node)]
+    parent = os.environ.get(CORES_VARIABLE)
+    if parent is not None:
+        # Each of the machine's members is another number.
+        return f"{problem}:\n    {parent} --take-back on"
+    if not problem.knows_no_return:
+        return f"{problem}:\n    {_command(replacing)}"
+    ports = (("--peer-port", config.peer_port), ("--cql-port", config.cql_port))
+    temporary = [word for option, port in ports for word in (option, str(_temporary(port)))]
+    return (
+        f"{problem}. Upgrade one of them, name it with --join, and start this node with:\n"
+        f"    {_command(replacing)}\n"
+        "Or let it join at other ports, and start it as usual once `ouro status` shows that it owns its share:\n"
+        f"    {_command([*replacing, *temporary])}"
+    )
+
+
+def _temporary(port: int) -> int:
+    return port + PORT_OFFSET if port + PORT_OFFSET < 65536 else port - PORT_OFFSET
+
+
+def _command(arguments: Sequence[str]) -> str:
+    """Format a ``serve`` command line for this machine; of a repeated option the last one counts."""
+    return shlex.join([*program(), "serve", *arguments])
+
+
+def program() -> list[str]:
+    """How ``ouro`` was called."""
+    called = Path(sys.argv[0])
+    if called.name == "__main__.py" or not called.exists():
+        return [sys.executable, "-m", "ourodb.cli"]
+    found = shutil.which(called.name)
+    return [called.name if found is not None and Path(found) == called else str(called)]

@@ -1,16 +1,19 @@
-"""``ouro repair``: compares the ring's replicas now, and makes them equal."""
+"""``ouro repair`` and ``ouro views verify``: compare replicas, or views with their tables, and make them equal."""
 
+import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 import typer
 
-from ourodb.cli.admin import client_of
+from ourodb.cli.admin import candidates, client_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
-from ourodb.cli.output import nodes_are, say_result
-from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError
+from ourodb.cli.output import nodes_are, say, say_json, say_result
+from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError, call_all
+
+VERIFY_SECONDS_MAX = 24 * 3600
 
 
 def repair(
@@ -82,3 +85,38 @@ def _told(report: Mapping[str, Any], *, is_over: bool) -> str:
     if not down:
         return f"not all of {whose} could be compared: {report['obstacle'] or 'they will be later'}"
     return f"{nodes_are(down)} down; ranges with replicas there are compared as soon as all nodes are up"
+
+
+def verify(
+    name: Annotated[
+        str | None,
+        typer.Argument(metavar="[KEYSPACE[.TABLE]]", help="Only this keyspace or table.", show_default="all"),
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Compare views and indexes with their tables' rows, and repair any difference."""
+    addresses = list(dict.fromkeys(candidates(admin, data)))
+    keyspace, _, table = (name or "").partition(".")
+    body = {"keyspace": keyspace or None, "table": table or None}
+    answers = call_all(addresses, "/views/verify", body, timeout_s=VERIFY_SECONDS_MAX)
+    found = {address: one["tables"] for address, one in answers.items() if isinstance(one, dict)}
+    if as_json:
+        say_json({"nodes": found})
+    for address, answer in answers.items():
+        if isinstance(answer, AdminError):
+            sys.stderr.write(f"ouro: {address}: {answer}\n")
+        elif not as_json:
+            for line in _drift(answer["tables"]):
+                say(f"{address}: {line}")
+    return 0 if len(found) == len(addresses) else 2
+
+
+def _drift(tables: Sequence[dict[str, Any]]) -> list[str]:
+    return [
+        f"{one['table']}: {one['rows']:,} rows and {one['entries']:,} entries compared"
+        + (f"; {one['missing']:,} entries were missing, and are there now" if one["missing"] else "")
+        + (f"; {one['stale']:,} entries of rows that are gone are deleted" if one["stale"] else "")
+        for one in tables
+    ] or ["no table has views or indexes"]

@@ -43,12 +43,7 @@ def ring(
     client = client_of(admin, data)
     if table is not None and not key:
         raise AdminError(f"which key of {keyspace}.{table}? One value for each column of its partition key")
-    asked: dict[str, Any] = {}
-    if keyspace is not None:
-        asked["keyspace"] = keyspace
-    if table is not None:
-        asked |= {"table": table, "key": key}
-    report = client.ask("/ring", asked)
+    report = client.ask("/ring", {"keyspace": keyspace, "table": table, "key": key})
     if as_json:
         say_json(report)
         return 0

@@ -15,7 +15,7 @@ from cassandra.cluster import Session
 from cassandra.concurrent import execute_concurrent_with_args
 from tests.harness.variants import variants
 
-from ourodb.cli.views import verify
+from ourodb.cli.repair import verify
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 
@@ -145,7 +145,7 @@ def test_entries_of_rows_that_moved_away_are_deleted(
             time.sleep(0.5)
         assert (entries, rows) == (ROWS, ROWS)
         addresses = [node.admin for node in ring.nodes]
-        monkeypatch.setattr("ourodb.cli.views.candidates", lambda admin, data: addresses)
+        monkeypatch.setattr("ourodb.cli.repair.candidates", lambda admin, data: addresses)
         assert verify("moved.things") == 0
         told = capsys.readouterr().out.splitlines()
         assert len(told) == 2

@@ -116,8 +116,8 @@ class Stream:
         """Follow at one node, and return only if the stream has caught up or is stopped. Raises Away, FollowProblem."""
         query = urlencode({**self._asked, **({"since": self._since} if self._since else {})})
         has_mark = False
-        try:
-            with self._nodes.get(address, f"/changes?{query}") as response:
+        with self._nodes.get(address, f"/changes?{query}") as response:
+            try:
                 for batch in batches_of(self._table, lines_of(response)):
                     has_mark = bool(batch.mark)
                     if batch.waits_for:
@@ -127,13 +127,13 @@ class Stream:
                     hand_over(batch)
                     if stop.is_set():
                         return
-        except (OSError, http.client.HTTPException) as error:
-            reason = getattr(error, "strerror", None) or (
-                "silence" if isinstance(error, TimeoutError) else ""
-            )
-            raise Away(f"the connection to {address} is lost{f' ({reason})' if reason else ''}") from None
-        except DecodeError:
-            raise FollowProblem(f"what {address} sends is no change feed") from None
+            except (OSError, http.client.HTTPException) as error:
+                reason = getattr(error, "strerror", None) or (
+                    "silence" if isinstance(error, TimeoutError) else ""
+                )
+                raise Away(f"the connection to {address} is lost{f' ({reason})' if reason else ''}") from None
+            except DecodeError:
+                raise FollowProblem(f"what {address} sends is no change feed") from None
         if self._waits or not has_mark:
             raise Away(f"{address} has ended the stream")
 
