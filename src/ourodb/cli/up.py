@@ -14,6 +14,7 @@ Exit codes: 0; 1 when nodes didn't come up, or didn't go down; 2 when it couldn'
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
@@ -433,6 +434,12 @@ def _report(ring: LocalRing, running: Sequence[NodePlan]) -> dict[str, Any]:
         for node in ring.nodes
     ]
     return {"data": str(ring.folder.resolve()), "nodes": nodes, "delay_ms": ring.plan.delay_ms}
+
+
+def cqlsh() -> str:
+    """The command for cqlsh, which the first release's demo prints."""
+    beside = Path(sys.executable).with_name("cqlsh")
+    return shown(beside) if beside.exists() else "cqlsh"
 
 
 def tell(ring: LocalRing, running: Sequence[NodePlan], seconds: float) -> None:
