@@ -23,13 +23,13 @@ from ourodb.cql.schema.model import Keyspace, Replication, Table
 from ourodb.errors import InvalidRequest, StoreError, StoreReadOnly
 from ourodb.query.coordinator.fetches import Fetches
 from ourodb.query.coordinator.rows import ReplicatedRows
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.latency import Latencies
 from ourodb.replication.messages import Reason
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.replica.replica import Replica
 from ourodb.replication.replica.writes import Writes
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import KeyspaceRoutes, Route, Routing
 from ourodb.replication.timestamps import Timestamps
 from ourodb.storage.engine.memory import MemoryStore

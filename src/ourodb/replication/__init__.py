@@ -6,6 +6,7 @@ A coordinator looks up a position's replicas (``routes``), works out how many mu
 them ``messages``. ``peers`` matches the responses and times requests out. On the other side ``replica`` reads and
 writes the local rows.
 
+- ``fetch`` reads one chunk from replicas, with ``read_repair``; ``range_scan`` reads a local range in chunks.
 - ``timestamps`` is the hybrid logical clock; ``pings`` measures the other nodes' clocks.
 - ``latency`` orders replicas by speed, ``congestion`` detects overload, and ``pace`` slows background work.
 - ``peer_admission`` decides which peers are accepted, and ``address_book`` tracks their addresses.

@@ -14,9 +14,9 @@ import msgspec
 
 from ourodb.base.limits import CHUNK_BYTES_MAX
 from ourodb.errors import OuroError, Overloaded, RequestError, StoreReadOnly
-from ourodb.query.analysis.functions.subtotals import Subtotal
 from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.indexes.search import Probe, Runs
+from ourodb.storage.read.subtotals import Subtotal
 from ourodb.storage.read.tombstones import TooManyTombstones
 from ourodb.storage.records.keys import Slice
 from ourodb.storage.write.apply import UnknownIncarnation

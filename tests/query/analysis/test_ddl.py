@@ -12,6 +12,7 @@ from tests.cql.schema.script import SIMPLE, CountingRandom, Script, SteppingCloc
 from ourodb.cql.schema import changes
 from ourodb.cql.schema.changes import Change
 from ourodb.cql.schema.names import NO_KEYSPACE
+from ourodb.cql.schema.type_names import resolve_type
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import (
@@ -23,7 +24,6 @@ from ourodb.errors import (
     Unauthorized,
 )
 from ourodb.query.analysis.ddl import CheckedChange, analyse_ddl
-from ourodb.query.analysis.type_names import resolve_type
 
 FROZEN = "frozen<> is only allowed on collections, tuples, and user-defined types"
 NESTED = "Non-frozen collections are not allowed inside collections"

@@ -31,6 +31,7 @@ from ourodb.errors import ReadFailure
 from ourodb.query.coordinator.read import RowSource, rows_wanted
 from ourodb.query.plan import row_encoding
 from ourodb.query.plan.select import SelectPlan
+from ourodb.storage.read import runs
 from ourodb.storage.read.canonical_form import Dropped, digest
 from ourodb.storage.read.tombstones import TombstoneBounds
 from ourodb.storage.records.mutation import MutationBuilder
@@ -234,9 +235,10 @@ def test_c_gives_the_same_pages_without_the_keys_that_it_needs_not_ask_for(
                         return forward(iterator, start, end, lambda at, _: at.next(), lambda *_: None)
 
                     patch.setattr(type(store), "scan", scan)
-                    patch.setattr(
-                        row_encoding, "RowCopier", twins("ourodb.query.plan.row_copier")[twin].RowCopier
-                    )
+                    for module in (row_encoding, runs):
+                        patch.setattr(
+                            module, "RowCopier", twins("ourodb.storage.read.row_copier")[twin].RowCopier
+                        )
                     plan = bench.plan(text)
                     found.append(pages(plan, values, size, lambda _, at=bench: at.rows, list, is_sql=is_sql))
             assert found[0] == found[1], (seed, text)

@@ -9,7 +9,7 @@ from tests.storage.tables import PLAIN
 from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.placement import Ring
 from ourodb.cql.wire.codes import Consistency
-from ourodb.replication.ring.read_permits import Permit
+from ourodb.replication.read_permits import Permit
 from ourodb.replication.routes import KeyspaceRoutes
 from ourodb.storage.records.mutation import MutationBuilder
 from ourodb.storage.write.range_deletion import RangeDeletion

@@ -27,11 +27,11 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.model import Table
 from ourodb.cql.wire.codes import Consistency
 from ourodb.query.analysis.functions.native import functions_by_name
-from ourodb.query.analysis.functions.subtotals import subtotal_of
 from ourodb.query.coordinator import totals
 from ourodb.query.coordinator.read import rows_wanted
 from ourodb.replication.messages import Totals
 from ourodb.replication.replica.totals import reduced, take_subtotals, totals_of
+from ourodb.storage.read.subtotals import subtotal_of
 from ourodb.storage.read.tombstones import TombstoneBounds
 from ourodb.storage.rows import Rows
 

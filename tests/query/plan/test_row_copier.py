@@ -25,6 +25,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.row_values import row_value
 from ourodb.query.plan import row_encoding
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.read import runs
 from ourodb.storage.read.resolve import known_columns, resolve_record
 from ourodb.storage.read.row import LivePartition, LiveRow
 from ourodb.storage.records.keys import ROW
@@ -49,9 +50,10 @@ class Case:
 
     def copiers_with(self, tests: list) -> list:
         found = []
-        for module in twins("ourodb.query.plan.row_copier"):
-            self._monkeypatch.setattr(row_encoding, "RowCopier", module.RowCopier)
-            found.append(row_encoding.copier_of(self.columns, self.rows.keys, tests))
+        of_cells = [(one.column, one.passes, one.orders, one.value) for one in tests]
+        for module in twins("ourodb.storage.read.row_copier"):
+            self._monkeypatch.setattr(runs, "RowCopier", module.RowCopier)
+            found.append(runs.copier_of(self.columns, self.rows.keys, of_cells))
         return found
 
     def random_tests(self) -> list:
@@ -219,5 +221,5 @@ def test_the_past_is_copied_unless_the_table_had_other_columns() -> None:
 def test_a_column_that_is_selected_many_times_is_not_copied() -> None:
     """Thousands of repeats would make gigabytes of one run, before the page's limit is looked at."""
     keys, column = Bench(PLAIN).rows.keys, PLAIN.columns["v"]
-    assert row_encoding.copier_of([column], keys) is not None
-    assert row_encoding.copier_of([column] * 100, keys) is None
+    assert runs.copier_of([column], keys) is not None
+    assert runs.copier_of([column] * 100, keys) is None

@@ -11,7 +11,7 @@ from ourodb.base import limits
 from ourodb.cql.types import BLOB
 from ourodb.cql.wire.codes import Consistency
 from ourodb.query.coordinator.read import Read
-from ourodb.replication.ring.read_permits import ReadPermits
+from ourodb.replication.read_permits import ReadPermits
 from ourodb.storage.read.row import Pause
 
 

@@ -16,10 +16,10 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.errors import RequestError
 from ourodb.query.coordinator.paging import PagingSeal, PagingState
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.replica import reads
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.batch_log import ID_BYTES, Batches, _LogWrite
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.sim.workloads import batch
 from ourodb.sim.workloads.batch import BatchWorkload
 from ourodb.sim.workloads.stage import Stage

@@ -21,11 +21,10 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import InvalidRequest, OuroError, RequestError
 from ourodb.query.coordinator.coordinator import Coordinator
-from ourodb.replication import routes
+from ourodb.replication import fetch, routes
 from ourodb.replication.replica import reads
 from ourodb.replication.replica.replica import Acknowledgement, Replica, encode_mutations
 from ourodb.replication.replica.writes import OnWritten, Pieces, Writes, as_request_error
-from ourodb.replication.ring import fetch
 from ourodb.replication.ring.counters import _LeaderRequest
 from ourodb.replication.ring.hints import _Delivery
 from ourodb.replication.routes import Route

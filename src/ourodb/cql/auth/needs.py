@@ -8,8 +8,8 @@ from typing import Any
 from ourodb.cql.auth import resources
 from ourodb.cql.auth.resources import ALTER, CREATE, DROP, MODIFY, SELECT
 from ourodb.cql.schema.model import Schema
+from ourodb.cql.schema.type_names import types_of
 from ourodb.cql.syntax import ast
-from ourodb.query.analysis.ddl_functions import types_of
 
 Need = tuple[str, str]
 """(permission, resource)."""

@@ -14,11 +14,11 @@ from typing import Final
 
 from ourodb.cql.schema.model import Keyspace, Schema
 from ourodb.cql.schema.names import meant_keyspace
+from ourodb.cql.schema.type_names import types_of
 from ourodb.cql.schema.types import type_parser
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import parse_class_name
 from ourodb.errors import InvalidRequest
-from ourodb.query.analysis.ddl_functions import types_of
 
 CREATE: Final = "CREATE"
 ALTER: Final = "ALTER"

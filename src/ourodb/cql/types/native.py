@@ -38,3 +38,5 @@ _ALL: Final[tuple[CqlType, ...]] = (
 
 NATIVE_TYPES: Final[dict[str, CqlType]] = {type_.cql_name: type_ for type_ in _ALL} | {"varchar": TEXT}
 """By CQL name; ``varchar`` is ``text``."""
+
+INTEGERS: Final = ("tinyint", "smallint", "int", "bigint", "counter", "varint")

@@ -15,15 +15,16 @@ from decimal import Decimal, InvalidOperation
 from itertools import repeat
 from typing import Final, TypeAlias
 
+from ourodb.cql.schema import type_names
 from ourodb.cql.schema.model import Table
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import CollectionType, ListType, MapType, SetType
 from ourodb.cql.types.composite import TupleType, UserType
+from ourodb.cql.types.native import INTEGERS
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import InvalidRequest
-from ourodb.query.analysis import type_names
 from ourodb.query.analysis.bound import ColumnSpec, Context
 from ourodb.query.analysis.functions.core import (
     SYSTEM,
@@ -34,7 +35,7 @@ from ourodb.query.analysis.functions.core import (
     resolve_operation,
 )
 from ourodb.query.analysis.functions.native import find
-from ourodb.query.analysis.functions.numbers import FLOATING, INTEGERS
+from ourodb.query.analysis.functions.numbers import FLOATING
 from ourodb.query.analysis.functions.operations import NEGATIONS, operators
 from ourodb.query.analysis.functions.user import functions_named
 

@@ -28,15 +28,15 @@ from ourodb.cql.schema.names import (
 from ourodb.cql.schema.options import new_options, portable, with_present_names
 from ourodb.cql.schema.properties import Properties, check_known, map_of, text_of
 from ourodb.cql.schema.tables import check_room
+from ourodb.cql.schema.type_names import is_plain, resolve_type, types_of
 from ourodb.cql.schema.user_types import check_no_function_uses
 from ourodb.cql.syntax import ast
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.timeuuid import timeuuid
 from ourodb.errors import ConfigurationException, InvalidRequest, NotSupported, Unauthorized
-from ourodb.query.analysis.ddl_functions import create_aggregate, create_function, types_of
+from ourodb.query.analysis.ddl_functions import create_aggregate, create_function
 from ourodb.query.analysis.ddl_keyspaces import alter_keyspace, create_keyspace
 from ourodb.query.analysis.restrictions.views import check_new_view
-from ourodb.query.analysis.type_names import is_plain, resolve_type
 
 
 @dataclass(frozen=True, slots=True)

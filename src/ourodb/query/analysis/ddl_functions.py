@@ -10,18 +10,13 @@ from collections.abc import Sequence
 from ourodb.cql.schema.changes import Change, CreateAggregate, CreateFunction
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.type_names import resolve_type, signature_type, types_of
 from ourodb.cql.syntax import ast
 from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.bound import ColumnSpec, Constant, Context
 from ourodb.query.analysis.terms import prepare
-from ourodb.query.analysis.type_names import resolve_type
 
 PYTHON = "python"
-
-
-def types_of(names: Sequence[ast.TypeName], keyspace: str, schema: Schema) -> tuple[str, ...]:
-    """Types of arguments as ``system_schema`` has them."""
-    return tuple(_type(name, keyspace, schema, "Argument") for name in names)
 
 
 def create_function(statement: ast.CreateFunction, schema: Schema, keyspace: str) -> Change:
@@ -33,7 +28,7 @@ def create_function(statement: ast.CreateFunction, schema: Schema, keyspace: str
             f"Duplicate argument names for given function {name} with argument names [{', '.join(names)}]"
         )
     types = types_of([part for _, part in statement.parameters], keyspace, schema)
-    returns = _type(statement.returns, keyspace, schema, "Return type")
+    returns = signature_type(statement.returns, keyspace, schema, "Return type")
     if statement.language != PYTHON:
         raise InvalidRequest(
             f"Functions are written in Python here, not in {statement.language}: LANGUAGE python AS 'return ...'"
@@ -76,7 +71,7 @@ def check_body(name: str, names: Sequence[str], body: str) -> None:
 def create_aggregate(statement: ast.CreateAggregate, schema: Schema, keyspace: str) -> Change:
     _check_creation(statement, schema, keyspace)
     types = types_of(statement.argument_types, keyspace, schema)
-    state = _type(statement.state_type, keyspace, schema, "State type")
+    state = signature_type(statement.state_type, keyspace, schema, "State type")
     initial: str | None = None
     if statement.initial_condition is not None:
         type_ = resolve_type(statement.state_type, keyspace, schema)
@@ -107,9 +102,3 @@ def _check_creation(
         raise InvalidRequest(f"System keyspace '{keyspace}' is not user-modifiable")
     if keyspace not in schema.keyspaces:
         raise InvalidRequest(f"Keyspace '{keyspace}' doesn't exist")
-
-
-def _type(name: ast.TypeName, keyspace: str, schema: Schema, what: str) -> str:
-    if isinstance(name, ast.FrozenTypeName):
-        raise InvalidRequest(f"{what} '{name}' cannot be frozen; remove frozen<> modifier from '{name}'")
-    return resolve_type(name, keyspace, schema).cql_name

@@ -10,11 +10,11 @@ the request to the range's leader (``replication.ranges.client.requests``). On t
   (``replication.ring.write``). If this node is the only replica, it is one local write.
 - A read asks the nearest replica for its records and the others for digests, and one more replica if one is slow. If
   they differ, the coordinator merges all their records and repairs each replica before it responds
-  (``replication.ring.fetch``). If this node alone meets the level, it reads its own store.
+  (``replication.fetch``). If this node alone meets the level, it reads its own store.
 
 Records arrive in *chunks* that state how far they cover the read, so merged chunks are cut where the shortest ends. The
 first chunk is short (64 KiB). A read that needs more takes one of a few permits, which keep a node's large reads within
-64 MiB (``replication.ring.read_permits``).
+64 MiB (``replication.read_permits``).
 
     modifier  logged batches, counters, lists by index and conditions, each in the way of its keyspace
     sources   chooses the rows that a SELECT reads; ``moments`` the time as of which; ``fetches`` asks for one chunk

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
+from ourodb.replication.fetch import Fetch
+from ourodb.replication.fetch_context import FetchContext
 from ourodb.replication.ranges.client.read_requests import RangeFetch
 from ourodb.replication.ranges.client.reads import AT_ONE, RangeReads
 from ourodb.replication.replica.reads import ReadCommand
-from ourodb.replication.ring.fetch import Fetch
-from ourodb.replication.ring.fetch_context import FetchContext
 from ourodb.replication.routes import Route
 
 AnyFetch: TypeAlias = Fetch | RangeFetch

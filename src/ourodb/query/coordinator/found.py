@@ -24,8 +24,8 @@ from ourodb.query.coordinator.fetches import AnyFetch, Fetches
 from ourodb.query.coordinator.named import NamedRows
 from ourodb.query.coordinator.rows import GROWTH
 from ourodb.query.plan.select import SORTS_LAST, ReadCommand
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.replica.reads import RangeCommand
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import Route
 from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.indexes.search import names_of

@@ -21,8 +21,8 @@ from ourodb.base.ports import FrozenStore, NodeId
 from ourodb.errors import ReadFailure, ReadTimeout
 from ourodb.query.coordinator.fetches import Fetches
 from ourodb.query.plan.options import ExecuteOptions
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.replica.reads import RangeCommand, SlicesCommand
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import Route
 from ourodb.storage.read.frozen import CONTINUED
 from ourodb.storage.records.mutation import encoded_bytes

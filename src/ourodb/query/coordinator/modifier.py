@@ -35,7 +35,7 @@ from ourodb.query.coordinator.cas import (
 from ourodb.query.coordinator.cas_round import CasRound, ReadModifyWrite, SoleReplica
 from ourodb.query.coordinator.coordinator import Coordinator, read_level_of
 from ourodb.query.coordinator.pieces import Pieces
-from ourodb.query.plan.modification import Changes, CounterDelta, ModificationPlan
+from ourodb.query.plan.modification import Changes, ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.replication.consistency import misuse_of_commit
 from ourodb.replication.ranges.client.parts import Parts
@@ -52,7 +52,7 @@ from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.chunk import beyond, merge_partitions, rows_of
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import HEADER_BYTE, Slice, union
-from ourodb.storage.records.mutation import Mutation, row_suffix
+from ourodb.storage.records.mutation import CounterDelta, Mutation, row_suffix
 from ourodb.storage.records.record import NEVER, decode_header, decode_row
 from ourodb.storage.records.shift import UNNAMED_US
 from ourodb.storage.rows import TableRows

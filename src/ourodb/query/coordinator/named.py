@@ -18,8 +18,8 @@ from ourodb.base.ports import NodeId
 from ourodb.errors import RequestError
 from ourodb.query.coordinator.fetches import AnyFetch, Fetches
 from ourodb.query.coordinator.rows import ReplicatedRows
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.replica.reads import RangeCommand
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import Route
 from ourodb.storage.read.chunk import rows_of
 from ourodb.storage.read.frozen import FIRST_READING

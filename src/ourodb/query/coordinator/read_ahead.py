@@ -23,8 +23,8 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.errors import RequestError
 from ourodb.query.coordinator.fetches import AnyFetch, Fetches
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.ranges.client.read_requests import RangeFetch
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.routes import Route
 from ourodb.replication.surveys import Survey, SurveyRequest
 from ourodb.replication.window import adjustment

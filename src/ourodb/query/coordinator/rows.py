@@ -28,11 +28,11 @@ from ourodb.query.coordinator.isolation import PartitionReadings, PresentRead
 from ourodb.query.coordinator.read_ahead import SMALL_CHUNK_BYTES, Budget, Piece, RangesAhead, SlicesAhead
 from ourodb.query.coordinator.totals import WholeGroup
 from ourodb.replication.consistency import LOCAL_LEVELS
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.ranges.client.read_requests import RangeFetch
+from ourodb.replication.read_permits import Permit
 from ourodb.replication.replica.reads import RangeCommand, SlicesCommand
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.replication.ring.paxos.serial_fetch import SerialFetch
-from ourodb.replication.ring.read_permits import Permit
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.replication.surveys import Survey
 from ourodb.storage.read.chunk import Chunk, beyond, covered, rows_of

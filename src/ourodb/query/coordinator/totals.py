@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ourodb.cql.schema.model import Column
-from ourodb.query.analysis.functions.subtotals import Subtotal
 from ourodb.query.analysis.selection.selectable import AggregateOverRows, GroupState, NewGroup
-from ourodb.query.plan.row_encoding import split_columns
 from ourodb.query.plan.select import SelectPlan
 from ourodb.replication.messages import Totals
 from ourodb.replication.replica.totals import take_subtotals, totals_of
 from ourodb.storage.read.chunk import Chunk
+from ourodb.storage.read.subtotals import Subtotal, split_columns
 
 
 class WholeGroup:

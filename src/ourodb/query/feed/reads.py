@@ -27,10 +27,10 @@ from ourodb.query.coordinator.fetches import AnyFetch
 from ourodb.query.feed.context import FeedContext, Waiter
 from ourodb.replication.change_messages import Changes, ChangesRead
 from ourodb.replication.consistency import quorum, unavailable
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.ranges.client.read_requests import RangeFetch
+from ourodb.replication.read_repair import ReadRepair
 from ourodb.replication.replica.reads import RangeCommand
-from ourodb.replication.ring.fetch import Fetch
-from ourodb.replication.ring.read_repair import ReadRepair
 from ourodb.replication.routes import Route
 from ourodb.storage.changes.names import Cursor
 from ourodb.storage.read.canonical_form import dropped_from, lacking

@@ -2,7 +2,7 @@
 
 ``select`` gives read commands and ``modification`` gives mutations; ``batch`` and ``transaction`` combine them, and
 ``recipe`` binds reads and writes of one row without a plan, and ``recipe_builder`` makes it; ``literals`` finds the
-values in a text. ``point_transaction`` is the fast path of simple transactions. ``row_copier`` turns stored records
-into result rows, and ``row_encoding`` does so for resolved rows. ``options`` holds the parameters of one execution.
-Plans never read the store: the coordinator executes them.
+values in a text. ``point_transaction`` is the fast path of simple transactions. ``storage.read.row_copier`` turns
+stored records into result rows, and ``row_encoding`` does so for resolved rows. ``options`` holds the parameters of one
+execution. Plans never read the store: the coordinator executes them.
 """

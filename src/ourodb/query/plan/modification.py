@@ -12,14 +12,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Container, Sequence
-from dataclasses import dataclass
 from typing import TypeAlias
 
 from ourodb.base import limits
 from ourodb.base.observe.metrics import Tally
 from ourodb.base.ports import Store
 from ourodb.base.time_slices import SlicedWork, finish
-from ourodb.cql.schema.model import Column, ColumnKind, Table
+from ourodb.cql.schema.model import ColumnKind, Table
 from ourodb.cql.types import ListType
 from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UnsetType, Value
@@ -36,7 +35,7 @@ from ourodb.storage.read.chunk import merge_partitions
 from ourodb.storage.read.row import LiveRow
 from ourodb.storage.records.keys import LAST, Slice, TableKeys
 from ourodb.storage.records.merge import merge
-from ourodb.storage.records.mutation import Mutation, MutationBuilder, RowBuilder
+from ourodb.storage.records.mutation import CounterDelta, Mutation, MutationBuilder, RowBuilder
 from ourodb.storage.records.record import NEVER, decode_row
 
 _INT = struct.Struct(">i")
@@ -44,17 +43,6 @@ _LONG = struct.Struct(">q")
 
 ReadRow: TypeAlias = Callable[[TableKeys, bytes, bytes | None], LiveRow | None]
 """(keys, position, clustering key or None for the static row) to the live row as it is."""
-
-
-@dataclass(slots=True)
-class CounterDelta:
-    """An increment of one counter; ``clustering`` is None for a static one."""
-
-    keys: TableKeys
-    position: bytes
-    clustering: tuple[bytes, ...] | None
-    column: Column
-    delta: int
 
 
 class Changes:

@@ -28,7 +28,7 @@ from ourodb.cql.wire.columns import RowsMetadata
 from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.bound import BoundTerm, ColumnSpec, Constant, Context, required
-from ourodb.query.analysis.restrictions.filters import RowTest
+from ourodb.query.analysis.restrictions.filters import CellTest, RowTest
 from ourodb.query.analysis.restrictions.keys import PositionRange, key_values
 from ourodb.query.analysis.restrictions.statement import Restrictions
 from ourodb.query.analysis.select import CheckedSelect, NearestTo
@@ -37,13 +37,14 @@ from ourodb.query.plan.moment import Moment
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.recipe import Recipe
 from ourodb.query.plan.recipe_builder import recipe_of_read
-from ourodb.query.plan.row_copier import RowCopier
-from ourodb.query.plan.row_encoding import EncodeRow, compile_columns, compile_values, copier_of
+from ourodb.query.plan.row_encoding import EncodeRow, compile_columns, compile_values
 from ourodb.storage.indexes.nearest import Nearest
 from ourodb.storage.indexes.search import Probe
 from ourodb.storage.indexes.vectors import comparer, is_comparable, similarity_of
 from ourodb.storage.read.resolve import may_have_elements
 from ourodb.storage.read.row import LiveRow
+from ourodb.storage.read.row_copier import RowCopier
+from ourodb.storage.read.runs import ColumnTest, copier_of
 from ourodb.storage.records.keys import ALL_ROWS, Slice, TableKeys
 
 UNLIMITED = (1 << 31) - 1
@@ -266,9 +267,14 @@ class SelectPlan:
 
     def copier_with(self, tests: list[RowTest]) -> RowCopier | None:
         """Return a ``copier`` of the rows that pass these tests."""
-        return self._new_copier(tests) if tests and self.copier is not None else self.copier
+        if not tests or self.copier is None:
+            return self.copier
+        of_cells = [
+            (one.column, one.passes, one.orders, one.value) for one in tests if isinstance(one, CellTest)
+        ]
+        return self._new_copier(of_cells) if len(of_cells) == len(tests) else None
 
-    def _new_copier(self, tests: Sequence[RowTest]) -> RowCopier | None:
+    def _new_copier(self, tests: Sequence[ColumnTest]) -> RowCopier | None:
         checked, clause = self.checked, self.checked.clause
         if not checked.is_aggregate:
             return None if clause.plain is None else copier_of(clause.plain, self.keys, tests)

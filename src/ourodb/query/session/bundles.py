@@ -379,7 +379,8 @@ class Bundles:
         count = 0
         if self._coordinator.peers.has_release_3:
             done = partial(self._written, bundle)
-            count = self._counters.add_together(plan, bundle.items, route, bundle.level, done)
+            signs = {each.column.id: each.sign for each in plan.modification.operations}
+            count = self._counters.add_together(signs, bundle.items, route, bundle.level, done)
         bundle.keep(count)
 
     def _decide(self, bundle: Bundle, plan: ModificationPlan, route: Route) -> None:

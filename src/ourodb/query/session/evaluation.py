@@ -28,7 +28,7 @@ from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.coordinator.paging import PagingSeal
 from ourodb.query.coordinator.read import Read as Select
 from ourodb.query.plan.batch import BatchPlan
-from ourodb.query.plan.modification import Changes, CounterDelta
+from ourodb.query.plan.modification import Changes
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.point_transaction import NamedRow, PointTransaction
 from ourodb.query.plan.select import UNLIMITED, ReadCommand, SelectPlan
@@ -43,7 +43,7 @@ from ourodb.replication.ring.shards import Shards
 from ourodb.storage.read.chunk import Chunk, covered, live_row, merge_partitions, rows_of
 from ourodb.storage.read.row import LiveRow, Wait
 from ourodb.storage.records.keys import LAST, Slice, TableKeys, union
-from ourodb.storage.records.mutation import Mutation, decode_mutation
+from ourodb.storage.records.mutation import CounterDelta, Mutation, decode_mutation
 from ourodb.storage.records.shift import UNNAMED_US
 from ourodb.storage.rows import Rows, TableRows
 

@@ -9,7 +9,7 @@ from ourodb.base.ports import Ports
 from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.query.coordinator.read import Read
 from ourodb.query.session.answer import Answer
-from ourodb.replication.ring.read_permits import Permit
+from ourodb.replication.read_permits import Permit
 
 
 class SteppedRead:

@@ -1,9 +1,9 @@
 """Counts and sums the rows of a chunk on the replica that has read them, so that they needn't travel.
 
 The coordinator asks for that if its SELECT is one row of aggregates, and this replica alone answers. The replica then
-replaces the rows that are plainly live, as ``query.plan.row_copier`` finds them, with one subtotal for each aggregate.
-All other records stay in the chunk: rows with a tombstone, and whole partitions with a deletion above their rows. So
-the coordinator meets every tombstone, and alone decides what is dead.
+replaces the rows that are plainly live, as ``storage.read.row_copier`` finds them, with one subtotal for each
+aggregate. All other records stay in the chunk: rows with a tombstone, and whole partitions with a deletion above their
+rows. So the coordinator meets every tombstone, and alone decides what is dead.
 
 The subtotals travel as the chunk's first partition, which has no position. A replica whose table has other columns than
 the coordinator's leaves the chunk as it is.
@@ -15,11 +15,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.cql.schema.model import Column, Table
-from ourodb.query.analysis.functions.subtotals import Subtotal, can_reduce, subtotal_of
-from ourodb.query.plan.row_encoding import copier_of, split_columns
 from ourodb.replication.messages import Totals, decode_subtotals, encode
 from ourodb.storage.read.chunk import Chunk
 from ourodb.storage.read.resolve import known_columns
+from ourodb.storage.read.runs import copier_of
+from ourodb.storage.read.subtotals import Subtotal, can_reduce, split_columns, subtotal_of
 from ourodb.storage.records.keys import ROW
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.rows import TableRows

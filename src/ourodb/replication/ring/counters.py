@@ -39,7 +39,6 @@ from ourodb.errors import (
     WriteFailure,
     WriteTimeout,
 )
-from ourodb.query.plan.modification import CounterDelta, ModificationPlan
 from ourodb.replication.messages import (
     CoordinatorBehind,
     LeaderAlone,
@@ -55,7 +54,7 @@ from ourodb.replication.ring.shards import Shards
 from ourodb.replication.ring.write import WriteContext, WriteGroup, WriteOperation
 from ourodb.replication.routes import Route
 from ourodb.storage.read.row import Wait
-from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.mutation import CounterDelta, Mutation
 from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()
@@ -172,7 +171,7 @@ class Counters:
             self._add(_Addition(key[0], partition, level, timestamp), routes[key], together)
 
     def add_together(
-        self, plan: ModificationPlan, amounts: list[Mutation], route: Route, level: int, done: OnWritten
+        self, signs: dict[int, int], amounts: list[Mutation], route: Route, level: int, done: OnWritten
     ) -> int:
         """Lead the increments of a bundle, up to the first that is wrong or rare. Returns how many those are.
 
@@ -183,7 +182,7 @@ class Counters:
         try:
             unknown = WriteTimeout(level, 0, route.write_need(level).required, "COUNTER")
             self._context.peers.check_room()
-            written = self._shards.add_each(plan, amounts)
+            written = self._shards.add_each(signs, amounts)
         except Exception as error:
             log_if_bug(error)
             return 0

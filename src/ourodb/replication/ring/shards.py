@@ -12,12 +12,11 @@ from functools import lru_cache, partial
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, Clock, Write
 from ourodb.cql.schema.model import Column, Table
-from ourodb.query.plan.modification import CounterDelta, ModificationPlan
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.counter import increment, owner_in
 from ourodb.storage.records.keys import TableKeys
-from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.mutation import CounterDelta, Mutation, MutationBuilder
 from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.write.increments import add_amounts
 
@@ -56,9 +55,11 @@ class Shards:
         wait = self._rows.apply_many(mutations, now_s)
         return mutations if wait is None else wait
 
-    def add_each(self, plan: ModificationPlan, amounts: list[Mutation]) -> list[Mutation]:
-        """Carry out the increments that ``plan.increments`` has bound, up to the first that is wrong or has to wait.
+    def add_each(self, signs: dict[int, int], amounts: list[Mutation]) -> list[Mutation]:
+        """Carry out the increments that a recipe has bound, up to the first that is wrong or has to wait.
 
+        Args:
+            signs: by column id, 1 to add the amount or -1 to subtract it.
         Returns:
             Those mutations, now with the new shards in place of the amounts. The others have had no effect.
         Raises:
@@ -76,7 +77,6 @@ class Shards:
             above[at] = deleted
         found = rows.store.get_all(DATA, keys, limits.CHUNK_BYTES_MAX)
         records = [one.writes[0][1] for one in amounts]
-        signs = {each.column.id: each.sign for each in plan.modification.operations}
         owner = self._owner_in(amounts[0].incarnation)
         added, merged = add_amounts(keys, found, records, above, signs, owner, self._incarnation, now_us)
         if merged:

@@ -9,28 +9,38 @@ meets the same tombstones, and the stream pauses after the same number of keys.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import Pairs, Store
+from ourodb.cql.schema.model import Column, ColumnKind
+from ourodb.cql.types.fixed import FixedIntegerType
+from ourodb.cql.types.text import BytesOrderedType
+from ourodb.cql.types.uuids import TimeUuidType, UuidType
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.read.resolve import resolve_record
+from ourodb.storage.read.resolve import known_columns, may_have_elements, resolve_record
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
+from ourodb.storage.read.row_copier import RowCopier
 from ourodb.storage.read.scan import SKIP_KEYS_MAX, PartitionScan, ScanView
-from ourodb.storage.records.keys import ROW
+from ourodb.storage.records.key_types import Decoder
+from ourodb.storage.records.keys import ROW, TableKeys
 from ourodb.storage.records.record import NEVER
 from ourodb.storage.write.apply import TableUse
 
 RUN_BYTES_MAX: Final = 256 * 1024
 """The room of a reader that builds no page."""
+REPEATS_MAX: Final = 8
+"""Of columns in a selection that is copied. A bundle is bounded by its stored bytes, which repeats multiply."""
 
+ColumnTest = tuple[Column, Callable[[bytes], bool], int, bytes]
+"""The column, ``passes``, ``orders`` and ``value`` of a filter's ``CellTest``."""
 Pair = tuple[bytes, bytes]
 Run = Callable[
     [Pair, Pairs, int, int, tuple[int, int, int], list[tuple[bytes, int]]],
     tuple[bytes, int, int, bytes, Pair | None],
 ]
-"""``query.plan.row_copier.RowCopier.run``."""
+"""``storage.read.row_copier.RowCopier.run``."""
 
 
 class CopySettings:
@@ -172,3 +182,43 @@ def scan_plain(
         pause_in -= skipped
         first = seek
     return first
+
+
+def copier_of(
+    columns: Sequence[Column], keys: TableKeys, tests: Sequence[ColumnTest] = ()
+) -> RowCopier | None:
+    """Return the copier of these columns of the rows that pass; None if a row's key and record don't tell them."""
+    table = keys.table
+    read = [*columns, *[test[0] for test in tests]]
+    if (
+        table.view_of
+        or keys.has_short_rows
+        or may_have_elements(table)
+        or any(column.type.is_counter for column in table.by_id.values())
+        or any(column.kind is ColumnKind.STATIC for column in read)
+        or len(columns) - len({column.name for column in columns}) > REPEATS_MAX
+    ):
+        return None
+    ordered = [_form(column, column.type.decode_ordered) for column in table.partition_key]
+    known = known_columns(table)
+    return RowCopier(
+        [(column.kind, column.id or column.position) for column in read],
+        keys.partition_columns,
+        ordered if table.is_ordered else [],
+        [_form(column, keys.clustering_decoders[column.position]) for column in table.clustering],
+        None if known is None else known.latest,
+        [(passes, _shape(column), orders, value) for column, passes, orders, value in tests],
+    )
+
+
+def _form(column: Column, decode: Decoder) -> tuple[str, int, bool, Decoder]:
+    return _shape(column), column.type.fixed_length or 0, column.descending, decode
+
+
+def _shape(column: Column) -> str:
+    kind = column.type
+    if isinstance(kind, FixedIntegerType):
+        return "signed" if kind.least < 0 else "unsigned"
+    if isinstance(kind, UuidType):
+        return "timeuuid" if isinstance(kind, TimeUuidType) else "uuid"
+    return "bytes" if isinstance(kind, BytesOrderedType) else ""

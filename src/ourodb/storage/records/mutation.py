@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from ourodb.base import limits
@@ -466,3 +467,14 @@ class RowBuilder:
         known = self._elements.get(suffix)
         if known is None or self.stamp.in_order or (known[0], known[1] or b"") < (cell, raw_path or b""):
             self._elements[suffix] = (cell, raw_path)
+
+
+@dataclass(slots=True)
+class CounterDelta:
+    """An increment of one counter; ``clustering`` is None for a static one."""
+
+    keys: TableKeys
+    position: bytes
+    clustering: tuple[bytes, ...] | None
+    column: Column
+    delta: int

@@ -23,8 +23,9 @@ from ourodb.cql.schema.changes import AlterKeyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import StoreReadOnly, WriteTimeout
 from ourodb.query.session.changes import put_off
+from ourodb.replication.range_scan import read_chunk
 from ourodb.replication.ring.streaming.range_reset import RangeReset
-from ourodb.replication.ring.streaming.source import Question, StreamRows, read_chunk
+from ourodb.replication.ring.streaming.source import Question, StreamRows
 from ourodb.sim.ouro import build_unwatched
 from ourodb.storage.read.scan import SKIP_KEYS_MAX
 from ourodb.storage.read.tombstones import TombstoneBounds

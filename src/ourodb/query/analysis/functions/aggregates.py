@@ -37,7 +37,7 @@ from ourodb.query.analysis.functions.numbers import (
     divide_to_scale,
     packer,
 )
-from ourodb.query.analysis.functions.subtotals import COUNT, MAX, MIN, SUM, Subtotal, can_reduce
+from ourodb.storage.read.subtotals import COUNT, MAX, MIN, SUM, Subtotal, can_reduce
 
 _LONG = struct.Struct(">q")
 

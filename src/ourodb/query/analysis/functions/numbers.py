@@ -26,9 +26,8 @@ EXACT_DIGITS_MAX = 50_000
 """Digits of a result that isn't rounded; longer ones would keep other clients waiting."""
 
 INTEGER_BITS: dict[str, int] = {"tinyint": 8, "smallint": 16, "int": 32, "bigint": 64, "counter": 64}
-INTEGERS = ("tinyint", "smallint", "int", "bigint", "counter", "varint")
 FLOATING = ("float", "double", "decimal")
-NUMERIC = tuple(native.NATIVE_TYPES[name] for name in (*INTEGERS, *FLOATING))
+NUMERIC = tuple(native.NATIVE_TYPES[name] for name in (*native.INTEGERS, *FLOATING))
 
 
 def wrap(number: int, bits: int) -> int:

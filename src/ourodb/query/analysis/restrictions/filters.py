@@ -36,7 +36,7 @@ GREATER: Final = 4
 
 
 class CellTest:
-    """The test of a row by one column's value, which ``query.plan.row_copier`` can also apply to the stored bytes.
+    """The test of a row by one column's value, which ``storage.read.row_copier`` can also apply to the stored bytes.
 
     Attributes:
         passes: tests a value.

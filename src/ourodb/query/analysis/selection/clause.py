@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from ourodb.cql.schema import type_names
 from ourodb.cql.schema.model import Column, ColumnKind, Table
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
@@ -18,7 +19,6 @@ from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.types.json_text import quote_name, to_json
 from ourodb.cql.wire.primitives import write_bytes
 from ourodb.errors import InvalidRequest, NotSupported
-from ourodb.query.analysis import type_names
 from ourodb.query.analysis.assignability import (
     Call,
     TermArgument,

@@ -20,8 +20,8 @@ from ourodb.cql.wire.primitives import UnsetType, Value
 from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.bound import BoundTerm
 from ourodb.query.analysis.functions.core import Aggregate, AggregateState, Environment, Function
-from ourodb.query.analysis.functions.subtotals import Subtotal, TakesSubtotals, subtotal_of
 from ourodb.storage.read.row import LiveRow
+from ourodb.storage.read.subtotals import Subtotal, TakesSubtotals, subtotal_of
 
 RowFunction: TypeAlias = Callable[[LiveRow], bytes | None]
 Bind: TypeAlias = Callable[[Sequence[Value], Environment], RowFunction]

@@ -16,6 +16,7 @@ from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, Outdated, Overloaded, ReadFailure, ReadTimeout, RequestError, ServerError
+from ourodb.replication.fetch import Fetch
 from ourodb.replication.messages import NotLeading, Reason, client_code, decode_failure, encode_failure
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.parts import leaderless
@@ -34,7 +35,6 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.replica.reads import RangeCommand, ReadCommand, end_of
 from ourodb.replication.replica.writes import as_request_error
-from ourodb.replication.ring.fetch import Fetch
 from ourodb.storage.read.chunk import Chunk, decode_chunk
 from ourodb.storage.records.keys import next_position
 

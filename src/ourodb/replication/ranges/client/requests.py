@@ -11,12 +11,12 @@ from collections.abc import Callable
 from ourodb.base.ports import NodeId, Scheduler
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import Unavailable
+from ourodb.replication.fetch_context import FetchContext
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.client.staleness import Staleness
 from ourodb.replication.ranges.read_messages import ReadDialect
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.store import RangeStore
-from ourodb.replication.ring.fetch_context import FetchContext
 
 RETRY_MS = 50
 """The pause before a request looks for the leader again."""

@@ -40,12 +40,12 @@ from ourodb.errors import OuroError, RequestError
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipeline, Pipelines
+from ourodb.replication.range_scan import following
 from ourodb.replication.ranges.replica.amnesia import Memory
 from ourodb.replication.ranges.replica.census import NOT_WHOLE
 from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
 from ourodb.replication.replica.writes import Writes
-from ourodb.replication.ring.streaming.source import following
 from ourodb.replication.single_request import Heard
 from ourodb.storage.changes.entries import ALL_COPIED
 from ourodb.storage.engine.families import METADATA

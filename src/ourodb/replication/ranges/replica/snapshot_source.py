@@ -20,6 +20,7 @@ from ourodb.replication.messages import encode_failure
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Cursors
+from ourodb.replication.range_scan import read_chunk, rest_after
 from ourodb.replication.ranges.replica.intents import LEDGERS
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.snapshot_messages import (
@@ -29,7 +30,6 @@ from ourodb.replication.ranges.replica.snapshot_messages import (
     encode,
 )
 from ourodb.replication.replica.replica import Handler
-from ourodb.replication.ring.streaming.source import read_chunk, rest_after
 from ourodb.storage.read.chunk import Chunk, End
 from ourodb.storage.rows import Rows
 

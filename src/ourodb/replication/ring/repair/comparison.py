@@ -51,6 +51,7 @@ from ourodb.cql.schema.tombstone_gc import DISABLED, REPAIR
 from ourodb.errors import OuroError, Overloaded, StoreError
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
+from ourodb.replication.range_scan import rest_after
 from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring import bulk
@@ -68,7 +69,6 @@ from ourodb.replication.ring.repair.messages import (
 )
 from ourodb.replication.ring.repair.parts import reading_part
 from ourodb.replication.ring.repair.task_group import TaskGroup
-from ourodb.replication.ring.streaming.source import rest_after
 from ourodb.replication.window import Windows
 from ourodb.storage.read.canonical_form import digest, dropped_from
 from ourodb.storage.read.chunk import Chunk, End, cut, merge_partitions, shortest

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.range_scan import reading_chunk
 from ourodb.replication.ring.repair.messages import ComparePart
-from ourodb.replication.ring.streaming.source import reading_chunk
 from ourodb.storage.read.chunk import Chunk, cut, shortest
 from ourodb.storage.records.keys import next_position
 from ourodb.storage.rows import TableRows

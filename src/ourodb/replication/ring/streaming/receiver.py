@@ -41,18 +41,12 @@ from ourodb.errors import OuroError, RequestError
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipeline, Pipelines
+from ourodb.replication.range_scan import following
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring import bulk
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.streaming.range_reset import MARK, RangeReset
-from ourodb.replication.ring.streaming.source import (
-    Question,
-    StreamRows,
-    StreamStates,
-    decode_states,
-    encode,
-    following,
-)
+from ourodb.replication.ring.streaming.source import Question, StreamRows, StreamStates, decode_states, encode
 from ourodb.replication.single_request import Heard
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.chunk import decode_chunk

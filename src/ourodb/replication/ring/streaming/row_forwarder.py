@@ -19,8 +19,8 @@ from ourodb.base.ports import MICROS, Scheduler
 from ourodb.cql.schema.model import Table
 from ourodb.errors import OuroError, RequestError, StoreDamaged
 from ourodb.replication.pace import Pace
+from ourodb.replication.range_scan import read_chunk, rest_after
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.replication.ring.streaming.source import read_chunk, rest_after
 from ourodb.replication.ring.writer import write_each
 from ourodb.replication.window import Reservation, Window
 from ourodb.storage.records.keys import Slice

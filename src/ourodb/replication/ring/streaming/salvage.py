@@ -26,8 +26,8 @@ from ourodb.cql.schema.model import Schema, Table
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError, RequestError
 from ourodb.replication.pace import Pace
+from ourodb.replication.range_scan import following, read_chunk
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.replication.ring.streaming.source import following, read_chunk
 from ourodb.replication.ring.writer import Writer, write_each
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.unload import renamed_shards

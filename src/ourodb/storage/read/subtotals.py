@@ -12,10 +12,10 @@ from typing import Final, NamedTuple, Protocol
 
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.fixed import FixedIntegerType
+from ourodb.cql.types.native import INTEGERS
 from ourodb.cql.types.numbers import encode_varint
 from ourodb.cql.types.text import BytesOrderedType
-from ourodb.cql.wire.cells import sums
-from ourodb.query.analysis.functions.numbers import INTEGERS
+from ourodb.cql.wire.cells import gathered, listed, sums, transposed
 
 COUNT: Final = "count"
 SUM: Final = "sum"
@@ -70,3 +70,9 @@ def subtotal_of(reduction: str, type: CqlType, values: list[bytes | None]) -> Su
         else:
             reduced = [extreme(filled)]
     return Subtotal(len(filled), 0 if len(filled) == len(values) else values.count(b""), reduced)
+
+
+def split_columns(body: bytes, rows: int, width: int) -> list[list[bytes | None]]:
+    """Return the values of each of the ``width`` columns of result rows."""
+    columns = gathered([(rows, transposed(body, rows, width))], width) if width else []
+    return [listed(*column) for column in columns]

@@ -8,9 +8,9 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.ports import Clock, NodeId, Store
 from ourodb.replication.peers import Peers, RequestClass
+from ourodb.replication.read_permits import ReadPermits
 from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.replica.writes import Writes
-from ourodb.replication.ring.read_permits import ReadPermits
 from ourodb.replication.routes import Routing
 from ourodb.replication.surveys import Surveys
 from ourodb.storage.read.frozen import FIRST_READING

@@ -9,7 +9,7 @@ Source: Apache Cassandra 5, ``CQL3Type.Raw``.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
 from ourodb.cql.schema.model import Schema
@@ -120,3 +120,15 @@ def _shown(name: ast.TypeName, frozen: bool) -> str:
     else:
         return str(name)
     return f"frozen<{shown}>" if frozen else shown
+
+
+def types_of(names: Sequence[ast.TypeName], keyspace: str, schema: Schema) -> tuple[str, ...]:
+    """Types of arguments as ``system_schema`` has them."""
+    return tuple(signature_type(name, keyspace, schema, "Argument") for name in names)
+
+
+def signature_type(name: ast.TypeName, keyspace: str, schema: Schema, what: str) -> str:
+    """A type in a function's signature; ``what`` names its role in the error."""
+    if isinstance(name, ast.FrozenTypeName):
+        raise InvalidRequest(f"{what} '{name}' cannot be frozen; remove frozen<> modifier from '{name}'")
+    return resolve_type(name, keyspace, schema).cql_name

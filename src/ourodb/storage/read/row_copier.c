@@ -557,7 +557,7 @@ static PyMethodDef copier_methods[] = {
 
 static PyTypeObject CopierType = {
     PyVarObject_HEAD_INIT(NULL, 0)
-    .tp_name = "ourodb.query.plan.row_copier.RowCopier",
+    .tp_name = "ourodb.storage.read.row_copier.RowCopier",
     .tp_basicsize = sizeof(Copier),
     .tp_flags = Py_TPFLAGS_DEFAULT,
     .tp_new = copier_new,
@@ -565,7 +565,7 @@ static PyTypeObject CopierType = {
     .tp_methods = copier_methods,
 };
 
-static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "ourodb.query.plan.row_copier", .m_size = -1};
+static PyModuleDef definition = {PyModuleDef_HEAD_INIT, .m_name = "ourodb.storage.read.row_copier", .m_size = -1};
 
 PyMODINIT_FUNC PyInit_row_copier(void) {
     PyObject *module = PyModule_Create(&definition);

@@ -28,8 +28,10 @@ from ourodb.cluster.peer.messages import FAILED
 from ourodb.cql.schema.tombstone_gc import comparable_s
 from ourodb.errors import OuroError, Outdated, ReadFailure, ReadTimeout, RequestError
 from ourodb.replication.consistency import LOCAL_LEVELS
+from ourodb.replication.fetch_context import FetchContext
 from ourodb.replication.messages import Reason, client_code, decode_failure, reason_of
 from ourodb.replication.peers import RequestClass
+from ourodb.replication.read_repair import ReadRepair, stand_in
 from ourodb.replication.replica.reads import (
     KeysCommand,
     RangeCommand,
@@ -38,8 +40,6 @@ from ourodb.replication.replica.reads import (
     is_put_off,
     true_digesting,
 )
-from ourodb.replication.ring.fetch_context import FetchContext
-from ourodb.replication.ring.read_repair import ReadRepair, stand_in
 from ourodb.replication.routes import Route
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.bare import with_partitions

@@ -15,9 +15,9 @@ from ourodb.base import limits
 from ourodb.base.ports import DATA, MICROS, NodeId
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.errors import RequestError
+from ourodb.replication.fetch_context import FetchContext
 from ourodb.replication.replica.reads import ReadCommand
 from ourodb.replication.replica.replica import encode_mutations
-from ourodb.replication.ring.fetch_context import FetchContext
 from ourodb.storage.records.mutation import Mutation
 
 
