@@ -22,7 +22,7 @@ from ourodb.replication.peer_admission import PeerAdmission
 from ourodb.replication.peers import Peers
 from ourodb.replication.pings import Pings
 from ourodb.replication.ranges.placement.slow_nodes import SlowNodes
-from ourodb.replication.ranges.replica.log_budget import LogBudget
+from ourodb.replication.ranges.replica.log_retention import LogBudget
 
 
 class Runtime(Protocol):

@@ -17,9 +17,8 @@ from ourodb.base import limits
 from ourodb.base.observe.metrics import Tallies
 from ourodb.base.ports import MICROS, URGENT, NodeId, Timer
 from ourodb.base.time_slices import Slicer
-from ourodb.cluster.gossip.disks import exchange_space
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
-from ourodb.cluster.gossip.gossip import Gossip
+from ourodb.cluster.gossip.gossip import Gossip, exchange_space
 from ourodb.cluster.gossip.gossip import Output as GossipOutput
 from ourodb.cluster.gossip.state import ASKS, COPYING, HANDS_OVER, HINTS, RESTORED
 from ourodb.cluster.identity import (
@@ -35,7 +34,7 @@ from ourodb.cluster.topology.moves import Stage
 from ourodb.cql.auth.demands import demands, lacking, refusal
 from ourodb.cql.schema.changes import SchemaChangeEvent
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.node_info import NodeInfo
+from ourodb.cql.schema.system import NodeInfo
 from ourodb.cql.wire.connection import ServerConnection
 from ourodb.errors import OuroError
 from ourodb.node.compat.release_1.old_keys import OldKeys
@@ -59,7 +58,7 @@ from ourodb.query.session.admission import Admission
 from ourodb.query.session.dispatch import ServedSession
 from ourodb.query.session.estimates import Estimates
 from ourodb.query.session.evaluation import Evaluator
-from ourodb.query.session.members import infos_of, tell_of_members
+from ourodb.query.session.events import infos_of, tell_of_members
 from ourodb.query.session.modifications import Modifications
 from ourodb.query.session.processor import QueryProcessor
 from ourodb.query.session.rate import RequestRate
@@ -101,8 +100,7 @@ from ourodb.replication.ring.streaming.receiver import StreamReceiver
 from ourodb.replication.ring.streaming.salvage import Salvage, noted
 from ourodb.replication.ring.streaming.source import StreamSource
 from ourodb.storage.changes.node_indexes import ChangeIndexes
-from ourodb.storage.purge.leftovers import drop_leftovers
-from ourodb.storage.purge.upkeep import Upkeep
+from ourodb.storage.purge.upkeep import Upkeep, drop_leftovers
 from ourodb.storage.read.tombstones import TombstoneBounds
 from ourodb.storage.rows import Rows
 from ourodb.storage.tokens import PositionRange

@@ -36,14 +36,13 @@ from ourodb.cluster.identity import (
     mark_clean_stop,
 )
 from ourodb.cluster.metadata.commands import NewMember
-from ourodb.cluster.metadata.join import new_member
+from ourodb.cluster.metadata.join import check_place, new_member
 from ourodb.cluster.metadata.metadata import VERBS as METADATA_VERBS
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import CONGESTED, HEADER, HEADER_BYTES, REPLY, VERBS, Verb
 from ourodb.cluster.seeds import Seeds
-from ourodb.cluster.topology.location import check_place
 from ourodb.config import Config
 from ourodb.cql.auth.demands import demands
 from ourodb.cql.schema.changes import SchemaChangeEvent
@@ -57,7 +56,7 @@ from ourodb.replication.peer_admission import PeerAdmission
 from ourodb.replication.peers import Peers
 from ourodb.replication.pings import Pings
 from ourodb.replication.ranges.placement.slow_nodes import PROBE, SlowNodes
-from ourodb.replication.ranges.replica.log_budget import LogBudget
+from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ring.former_member import HANDED_OVER, FormerMember, farewell, removal_of
 from ourodb.replication.timestamps import Timestamps
 

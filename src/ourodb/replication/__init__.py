@@ -12,5 +12,4 @@ writes the local rows.
 - ``peer_admission`` decides which peers are accepted, and ``address_book`` tracks their addresses.
 - ``detours`` carries messages around a broken link; ``hold_down`` keeps a link or a node from flapping.
 - ``single_request`` sends one request to one node.
-- ``witness`` records the responses for a trace.
 """

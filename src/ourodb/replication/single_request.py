@@ -7,8 +7,12 @@ from enum import Enum, auto
 
 from ourodb.base.ports import BULK, DATA, NodeId
 from ourodb.cluster.peer.messages import FAILED
+from ourodb.errors import Overloaded
 from ourodb.replication.messages import decode_failure
 from ourodb.replication.peers import ON_BULK, Peers, RequestClass
+
+OnAnswer = Callable[[bytes | Overloaded], None]
+"""Receives the body of the reply, or an error that names the node and the reason."""
 
 
 class Silence(Enum):
@@ -65,3 +69,21 @@ class _Request:
 
     def on_tick(self, waited_ms: int) -> bool:
         return False
+
+
+def ask_bulk(peers: Peers, node: NodeId, verb: int, body: bytes, done: OnAnswer) -> None:
+    """Send a request of streaming or repair; ``done`` is called once, and never before this returns."""
+
+    def heard(reply: Heard) -> None:
+        done(bulk_outcome(node, reply))
+
+    if not ask(peers, RequestClass.STREAM, node, verb, body, heard):
+        peers.later(lambda: done(Overloaded(f"node {node} can't be reached")))
+
+
+def bulk_outcome(node: NodeId, reply: Heard) -> bytes | Overloaded:
+    """Return a reply as ``OnAnswer`` takes it."""
+    if isinstance(reply, Silence):
+        why = "went down" if reply is Silence.LOST else "doesn't answer"
+        return Overloaded(f"node {node} {why}")
+    return Overloaded(f"node {node}: {reply}") if isinstance(reply, str) else reply

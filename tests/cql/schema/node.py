@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from uuid import UUID
 
-from ourodb.cql.schema.node_info import NodeInfo
+from ourodb.cql.schema.system import NodeInfo
 
 NODE = NodeInfo(
     cluster_name="Test Cluster",

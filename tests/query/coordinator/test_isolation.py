@@ -19,7 +19,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import ReadFailure, StoreError
 from ourodb.query.coordinator.moments import ReadMoments
 from ourodb.query.coordinator.paging import PagingSeal
-from ourodb.query.session.read_driver import SteppedRead
+from ourodb.query.session.reads import SteppedRead
 from ourodb.replication.messages import decode_slices_read
 from ourodb.replication.replica.reads import SlicesCommand
 from ourodb.sim.client import CqlClient

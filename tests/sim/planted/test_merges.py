@@ -11,7 +11,7 @@ from tests.replication.ranges.placement import test_merges as schedules
 from tests.sim.planted.hunt import hunt
 
 from ourodb.cql.schema.model import GLOBAL
-from ourodb.replication.ranges.replica import absorption, replica, startup
+from ourodb.replication.ranges.replica import replica, startup
 from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.seals import Seals
@@ -58,7 +58,7 @@ def test_a_left_log_that_stays_behind_in_time_is_found(monkeypatch: pytest.Monke
 
 
 def test_a_replica_that_absorbs_incomplete_rows_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(absorption, "unfinished", lambda *_: None)
+    monkeypatch.setattr("unfinished", lambda *_: None)
     with pytest.raises(AssertionError) as found:
         schedules.test_a_node_that_lost_the_sealed_rows_fetches_the_merged_range(restarts=True)
     assert found.traceback[-1].name == "check_copies"

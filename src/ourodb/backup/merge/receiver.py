@@ -68,9 +68,8 @@ from ourodb.query.analysis.ddl import analyse_ddl
 from ourodb.query.analysis.ddl_keyspaces import create_keyspace
 from ourodb.replication.ranges.routes import RangeRoute, RangeRoutes
 from ourodb.replication.routes import KeyspaceRoutes
-from ourodb.storage.records.mutation import Mutation, decode_mutation
+from ourodb.storage.records.mutation import Mutation, decode_mutation, latest_of
 from ourodb.storage.records.record import CorruptRecord
-from ourodb.storage.records.times import latest_of
 from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import UnknownIncarnation
 

@@ -43,7 +43,7 @@ from ourodb.base.limits import (
     GOSSIP_ROUND_MS,
     PHI_MAX,
 )
-from ourodb.base.ports import NodeId, Random
+from ourodb.base.ports import NodeId, Random, Space
 from ourodb.cluster.gossip.liveness import Liveness, Peer
 from ourodb.cluster.gossip.messages import (
     Ack,
@@ -57,7 +57,7 @@ from ourodb.cluster.gossip.messages import (
     encoded_bytes,
 )
 from ourodb.cluster.gossip.round_trips import RoundTrips
-from ourodb.cluster.gossip.state import STOPPING, Delta, NodeState, Value
+from ourodb.cluster.gossip.state import DISK_SHORTAGE, STOPPING, Delta, NodeState, Value
 
 REFUSALS: Final = (
     "malformed",
@@ -574,3 +574,15 @@ class Gossip:
         self.refusals["rumour about me"] += 1
         if generation <= self._generation_max:
             self._own.generation = generation + 1
+
+
+def exchange_space(gossip: Gossip, me: NodeId, own: Space) -> dict[NodeId, Space]:
+    """Announce this node's space, and return that of the other members that are short of it."""
+    shortage = Space.AMPLE - own
+    if me in gossip.states and shortage != gossip.states[me].number(DISK_SHORTAGE):
+        gossip.update(**{DISK_SHORTAGE: shortage})
+    return {
+        node: Space(max(Space.AMPLE - state.number(DISK_SHORTAGE), Space.NONE))
+        for node, state in gossip.states.items()
+        if DISK_SHORTAGE in state.fields and state.number(DISK_SHORTAGE) > 0 and node != me
+    }

@@ -36,6 +36,7 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.seeds import Seeds
+from ourodb.cluster.topology.model import Member
 from ourodb.config import Config
 from ourodb.errors import (
     AddressOfDeadMember,
@@ -344,3 +345,23 @@ class Admissions:
 
     def _answer(self, link: Link, request: int, joined: Joined) -> None:
         self._peers.answer(link, Verb.JOIN, request, encode_body(joined))
+
+
+def check_place(config: Config, joined: Member) -> None:
+    """Refuse a configuration with another data centre or rack than the node joined with.
+
+    Args:
+        joined: this node, as the cluster knows it.
+    Raises:
+        ConfigurationProblem: one of them differs.
+    """
+    usual = Config()
+    for option, asked, default, present in (
+        ("--dc", config.dc, usual.dc, joined.data_center),
+        ("--rack", config.rack, usual.rack, joined.rack),
+    ):
+        if asked not in (default, present):
+            raise ConfigurationProblem(
+                f"{option} {asked}: this node joined with {option} {present}, by which copies are placed;"
+                " let it leave, and join afresh"
+            )

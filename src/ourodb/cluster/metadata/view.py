@@ -30,8 +30,7 @@ from ourodb.cql.auth.model import Access
 from ourodb.cql.schema.keyspaces import LOCAL
 from ourodb.cql.schema.model import HASH, Keyspace, Rule, Schema
 from ourodb.cql.schema.names import is_system_keyspace
-from ourodb.cql.schema.node_info import NodeInfo
-from ourodb.cql.schema.system import initial_schema
+from ourodb.cql.schema.system import NodeInfo, initial_schema
 from ourodb.cql.schema.versions import History
 
 NO_CLUSTER: Final = UUID(int=0)

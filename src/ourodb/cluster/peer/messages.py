@@ -116,7 +116,7 @@ class Verb(IntEnum):
     RANGE_WRITE = 40
     """Writes and commands for the leader of one range."""
     NOTICES = 57
-    """Heartbeats, votes and wounds of transactions; see ``replication.ranges.transactions.notice_messages``."""
+    """Heartbeats, votes and wounds of transactions; see ``replication.ranges.transactions.notices``."""
     BACKUP = 45
     """A call of a backup or a restore; see ``backup.calls``."""
     CHANGES = 46

@@ -5,7 +5,7 @@ members along the ring, in other racks and on other hosts, are its *secondaries*
 a *move* leads from one such placement to the next. Keyspaces with leaders have *ranges* instead, whose replicas the
 metadata log names.
 
-    model, location          a member; its data centre and rack
+    model                    a member; its data centre and rack
     tokens                   tokens, token ranges, and positions
     strategies, placement    the replication strategies; the replicas of each position
     allocation, rebalancing  tokens for a joining node; new tokens for an uneven ring

@@ -15,6 +15,6 @@ order with a pure function, and so holds an equal ``Schema``. Nothing here knows
 | ``snapshot`` | a whole schema as bytes |
 | ``definitions`` | restoring a keyspace from a snapshot |
 | ``system``, ``system_tables`` | the keyspaces that a new cluster starts with |
-| ``virtual``, ``node_info`` | rows of virtual tables, and a node's entry in them |
+| ``virtual`` | rows of virtual tables |
 | ``describe``, ``cql_text`` | DESCRIBE and the CREATE statements in it |
 """

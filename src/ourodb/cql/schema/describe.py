@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.model import Index, Keyspace, Schema, Table, View
 from ourodb.cql.schema.names import is_system_keyspace
-from ourodb.cql.schema.node_info import PARTITIONER, NodeInfo
+from ourodb.cql.schema.system import PARTITIONER, NodeInfo
 from ourodb.cql.schema.types import in_dependency_order
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import TEXT, CqlType, ListType, MapType, UserType

@@ -12,7 +12,7 @@ disk.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache
 from types import MappingProxyType
 from typing import Final
@@ -84,6 +84,11 @@ _KEYSPACES: Final[tuple[tuple[str, str, Replication, TableOptions], ...]] = (
     ("system_views", SYSTEM_VIEWS, Replication(LOCAL), TableOptions()),
 )
 
+RELEASE_VERSION = "5.0.0"
+"""The Apache Cassandra release whose behaviour clients may expect."""
+
+PARTITIONER = "org.apache.cassandra.dht.Murmur3Partitioner"
+
 
 @cache
 def initial_schema() -> Schema:
@@ -133,3 +138,29 @@ def _table(keyspace: str, statement: ast.CreateTable, options: TableOptions, inc
         next_column_id=next_id,
         virtual=(keyspace, statement.table.name) not in _STORED,
     )
+
+
+@dataclass(frozen=True, slots=True)
+class NodeInfo:
+    """One node.
+
+    Attributes:
+        native_address, native_port: where clients connect (``rpc_address``).
+        broadcast_address, broadcast_port: where the other nodes connect.
+        tokens: decimal strings, as clients see them.
+        generation: seconds since the epoch at which the node started.
+        views_built: up to which incarnation it has built all materialized views, as gossip tells.
+        addresses: all in text form, IPv4 or IPv6.
+    """
+
+    cluster_name: str
+    data_center: str
+    rack: str
+    host_id: UUID
+    tokens: tuple[str, ...]
+    native_address: str = "127.0.0.1"
+    native_port: int = 9042
+    broadcast_address: str = "127.0.0.1"
+    broadcast_port: int = 7000
+    generation: int = 0
+    views_built: int = 0

@@ -19,7 +19,7 @@ from typing import Any, Final
 from ourodb.cql.schema.cql_text import map_text
 from ourodb.cql.schema.indexes import target_of
 from ourodb.cql.schema.model import EMPTY, Column, ColumnKind, Keyspace, Schema, Table
-from ourodb.cql.schema.node_info import PARTITIONER, RELEASE_VERSION, NodeInfo
+from ourodb.cql.schema.system import PARTITIONER, RELEASE_VERSION, NodeInfo
 from ourodb.cql.types import BLOB, COUNTER, INET, TEXT, CqlType
 from ourodb.cql.wire.codes import CQL_VERSION, VERSION_MAX
 

@@ -35,28 +35,6 @@ from ourodb.cql.types.composite import TupleType, UserType
 from ourodb.cql.types.duration import Duration
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN, token
 from ourodb.cql.types.names import build, native_type, parse_class_name, parse_type
-from ourodb.cql.types.native import (
-    ASCII,
-    BIGINT,
-    BLOB,
-    BOOLEAN,
-    COUNTER,
-    DATE,
-    DECIMAL,
-    DOUBLE,
-    DURATION,
-    FLOAT,
-    INET,
-    INT,
-    NATIVE_TYPES,
-    SMALLINT,
-    TEXT,
-    TIME,
-    TIMESTAMP,
-    TIMEUUID,
-    TINYINT,
-    UUID,
-    VARINT,
-)
+from ourodb.cql.types.native import *
 from ourodb.cql.types.text import CustomType
 from ourodb.cql.types.vector import VectorType

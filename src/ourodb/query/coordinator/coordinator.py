@@ -23,8 +23,7 @@ from ourodb.errors import InvalidRequest, StoreError, WriteTimeout
 from ourodb.query.coordinator.fetches import AnyFetch, Fetches
 from ourodb.replication.latency import Latencies
 from ourodb.replication.peers import Peers
-from ourodb.replication.ranges.client.leader_reads import Certain, Confirmation
-from ourodb.replication.ranges.client.reads import AT_ONE, RangeReads
+from ourodb.replication.ranges.client.reads import AT_ONE, Certain, Confirmation, RangeReads
 from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.client.writes import RangeWrites
 from ourodb.replication.ranges.routes import RangeRoute, RangeRoutes

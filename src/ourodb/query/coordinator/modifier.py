@@ -11,13 +11,17 @@ conditions         Paxos                                                   a com
 
 Where this node alone holds the rows of the ring, each of these is one step on its own store. A request that must be
 atomic can't be about keyspaces of both kinds.
+
+A command whose partitions needn't commit together runs in ``Pieces`` if its changes don't fit one entry.
+Only a leader learns how large the changes are, so the whole command is tried first. If it is refused for its size,
+nothing has changed, and the same statements run for a few partitions at a time, one piece after the other.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
@@ -34,14 +38,13 @@ from ourodb.query.coordinator.cas import (
 )
 from ourodb.query.coordinator.cas_round import CasRound, ReadModifyWrite, SoleReplica
 from ourodb.query.coordinator.coordinator import Coordinator, read_level_of
-from ourodb.query.coordinator.pieces import Pieces
 from ourodb.query.plan.modification import Changes, ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.replication.consistency import misuse_of_commit
-from ourodb.replication.ranges.client.parts import Parts
+from ourodb.replication.ranges.client.parts import TOO_LARGE_AT_ONCE, Parts, unknown
 from ourodb.replication.ranges.replica.transaction_records import Place
 from ourodb.replication.ranges.routes import RangeRoute
-from ourodb.replication.ranges.transactions.gateway import Gateway
+from ourodb.replication.ranges.transactions.gateway import Gateway, OnOutcome
 from ourodb.replication.ranges.write_messages import Job, Outcome
 from ourodb.replication.replica.reads import SlicesCommand
 from ourodb.replication.replica.writes import OnWritten, as_request_error
@@ -56,6 +59,9 @@ from ourodb.storage.records.mutation import CounterDelta, Mutation, row_suffix
 from ourodb.storage.records.record import NEVER, decode_header, decode_row
 from ourodb.storage.records.shift import UNNAMED_US
 from ourodb.storage.rows import TableRows
+
+PIECES: Final = 8
+"""So many even pieces of the largest request fit an entry each."""
 
 
 class Jobs(Protocol):
@@ -353,3 +359,41 @@ def _deletes(tombstones: TableRows, delta: CounterDelta) -> bool:
         return False
     row = decode_header(record).static if clustering_key is None else decode_row(record)
     return row is not None and (row.deletion is not None or delta.column.id in row.cells)
+
+
+class Pieces:
+    """One such command. It sets ``partitions`` in the options, which are those of the job."""
+
+    def __init__(self, gateway: Gateway, job: Job, options: ExecuteOptions, done: OnOutcome) -> None:
+        self._gateway = gateway
+        self._job = job
+        self._options = options
+        self._done = done
+        self._left: list[frozenset[Place]] = []
+        self._has_changed = False
+
+    def begin(self) -> None:
+        """Raises as ``Gateway.run``."""
+        self._gateway.run(self._job, self._options.consistency, self._told)
+
+    def _told(self, outcome: Outcome | RequestError) -> None:
+        if isinstance(outcome, Outcome):
+            self._has_changed = True
+        elif TOO_LARGE_AT_ONCE not in str(outcome) or not self._cut():
+            self._done(unknown(self._options.consistency) if self._has_changed else outcome)
+            return
+        if not self._left:
+            self._done(outcome)
+            return
+        self._options.partitions = self._left.pop()
+        try:
+            self.begin()
+        except RequestError as error:
+            self._told(error)
+
+    def _cut(self) -> bool:
+        """Queue the pieces of what was refused; False: it has only one partition."""
+        partitions = self._job.command(names_reads=False).partitions
+        step = -(-len(partitions) // PIECES)
+        self._left += [frozenset(partitions[at : at + step]) for at in range(0, len(partitions), step)]
+        return len(partitions) > 1

@@ -43,7 +43,7 @@ from ourodb.query.coordinator.totals import WholeGroup
 from ourodb.query.coordinator.views import ViewRows
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.plan.select import UNLIMITED, ReadCommand, SelectPlan
-from ourodb.storage.read.last import last_positions
+from ourodb.storage.read.chunk import last_positions
 from ourodb.storage.read.row import PAUSE, LivePartition, LiveRow, Pause
 from ourodb.storage.read.runs import CopiedRows, CopySettings, rows_in
 from ourodb.storage.read.tombstones import TooManyTombstones

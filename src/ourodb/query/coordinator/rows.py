@@ -432,7 +432,7 @@ class ReplicatedRows:
     def last_positions(
         self, start: bytes, end: bytes | None, count: int, now_s: int
     ) -> Generator[Pause, None, list[bytes]]:
-        """As ``storage.read.last.last_positions``, of a table whose ranges have leaders."""
+        """As ``storage.read.chunk.last_positions``, of a table whose ranges have leaders."""
         found: list[bytes] = []
         while len(found) < count and (end is None or start < end):
             # A range may have been split meanwhile: then the routes are others.

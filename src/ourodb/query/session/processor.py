@@ -28,7 +28,7 @@ from ourodb.cql.schema.describe import describe
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.evolution import have_same_functions
 from ourodb.cql.schema.model import Schema
-from ourodb.cql.schema.node_info import NodeInfo
+from ourodb.cql.schema.system import NodeInfo
 from ourodb.cql.wire.requests import (
     Execute,
     Query,

@@ -2,6 +2,8 @@
 
 A read of one row by its key takes one step. If another read isn't done after its first step, it continues with one
 slice in each later loop pass, so that it blocks no other request.
+
+A read continues only when its data has arrived and its client has read enough (``SteppedRead``).
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from functools import partial
 
 from ourodb.base import limits
 from ourodb.base.ports import Ports
-from ourodb.base.time_slices import SlicedWork, T, computing
+from ourodb.base.time_slices import SlicedWork, Slicer, T, computing
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.describe import Description
 from ourodb.cql.schema.model import Table
@@ -34,9 +36,9 @@ from ourodb.query.plan.select import ReadCommand, SelectPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.estimates import Estimates, is_estimated
 from ourodb.query.session.plans import check_current, is_current
-from ourodb.query.session.read_driver import SteppedRead
 from ourodb.query.session.virtual_tables import VirtualTables
 from ourodb.replication.consistency import misuse
+from ourodb.replication.read_permits import Permit
 from ourodb.replication.replica.reads import RowCommand
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.builder import is_built
@@ -376,3 +378,79 @@ def has_changed(plan: SelectPlan, options: ExecuteOptions, coordinator: Coordina
 def is_large(values: Sequence[Value]) -> bool:
     """Whether one of the values may be a list of thousands of keys."""
     return any(value.__class__ is bytes and len(value) > limits.LARGE_REQUEST_BYTES for value in values)
+
+
+class SteppedRead:
+    """One read of several steps.
+
+    None of its parts refers back to it once it ends, so all its memory is freed at once.
+    """
+
+    __slots__ = ("_answer", "_answer_page", "_failed", "_ports", "_read", "_slicer", "_under_way")
+
+    def __init__(
+        self,
+        read: Read,
+        answer: Answer,
+        answer_page: Callable[[], None],
+        failed: Callable[[Exception], None],
+        under_way: dict[Read, int],
+        slicer: Slicer,
+        ports: Ports,
+    ) -> None:
+        """Args:
+        answer_page: called when the page is complete.
+        failed: called instead with the error of a step.
+        under_way: the running reads; this one removes itself when it ends.
+        """
+        self._read = read
+        self._answer = answer
+        self._answer_page = answer_page
+        self._failed = failed
+        self._under_way = under_way
+        self._slicer = slicer
+        self._ports = ports
+
+    def wait(self) -> None:
+        """Schedule the next step for when the read can continue."""
+        waiting = self._read.waiting
+        # Each step of one that gathers much may take as long as a slice.
+        wake = self._go_on_in_turn if self._read.has_place else self._go_on
+        if waiting is None and self._ports.store.is_held_up:
+            self._slicer.put_off(self._turn(), self._answer.fail)
+        elif waiting is None or waiting.is_done:
+            self._ports.scheduler.soon(wake)
+        else:
+            if isinstance(waiting, Permit):
+                # Its client begins little more until some of these are done.
+                self._answer.weigh(limits.LONG_READ_WEIGHT)
+            waiting.wake = wake
+
+    def _go_on(self) -> None:
+        read, answer = self._read, self._answer
+        try:
+            if not answer.is_wanted:
+                del self._under_way[read]
+                read.close()
+                return
+            if answer.is_unread and read.give_way():
+                answer.when_read(self._go_on)
+                return
+            with answer.tracing():
+                more = read.step()
+            if more is None:
+                del self._under_way[read]
+                self._answer_page()
+                return
+        except Exception as error:
+            self._under_way.pop(read, None)
+            self._failed(error)
+            return
+        self.wait()
+
+    def _go_on_in_turn(self) -> None:
+        self._slicer.add(self._turn(), self._answer.fail)
+
+    def _turn(self) -> SlicedWork[None]:
+        self._go_on()
+        yield from ()

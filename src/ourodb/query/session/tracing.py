@@ -4,7 +4,7 @@ A client that sets the tracing flag gets an id with its response, and polls ``sy
 duration is there. The coordinator writes the rows to their replicas when it responds. They live for a day, the tables'
 default TTL.
 
-The coordinator writes all events. A replica's events are its replies (``replication.witness``), timed by their arrival.
+The coordinator writes all events. A replica's events are its replies (``replication.peers``), timed by their arrival.
 A reply that arrives after the response is added then.
 """
 
@@ -30,9 +30,8 @@ from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import OuroError, RequestError
 from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.session.access.audit import without_passwords
-from ourodb.replication.peers import witnessing
+from ourodb.replication.peers import Witness, witnessing
 from ourodb.replication.ranges.write_messages import RangeOutcome
-from ourodb.replication.witness import Witness
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.mutation import Mutation, MutationBuilder, RowBuilder
 from ourodb.storage.rows import Rows

@@ -18,7 +18,7 @@ from ourodb.cql.auth.model import Access
 from ourodb.cql.auth.tables import rows as auth_rows
 from ourodb.cql.schema.difference import difference
 from ourodb.cql.schema.model import Column, Keyspace, Schema, Table
-from ourodb.cql.schema.node_info import NodeInfo
+from ourodb.cql.schema.system import NodeInfo
 from ourodb.cql.schema.virtual import OF_BUILDS, ClientInfo, NodeState, Row, follows_schema_only, rows
 from ourodb.cql.types import ListType, MapType, SetType
 from ourodb.storage.engine.families import DATA

@@ -53,7 +53,7 @@ from ourodb.replication.ranges.replica.epoch_wait import EpochWait
 from ourodb.replication.ranges.replica.full_disks import FullDisks
 from ourodb.replication.ranges.replica.intents import LEDGERS, Intents, ledger_keys, ledger_table
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState
-from ourodb.replication.ranges.replica.log_budget import LogBudget
+from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.quiescence import Quiescence
 from ourodb.replication.ranges.replica.replica import RangeReplica

@@ -41,6 +41,7 @@ from ourodb.storage.read.chunk import (
     Chunk,
     Named,
     Room,
+    last_positions,
     read_row,
     reading_named,
     reading_range,
@@ -48,7 +49,6 @@ from ourodb.storage.read.chunk import (
     reading_slices,
 )
 from ourodb.storage.read.frozen import CONTINUED, Readings
-from ourodb.storage.read.last import last_positions
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import ALL_ROWS, Slice, next_position
 from ourodb.storage.records.mutation import Mutation

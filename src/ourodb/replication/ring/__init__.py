@@ -8,5 +8,5 @@ wins, so replicas converge in whatever order writes arrive. A replica that misse
 - ``paxos``, ``counters``, ``batch_log``: conditional statements, increments, and logged batches.
 - ``streaming`` moves rows when members or replication change; ``handover`` and ``former_member`` save the writes that
   only a leaving node has.
-- ``bulk`` and ``writer``: how this background work sends requests and writes rows.
+- ``writer``: how this background work writes rows.
 """

@@ -36,14 +36,13 @@ from ourodb.storage.changes.names import (
 from ourodb.storage.engine.families import DATA, EXPIRY
 from ourodb.storage.purge.expiry import expiries_of
 from ourodb.storage.records.keys import HEADER, RANGE_TOMBSTONE, ROW, TableKeys
-from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.mutation import Mutation, latest_in
 from ourodb.storage.records.record import (
     ELEMENT_FORMAT,
     HEADER_DELETION,
     HEADER_STATIC,
     decode_range,
 )
-from ourodb.storage.records.times import latest_in
 
 WRITES: Final = b"\xf0"
 EXPIRIES: Final = b"\xf1"

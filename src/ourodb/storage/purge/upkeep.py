@@ -10,14 +10,15 @@ every few seconds.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Set
 from typing import Final, Protocol
 
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Scheduler, Space, Timer
+from ourodb.base.ports import MICROS, Scheduler, Space, Store, Timer
 from ourodb.errors import OuroError
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.purge.expiry import HOUR_S
 from ourodb.storage.purge.purge import purge, report_garbage
 from ourodb.storage.read.row import Pause
@@ -132,3 +133,18 @@ class Upkeep:
             self._running = None
             report_garbage(self._rows)
             self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
+
+
+def drop_leftovers(store: Store, rows: Rows, known: Set[int], next_incarnation: int) -> None:
+    """Delete the rows of all tables that aren't known: a crash between a DROP and their deletion leaves them behind.
+
+    Args:
+        next_incarnation: tables from this one on are kept: this node just doesn't know them yet.
+    """
+    start = b""
+    end = next_incarnation.to_bytes(4, "big")
+    while (first := next(store.scan(DATA, start, end), None)) is not None:
+        incarnation = int.from_bytes(first[0][:4], "big")
+        if incarnation not in known:
+            rows.drop(incarnation)
+        start = (incarnation + 1).to_bytes(4, "big")

@@ -790,3 +790,18 @@ def finding_row(
         if not fed % ELEMENTS_AT_ONCE:
             yield limits.SLICE_UNITS_MAX
     return (yield from scan.finishing())
+
+
+def last_positions(rows: TableRows, start: bytes, end: bytes | None, count: int) -> list[bytes]:
+    """The last partitions of [start, end) of which anything is stored, deletions included; the very last first."""
+    keys = rows.keys
+    first = keys.incarnation + start
+    stop = keys.end if end is None else keys.incarnation + end
+    found: list[bytes] = []
+    while len(found) < count and first < stop:
+        last = next(islice(rows.store.scan(DATA, first, stop, reverse=True), 1), None)
+        if last is None:
+            break
+        stop = last[0][: keys.position_end(last[0])]
+        found.append(stop[len(keys.incarnation) :])
+    return found

@@ -13,7 +13,7 @@ from typing import Final
 from ourodb.cql.types.timeuuid import timeuuid
 from ourodb.cql.types.uuids import TIMEUUID
 from ourodb.storage.records.counter import counted_at
-from ourodb.storage.records.mutation import KeyedRecord, Mutation
+from ourodb.storage.records.mutation import KeyedRecord, Mutation, latest_of
 from ourodb.storage.records.plain import stamped
 from ourodb.storage.records.record import (
     COUNTER,
@@ -34,7 +34,6 @@ from ourodb.storage.records.record import (
     encode_row,
     greatest_timestamp,
 )
-from ourodb.storage.records.times import latest_of
 
 PREPEND_EPOCH_TICKS: Final = 1_262_304_000_000 * 10_000
 """2010-01-01 in 100 ns: prepended elements count down from here. Source: Cassandra's

@@ -39,7 +39,7 @@ from ourodb.storage.purge.expiry import FAR, entry, first_due
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import RANGE_TOMBSTONE_BYTE, ROW
 from ourodb.storage.records.merge import merge
-from ourodb.storage.records.mutation import KeyedRecord, Mutation
+from ourodb.storage.records.mutation import KeyedRecord, Mutation, latest_of
 from ourodb.storage.records.range_tombstones import Fragment, add, overlapping
 from ourodb.storage.records.record import (
     ANY_PARTS,
@@ -53,7 +53,6 @@ from ourodb.storage.records.record import (
     restamp,
     timestamps_of,
 )
-from ourodb.storage.records.times import latest_of
 from ourodb.storage.write.past import Past
 from ourodb.storage.write.range_deletion import Cleared, is_empty
 

@@ -10,7 +10,7 @@ from tests.replication.ranges.client.test_follower_reads import Spread
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
-from ourodb.replication.ranges.client.moments import choose_moment
+from ourodb.query.coordinator.moments import choose_moment
 from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import split
 from ourodb.sim.run import SimStage

@@ -24,7 +24,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.messages import NotLeading
 from ourodb.replication.ranges.replica.intents import Intents, ledger_table
 from ourodb.replication.ranges.replica.locks import Holder, Intent, Locks
-from ourodb.replication.ranges.replica.log_budget import LogBudget
+from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ranges.replica.queue import Change, Changes
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.memory import MemoryStore

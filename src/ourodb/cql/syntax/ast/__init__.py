@@ -27,7 +27,6 @@ from ourodb.cql.syntax.ast.definitions import *
 from ourodb.cql.syntax.ast.names import *
 from ourodb.cql.syntax.ast.statements import *
 from ourodb.cql.syntax.ast.terms import *
-from ourodb.cql.syntax.ast.transactions import *
 
 DdlStatement: TypeAlias = (
     CreateKeyspace

@@ -1,4 +1,4 @@
-"""Statements that read and write rows, and USE."""
+"""Statements that read and write rows, transactions of them, and USE."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
-from ourodb.cql.syntax.ast.clauses import Assignment, ColumnOrPart, Condition, WhereItem
+from ourodb.cql.syntax.ast.clauses import Assignment, ColumnOrPart, Condition, Operator, WhereItem
 from ourodb.cql.syntax.ast.names import QualifiedName
-from ourodb.cql.syntax.ast.terms import Constant, Marker, Selectable, Selector, Term
+from ourodb.cql.syntax.ast.terms import Constant, Marker, Reference, Selectable, Selector, Term
 
 Markers: TypeAlias = tuple[str | None, ...]
 """Names of a statement's bind markers, by index; None for ``?``. The statements of a batch leave it empty: the
@@ -144,3 +144,45 @@ class Truncate:
     """``TRUNCATE [TABLE] table``."""
 
     table: QualifiedName
+
+
+@dataclass(slots=True, unsafe_hash=True)
+class Let:
+    """``LET name = (SELECT ...)``."""
+
+    name: str
+    select: Select
+
+
+@dataclass(slots=True, unsafe_hash=True)
+class Comparison:
+    """``left op right``, or ``left IS [NOT] NULL``.
+
+    Attributes:
+        op: None for IS [NOT] NULL.
+        is_null: True for IS NULL, False for IS NOT NULL.
+    """
+
+    left: Term
+    op: Operator | None = None
+    right: Term | None = None
+    is_null: bool = True
+
+
+@dataclass(slots=True, unsafe_hash=True)
+class Transaction:
+    """A transaction; it has at most one of ``select`` and ``references``.
+
+    Attributes:
+        references: the items of ``SELECT a.v, b.w``.
+        conditions: joined by AND; None without IF.
+        places: the positions of its SELECTs and updates in the text, in order, for error messages.
+    """
+
+    lets: tuple[Let, ...]
+    select: Select | None
+    references: tuple[Reference, ...]
+    conditions: tuple[Comparison, ...] | None
+    updates: tuple[Insert | InsertJson | Update | Delete, ...]
+    places: tuple[str, ...]
+    markers: Markers = ()

@@ -1,6 +1,9 @@
 """``CAST(x AS type)`` in a SELECT clause, and the functions ``cast_as_<type>`` behind it.
 
-Source: Apache Cassandra 5, ``CastFcts``.
+Every simple type also converts to and from a blob: ``int_as_blob`` and ``blob_as_int``, or ``intasblob`` and
+``blobasint``.
+
+Source: Apache Cassandra 5, ``CastFcts`` and ``BytesConversionFcts``.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from functools import cache
 
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
+from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.functions import time
 from ourodb.query.analysis.functions.core import Execute, Function, null_on_null
 from ourodb.query.analysis.functions.numbers import FLOATING, NUMERIC, packer, to_integer
@@ -96,3 +100,29 @@ def functions() -> Iterator[Function]:
             if function is not None:
                 yield function
                 yield replace(function, name=f"castas{target}")
+    yield from _blob_functions()
+
+
+def _from_blob(name: str, type: CqlType) -> Execute:
+    def convert(value: bytes) -> bytes:
+        try:
+            type.validate(value)
+        except InvalidRequest:
+            raise InvalidRequest(
+                f"In call to function system.{name}, value 0x{value.hex()} is not a valid binary representation "
+                f"for type {type}"
+            ) from None
+        return value
+
+    return null_on_null(convert)
+
+
+def _blob_functions() -> Iterator[Function]:
+    """Both directions, in both spellings."""
+    for name, type in native.NATIVE_TYPES.items():
+        if type is native.BLOB:
+            continue
+        for to_blob in (f"{name}_as_blob", f"{name}asblob"):
+            yield Function(to_blob, [type], native.BLOB, null_on_null(lambda value: value))
+        for from_blob in (f"blob_as_{name}", f"blobas{name}"):
+            yield Function(from_blob, [native.BLOB], type, _from_blob(from_blob, type))

@@ -17,7 +17,6 @@ from ourodb.cql.types.murmur3 import token
 from ourodb.errors import InvalidRequest
 from ourodb.query.analysis.functions import (
     aggregates,
-    blobs,
     casts,
     collections,
     floors,
@@ -43,7 +42,7 @@ from ourodb.storage.records.keys import composite
 def functions_by_name() -> Mapping[str, tuple[Candidate, ...]]:
     """Every native function but ``token``, ``writetime``, ``ttl``."""
     found: dict[str, list[Candidate]] = {}
-    for subject in (time, floors, blobs, casts, math, collections, aggregates, vectors, masks, json):
+    for subject in (time, floors, casts, math, collections, aggregates, vectors, masks, json):
         for candidate in subject.functions():
             found.setdefault(candidate.name, []).append(candidate)
     return {name: tuple(candidates) for name, candidates in found.items()}

@@ -5,9 +5,7 @@ follows. The requests of one loop pass for one range share a message.
 
 - ``requests`` finds the leader, and ``batches`` collects the requests of a pass.
 - ``writes`` sends writes and commands; ``parts`` splits a write by range.
-- ``reads`` chooses the replica that answers: the leader (``read_requests``; ``leader_reads`` if it is this node) or a
-  follower (``follower_reads``).
+- ``reads`` chooses the replica that answers: the leader (``read_requests``) or a follower (``follower_reads``).
 - ``staleness`` decides whether this node's replica is fresh enough for ONE, from the positions that leaders report;
   ``baselines`` asks for the first of these.
-- ``moments`` chooses one timestamp for a read of several ranges.
 """

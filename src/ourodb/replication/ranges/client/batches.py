@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from ourodb.replication.peers import witnessing
+from ourodb.replication.peers import Witness, shared, witnessing
 from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.routes import RangeRoute
-from ourodb.replication.witness import Witness, shared
 
 T = TypeVar("T")
 

@@ -101,7 +101,7 @@ class Leftovers:
             self._scheduler.after(limits.MOVE_CLEAN_MS, self._clean)
 
     def _lost(self, held: Collection[Range]) -> list[int]:
-        # The log of an absorbed range shows that its rows are here (``absorption``).
+        # The log of an absorbed range shows that its rows are here (``replica.startup``).
         kept = {one.id for one in held} | {one.merged.range for one in held if one.merged is not None}
         return [
             number for number, note in self._notes.items() if number not in kept and note.epoch <= self._epoch

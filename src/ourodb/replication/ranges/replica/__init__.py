@@ -13,7 +13,7 @@ has the replica apply all changes up to that moment (``RangeReplica.reach``). Tr
 history (``truncated``), and tombstones are purged only before the earliest moment that can still be read.
 
 **Catching up.** Entries that all replicas have are compacted, and those that one lacks are kept up to a bound
-(``log_retention``, ``log_budget``). Past it Raft offers a snapshot, which has no rows. The replica then leaves the
+(``log_retention``). Past it Raft offers a snapshot, which has no rows. The replica then leaves the
 group, marks its rows as incomplete, deletes them, and fetches them chunk by chunk along with the entries applied
 meanwhile (``snapshot_fetch``, ``snapshot_source``). A new replica starts the same way.
 
@@ -25,7 +25,7 @@ routed again.
 
 **Merges.** The metadata log seals the right range, whose log then ends with an entry of that epoch. Once all nodes have
 both ranges up to there on disk (``seals``), it gives the left range the bounds of both. Each left replica takes over
-the rows, intents and history that lie beside it, or fetches them if they are missing (``absorption``).
+the rows, intents and history that lie beside it, or fetches them if they are missing (``startup``).
 
 **Idle ranges** have no heartbeats and no timers. One message between two nodes stands for all of them, and their
 replicas wake when it stays out (``quiescence``).

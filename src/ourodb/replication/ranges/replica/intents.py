@@ -35,9 +35,8 @@ from ourodb.replication.ranges.replica.transaction_records import (
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.reserve import apply_with_reserve
 from ourodb.storage.records.keys import ROW_BYTE, TableKeys
-from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.mutation import Mutation, latest_of
 from ourodb.storage.records.record import DELETION, Row, UniformShape, encode_row, greatest_timestamp
-from ourodb.storage.records.times import latest_of
 
 LEDGERS: Final = 0xC000_0000
 """A ledger's incarnation is this plus the number of its keyspace's first range."""

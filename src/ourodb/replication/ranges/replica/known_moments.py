@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.base.ports import MICROS
-from ourodb.storage.records.mutation import Mutation
-from ourodb.storage.records.times import latest_of
+from ourodb.storage.records.mutation import Mutation, latest_of
 from ourodb.storage.write.past import Past
 
 LULLS_MAX: Final = 4

@@ -11,9 +11,8 @@ from ourodb.errors import OuroError, Overloaded
 from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.ranges.replica.entries import BACKDATED, FORMAT, Head, encode_changes
 from ourodb.replication.ranges.replica.locks import Holder, Intent, Locks
-from ourodb.storage.records.mutation import Mutation, encoded_bytes
+from ourodb.storage.records.mutation import Mutation, encoded_bytes, latest_of
 from ourodb.storage.records.shift import with_commit_time
-from ourodb.storage.records.times import latest_of
 
 ENTRY_BYTES: Final = 256 * 1024
 """An entry takes no further change once its changes have reached this size."""

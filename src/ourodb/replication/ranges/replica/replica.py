@@ -43,7 +43,6 @@ from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept, NotLeading
-from ourodb.replication.ranges.replica.absorption import pending_merge, sealed_state
 from ourodb.replication.ranges.replica.amnesia import Amnesia
 from ourodb.replication.ranges.replica.census import UNBORN
 from ourodb.replication.ranges.replica.commit_marks import CommitMark, joined
@@ -55,8 +54,7 @@ from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.known_moments import KnownMoments
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
 from ourodb.replication.ranges.replica.locks import Locks
-from ourodb.replication.ranges.replica.log_budget import LogBudget
-from ourodb.replication.ranges.replica.log_retention import LogRetention
+from ourodb.replication.ranges.replica.log_retention import LogBudget, LogRetention
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
@@ -66,7 +64,14 @@ from ourodb.replication.ranges.replica.snapshot_fetch import (
     end_of_log,
     finish,
 )
-from ourodb.replication.ranges.replica.startup import began_late, is_untouched, open_log, state_of
+from ourodb.replication.ranges.replica.startup import (
+    began_late,
+    is_untouched,
+    open_log,
+    pending_merge,
+    sealed_state,
+    state_of,
+)
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.past import Past, known_since, merge_known_since, split_at_range_tombstones

@@ -21,8 +21,7 @@ from ourodb.replication.ranges.replica.locks import Holder, Intent
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.transactions.decision import entry_for
-from ourodb.replication.ranges.transactions.notice_messages import Vote, Wound
-from ourodb.replication.ranges.transactions.notices import Notices
+from ourodb.replication.ranges.transactions.notices import Notices, Vote, Wound
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.transactions.reads import RowReader
 from ourodb.replication.ranges.write_messages import Grant, Lock, Outcome, Prepare, RangeOutcome

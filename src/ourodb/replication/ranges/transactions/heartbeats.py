@@ -18,8 +18,7 @@ from ourodb.replication.messages import Aborted
 from ourodb.replication.ranges.client.writes import RangeWrites
 from ourodb.replication.ranges.replica.transaction_records import Place
 from ourodb.replication.ranges.transactions.gateway import routes_of
-from ourodb.replication.ranges.transactions.notice_messages import Heartbeat
-from ourodb.replication.ranges.transactions.notices import Notices
+from ourodb.replication.ranges.transactions.notices import Heartbeat, Notices
 
 SILENT: Final = "the leader of a range doesn't answer"
 

@@ -31,8 +31,7 @@ from ourodb.replication.ranges.replica.transaction_records import Place
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.transactions.decision import decide, named_by_entry
 from ourodb.replication.ranges.transactions.gateway import OnOutcome, routes_of
-from ourodb.replication.ranges.transactions.notice_messages import Vote, Wound
-from ourodb.replication.ranges.transactions.notices import Notices
+from ourodb.replication.ranges.transactions.notices import Notices, Vote, Wound
 from ourodb.replication.ranges.transactions.participant import Participants
 from ourodb.replication.ranges.write_messages import Command, Grant, Job, Lock, Outcome, Prepare, Read
 from ourodb.replication.replica.writes import as_request_error

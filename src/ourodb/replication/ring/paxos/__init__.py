@@ -16,7 +16,7 @@ with an empty proposal.
     proposer       the coordinator's side, and why it is safe
     serial_fetch   reads at SERIAL and LOCAL_SERIAL
 
-``context`` holds what a node's proposers share, such as the queue of each partition (``replication.ring.paxos.queue``).
+``context`` holds what a node's proposers share, such as the queue of each partition.
 
 Source: Lamport 2001, "Paxos Made Simple"; Cassandra's ``StorageProxy.cas`` and CEP-14.
 """

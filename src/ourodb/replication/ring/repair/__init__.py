@@ -18,8 +18,7 @@ All replicas take part, or nothing is recorded. Nothing is compared while ranges
 it once confirmed was restored from an old copy, and isn't merged.
 
     repairs     schedules the ranges
-    comparison  the replica that leads a comparison; ``answers`` is the other side; ``messages`` and ``parts`` serve
-    both
+    comparison  the replica that leads a comparison; ``answers`` is the other side; ``messages`` serves both
     requests    repairs that an operator requested
     missed      nodes whose hints were dropped, which are repaired first
 """

@@ -1,4 +1,7 @@
-"""The responding side of a comparison: reads this replica's rows, and records the result."""
+"""The responding side of a comparison: reads this replica's rows, and records the result.
+
+Both sides read in *parts*: pieces of a range that are small enough to be compared at once.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,7 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
 from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
+from ourodb.replication.range_scan import reading_chunk
 from ourodb.replication.replica.replica import Acknowledgement, Handler, encode_mutations
 from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.repair.messages import (
@@ -26,9 +30,11 @@ from ourodb.replication.ring.repair.messages import (
     decode_question,
     encode,
 )
-from ourodb.replication.ring.repair.parts import reading_part
 from ourodb.storage.read.canonical_form import digesting, dropped_from
+from ourodb.storage.read.chunk import Chunk, cut, shortest
 from ourodb.storage.read.differences import records_of, summary_of
+from ourodb.storage.records.keys import next_position
+from ourodb.storage.rows import TableRows
 
 ROOM: Final = 4
 """A replica may read this many times as many rows as the asking one: it may hold tombstones that no longer matter."""
@@ -185,3 +191,23 @@ class Answers:
             self._writes.run(lambda: None, lambda error: done(error or b""), sync=not question.is_everywhere)
 
         return (yield from waiting(begin))
+
+
+def reading_part(rows: TableRows, part: ComparePart, room: int = 1) -> SlicedWork[Chunk]:
+    """Read the records of a part, or of its beginning, in time slices; the chunk says where it ends.
+
+    Args:
+        room: multiplies the limits of a part.
+    """
+    bounds = limits.COMPARED_ROWS_MAX, limits.COMPARED_BYTES_MAX, limits.CHUNK_KEYS_PER_PASS
+    end = part.end if part.up_to is None else next_position(part.up_to[0])
+    chunk = yield from reading_chunk(
+        rows, part.start, end, part.slices, part.now_s, [most * room for most in bounds]
+    )
+    if part.slices is not None and chunk.end is None:
+        # The rest of a partition is a part by itself.
+        chunk.end = part.start, None
+    if part.up_to is None:
+        return chunk
+    up_to = part.up_to if chunk.end is None else shortest([chunk, Chunk([], part.up_to)])
+    return Chunk(cut(chunk, up_to), up_to)

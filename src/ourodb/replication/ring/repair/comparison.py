@@ -54,8 +54,7 @@ from ourodb.replication.peers import Peers
 from ourodb.replication.range_scan import rest_after
 from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import Writes
-from ourodb.replication.ring import bulk
-from ourodb.replication.ring.repair.answers import Answers, NotComparable, Unfit
+from ourodb.replication.ring.repair.answers import Answers, NotComparable, Unfit, reading_part
 from ourodb.replication.ring.repair.messages import (
     Begin,
     ComparePart,
@@ -67,8 +66,8 @@ from ourodb.replication.ring.repair.messages import (
     decode_ready,
     encode,
 )
-from ourodb.replication.ring.repair.parts import reading_part
 from ourodb.replication.ring.repair.task_group import TaskGroup
+from ourodb.replication.single_request import OnAnswer, ask_bulk
 from ourodb.replication.window import Windows
 from ourodb.storage.read.canonical_form import digest, dropped_from
 from ourodb.storage.read.chunk import Chunk, End, cut, merge_partitions, shortest
@@ -405,7 +404,7 @@ class Comparisons:
         """Send a request once the window has room; ``expected`` then returns the likely size of the reply."""
         window = self._windows.of(node)
 
-        def send(done: bulk.OnAnswer) -> None:
+        def send(done: OnAnswer) -> None:
             reservation = window.reserve(len(body) + max(expected(), 2 * limits.STREAM_FIRST_BYTES))
 
             def answered(answer: bytes | Overloaded) -> None:
@@ -415,7 +414,7 @@ class Comparisons:
                     window.lost(reservation)
                 done(answer)
 
-            bulk.ask(self._peers, node, verb, body, answered)
+            ask_bulk(self._peers, node, verb, body, answered)
 
         return waiting(lambda done: window.when_room(lambda: send(done)))
 

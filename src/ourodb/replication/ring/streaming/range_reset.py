@@ -33,10 +33,10 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.peers import Peers
 from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.replication.ring import bulk
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.streaming.cleanup import drop_range, is_settled
 from ourodb.replication.ring.streaming.row_forwarder import RowForwarder, TableRange
+from ourodb.replication.single_request import ask_bulk
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.rows import Rows
@@ -223,7 +223,7 @@ class RangeReset:
             if outcome is not None:
                 outcome = answer if isinstance(answer, RequestError) else None
             if left:
-                bulk.ask(peers, left.pop(), Verb.REPAIR, body, partial(go_on, outcome))
+                ask_bulk(peers, left.pop(), Verb.REPAIR, body, partial(go_on, outcome))
             else:
                 done(outcome)
 

@@ -43,11 +43,10 @@ from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipeline, Pipelines
 from ourodb.replication.range_scan import following
 from ourodb.replication.replica.writes import Writes
-from ourodb.replication.ring import bulk
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.streaming.range_reset import MARK, RangeReset
 from ourodb.replication.ring.streaming.source import Question, StreamRows, StreamStates, decode_states, encode
-from ourodb.replication.single_request import Heard
+from ourodb.replication.single_request import Heard, bulk_outcome
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.chunk import decode_chunk
 from ourodb.storage.records.keys import Slice
@@ -364,7 +363,7 @@ class StreamReceiver:
 
     def _heard(self, session: _Session, task: _Task, reply: Heard) -> None:
         """Queue a reply for writing, once the rate limit allows it."""
-        answer = bulk.outcome(task.source, reply)
+        answer = bulk_outcome(task.source, reply)
         if isinstance(answer, RequestError):
             self._failed(session, task, str(answer))
             return
