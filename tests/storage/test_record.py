@@ -29,6 +29,7 @@ from ourodb.storage.records.record import (
     greatest_timestamp,
     is_plain,
     restamp,
+    rewrite,
     uniform_cells,
     uniform_marker,
 )
@@ -69,6 +70,29 @@ def test_uniform_row_gives_the_same_cells_by_either_way(row: Row) -> None:
 def test_joined_bytes_are_what_the_encoder_makes(record: bytes) -> None:
     """Else a row that was merged would differ from the same row inserted at once."""
     assert encode_row(decode_row(record)) == record
+
+
+def test_a_rewrite_reaches_the_cells_and_deletions_of_every_format() -> None:
+    def records(at: int) -> list[bytes]:
+        cell, deletion = (at, LIVE, 0, b"v", 0), (at - 1, 40)
+        return [
+            encode_row(Row(None, deletion, {3: cell})),
+            encode_element(cell, b"path"),
+            encode_range(b"end", deletion),
+            encode_header(Header(deletion, True, Row(cells={3: cell}))),
+        ]
+
+    def postpone(row: Row) -> None:
+        row.deletion = row.deletion and (8, 40)
+        row.cells = row.cells and {3: (9, *row.cells[3][1:])}
+
+    def clear(row: Row) -> None:
+        row.deletion, row.cells = None, {}
+
+    assert [rewrite(record, postpone, 3) for record in records(5)] == records(9)
+    assert [rewrite(record, clear) for record in records(5)] == [None] * 3 + [
+        encode_header(Header(None, True))
+    ]
 
 
 def test_layout_of_a_plain_insert() -> None:

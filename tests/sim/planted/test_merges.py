@@ -58,7 +58,15 @@ def test_a_left_log_that_stays_behind_in_time_is_found(monkeypatch: pytest.Monke
 
 
 def test_a_replica_that_absorbs_incomplete_rows_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("unfinished", lambda *_: None)
+    sealed_state = startup.sealed_state
+
+    def ignoring_fetches(*arguments: object) -> object:
+        with monkeypatch.context() as patch:
+            patch.setattr(startup, "unfinished", lambda *_: None)
+            return sealed_state(*arguments)
+
+    for module in (replica, startup):
+        monkeypatch.setattr(module, "sealed_state", ignoring_fetches)
     with pytest.raises(AssertionError) as found:
         schedules.test_a_node_that_lost_the_sealed_rows_fetches_the_merged_range(restarts=True)
     assert found.traceback[-1].name == "check_copies"

@@ -35,13 +35,10 @@ from ourodb.storage.records.record import (
     ROW_FORMAT,
     Row,
     decode_element,
-    decode_header,
-    decode_row,
-    encode_header,
-    encode_row,
     greatest_timestamp,
     is_plain,
     parts_of,
+    rewrite,
 )
 
 _IDS_AT: Final = 20
@@ -244,11 +241,9 @@ class _Records:
             record = renamed_shards(record, self._table.incarnation)
         if record[0] == ROW_FORMAT:
             if (found := parts_of(record)) == ANY_PARTS or found & ~self._whole:
-                row = self._pruned(decode_row(record))
-                if row.is_empty() and row.raw_clustering is None:
+                if (pruned := rewrite(record, self._prune)) is None:
                     return None
-                record = encode_row(row)
-                found = parts_of(record)
+                record, found = pruned, parts_of(pruned)
             self._parts |= found
             self._newest_us = max(self._newest_us, greatest_timestamp(record))
         elif record[0] == ELEMENT_FORMAT:
@@ -256,17 +251,15 @@ class _Records:
             at = kind_at + 1 if is_static else self._keys.clustering_end(key, kind_at + 1) + 1
             if not self._stays(key[at] << 8 | key[at + 1], decode_element(record)[0][0]):
                 return None
-        elif record[0] == HEADER_FORMAT and (header := decode_header(record)).static is not None:
-            self._pruned(header.static)
-            record = encode_header(header)
+        elif record[0] == HEADER_FORMAT:
+            record = rewrite(record, self._prune) or record
         self._has_headers |= key[kind_at] != ROW
         return record
 
-    def _pruned(self, row: Row) -> Row:
+    def _prune(self, row: Row) -> None:
         row.cells = {
             column_id: cell for column_id, cell in row.cells.items() if self._stays(column_id, cell[0])
         }
-        return row
 
     def _stays(self, column_id: int, timestamp: int) -> bool:
         """Whether a cell belongs to a column of the table, and wasn't dropped with a former one of that id."""

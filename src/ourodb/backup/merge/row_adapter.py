@@ -18,31 +18,23 @@ from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.types import fields_in_keys
 from ourodb.storage.read.resolve import EVER
 from ourodb.storage.records.counter import SHARD_BYTES, counted_at
-from ourodb.storage.records.keys import ELEMENT_MARK, HEADER, ROW, ROW_BYTE, STATIC_ELEMENT, TableKeys
+from ourodb.storage.records.keys import ELEMENT_MARK, ROW, ROW_BYTE, STATIC_ELEMENT, TableKeys
 from ourodb.storage.records.mutation import KeyedRecord, Mutation
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
     COUNTER,
     ELEMENT_FORMAT,
-    HEADER_FORMAT,
     NEVER,
     RANGE_FORMAT,
     ROW_FORMAT,
     TOMBSTONE,
     Cell,
-    Deletion,
-    Header,
     Row,
-    decode_element,
-    decode_header,
     decode_range,
-    decode_row,
-    encode_element,
-    encode_header,
     encode_range,
-    encode_row,
     greatest_timestamp,
     is_plain,
+    rewrite,
 )
 
 _COLUMN = struct.Struct(">H")
@@ -90,36 +82,22 @@ class Adapter:
         return Mutation(mutation.incarnation, position, writes)
 
     def _write(self, suffix: bytes, record: bytes) -> KeyedRecord | None:
-        record_format = record[0]
+        record_format, column_id = record[0], 0
         if record_format == ROW_FORMAT:
             if not self._keeps_keys:
                 suffix = ROW_BYTE + self._clustering(suffix)[0]
             if self._keeps_ids and is_plain(record) and greatest_timestamp(record) <= self._latest_us:
                 return suffix, record
-            row = self._row(decode_row(record))
-            is_nothing = row.is_empty() and row.raw_clustering is None
-            return None if is_nothing else (suffix, encode_row(row))
-        if record_format == ELEMENT_FORMAT:
+        elif record_format == ELEMENT_FORMAT:
             found = self._element_suffix(suffix)
             if found is None:
                 return None
-            new_suffix, column_id = found
-            cell, raw_path = decode_element(record)
-            if cell[0] <= self._dead_up_to.get(column_id, NEVER):
-                return None
-            return new_suffix, encode_element(self._cell(cell), raw_path)
-        if record_format == HEADER_FORMAT:
-            assert suffix[0] == HEADER
-            header = decode_header(record)
-            static = None if header.static is None else self._row(header.static)
-            return suffix, encode_header(Header(self._deletion(header.deletion), header.has_ranges, static))
-        assert record_format == RANGE_FORMAT
-        end, deletion = decode_range(record)
-        if not self._keeps_keys:
-            suffix, end = suffix[:1] + self._bound(suffix[1:]), self._bound(end)
-        shifted = self._deletion(deletion)
-        assert shifted is not None
-        return suffix, encode_range(end, shifted)
+            suffix, column_id = found
+        elif record_format == RANGE_FORMAT and not self._keeps_keys:
+            end, deletion = decode_range(record)
+            suffix, record = suffix[:1] + self._bound(suffix[1:]), encode_range(self._bound(end), deletion)
+        adapted = rewrite(record, self._edit, column_id)
+        return None if adapted is None else (suffix, adapted)
 
     # Keys
 
@@ -153,17 +131,16 @@ class Adapter:
 
     # Records
 
-    def _row(self, row: Row) -> Row:
-        marker, latest_us = row.marker, self._latest_us
-        if marker is not None:
-            marker = (min(marker[0], latest_us), *marker[1:])
-        dead_up_to = self._dead_up_to
-        cells = {
+    def _edit(self, row: Row) -> None:
+        if row.marker is not None:
+            row.marker = (min(row.marker[0], self._latest_us), *row.marker[1:])
+        if row.deletion is not None:
+            row.deletion = (min(row.deletion[0], self._latest_us - 1), row.deletion[1])
+        row.cells = {
             self._ids[old]: self._cell(cell)
             for old, cell in row.cells.items()
-            if old in self._ids and cell[0] > dead_up_to.get(old, NEVER)
+            if old in self._ids and cell[0] > self._dead_up_to.get(old, NEVER)
         }
-        return Row(marker, self._deletion(row.deletion), cells, row.raw_clustering)
 
     def _cell(self, cell: Cell) -> Cell:
         timestamp, kind, local_time, value, ttl = cell
@@ -176,9 +153,6 @@ class Adapter:
                 for at in range(0, len(value), SHARD_BYTES)
             )
         return min(timestamp, latest_us), kind, local_time, value, ttl
-
-    def _deletion(self, deletion: Deletion | None) -> Deletion | None:
-        return None if deletion is None else (min(deletion[0], self._latest_us - 1), deletion[1])
 
 
 def _counted_by(shard: bytes, latest_us: int) -> bytes:

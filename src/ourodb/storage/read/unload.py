@@ -52,6 +52,7 @@ from ourodb.storage.records.record import (
     encode_row,
     greatest_timestamp,
     is_plain,
+    rewrite,
 )
 
 Record = tuple[bytes, bytes | None, int, int]
@@ -310,21 +311,10 @@ def renamed_shards(record: bytes, counted_in: int) -> bytes:
 
 def with_counters(record: bytes, change: Callable[[int, bytes], bytes]) -> bytes:
     """Return the record with ``change(column id, value)`` in the place of each counter's value."""
-    if record[0] == ROW_FORMAT:
-        row = decode_row(record)
-        return encode_row(row) if _change_counters(row, change) else record
-    if record[0] == HEADER_FORMAT:
-        header = decode_header(record)
-        if header.static is not None and _change_counters(header.static, change):
-            return encode_header(header)
-    return record
 
+    def edit(row: Row) -> None:
+        for column_id, (timestamp, kind, local_time, value, ttl) in row.cells.items():
+            if kind == COUNTER:
+                row.cells[column_id] = (timestamp, kind, local_time, change(column_id, value), ttl)
 
-def _change_counters(row: Row, change: Callable[[int, bytes], bytes]) -> bool:
-    """Change a row's counters in place; return whether any is different now."""
-    found = False
-    for column_id, (timestamp, kind, local_time, value, ttl) in row.cells.items():
-        if kind == COUNTER and (changed := change(column_id, value)) != value:
-            row.cells[column_id] = (timestamp, kind, local_time, changed, ttl)
-            found = True
-    return found
+    return rewrite(record, edit) or record

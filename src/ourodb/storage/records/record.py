@@ -26,7 +26,7 @@ Source: ``Cells.reconcile``, ``LivenessInfo.supersedes``, ``DeletionTime`` of Ca
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from ourodb.errors import StoreError
@@ -473,6 +473,41 @@ def decode_range(record: bytes) -> tuple[bytes, Deletion]:
     """(end bound, deletion)."""
     _, timestamp, local_time = _RANGE.unpack_from(record)
     return record[17:], (timestamp, local_time)
+
+
+def rewrite(record: bytes, edit: Callable[[Row], object], column_id: int = 0) -> bytes | None:
+    """Return a record of any format as ``edit`` leaves it; None if nothing is left. A header stays, even if empty.
+
+    ``edit`` changes a row in place, and sees all formats as rows. An element is a row with one cell, under
+    ``column_id``. A range tombstone, and the deletion of a partition, are rows with only a deletion.
+    """
+    record_format = record[0]
+    if record_format == ROW_FORMAT:
+        row = decode_row(record)
+        marker, deletion, cells = row.marker, row.deletion, row.cells.copy()
+        edit(row)
+        if row.is_empty() and row.raw_clustering is None:
+            return None
+        is_same = row.marker == marker and row.deletion == deletion and row.cells == cells
+        return record if is_same else encode_row(row)
+    if record_format == ELEMENT_FORMAT:
+        cell, raw_path = decode_element(record)
+        row = Row(cells={column_id: cell})
+        edit(row)
+        return encode_element(row.cells.popitem()[1], raw_path) if row.cells else None
+    if record_format == HEADER_FORMAT:
+        header = decode_header(record)
+        row = Row(deletion=header.deletion)
+        edit(row)
+        if header.static is not None:
+            edit(header.static)
+        return encode_header(Header(row.deletion, header.has_ranges, header.static))
+    if record_format == RANGE_FORMAT:
+        end, deletion = decode_range(record)
+        row = Row(deletion=deletion)
+        edit(row)
+        return None if row.deletion is None else encode_range(end, row.deletion)
+    raise CorruptRecord(f"record format {record_format} is unknown")
 
 
 def restamp(record: bytes, now_s: int) -> bytes:

@@ -8,6 +8,7 @@ get it as their clock, so that earlier deletions shadow only earlier increments.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from ourodb.cql.types.timeuuid import timeuuid
@@ -18,21 +19,15 @@ from ourodb.storage.records.plain import stamped
 from ourodb.storage.records.record import (
     COUNTER,
     ELEMENT_FORMAT,
-    HEADER_FORMAT,
     NEVER,
-    RANGE_FORMAT,
     ROW_FORMAT,
-    CorruptRecord,
     Row,
     decode_element,
-    decode_header,
-    decode_range,
     decode_row,
     encode_element,
-    encode_header,
-    encode_range,
     encode_row,
     greatest_timestamp,
+    rewrite,
 )
 
 PREPEND_EPOCH_TICKS: Final = 1_262_304_000_000 * 10_000
@@ -97,17 +92,7 @@ def shift_record(record: bytes, by_us: int) -> bytes:
     if record_format == ELEMENT_FORMAT:
         cell, raw_path = decode_element(record)
         return encode_element((cell[0] + by_us, *cell[1:]), raw_path)
-    if record_format == HEADER_FORMAT:
-        header = decode_header(record)
-        if header.deletion is not None:
-            header.deletion = (header.deletion[0] + by_us, header.deletion[1])
-        if header.static is not None:
-            _shift_row(header.static, by_us)
-        return encode_header(header)
-    if record_format == RANGE_FORMAT:
-        end, (timestamp, local_time) = decode_range(record)
-        return encode_range(end, (timestamp + by_us, local_time))
-    raise CorruptRecord(f"record format {record_format} is unknown")
+    return rewrite(record, partial(_shift_row, by_us=by_us)) or record
 
 
 def _shift_row(row: Row, by_us: int) -> Row:
