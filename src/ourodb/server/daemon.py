@@ -56,7 +56,6 @@ from ourodb.server.admin.operations import (
 from ourodb.server.admin.overview import Overview
 from ourodb.server.admin.restore_routes import RestoreRoutes
 from ourodb.server.admin.routes import route_table
-from ourodb.server.admin.schedule_routes import ScheduleRoutes
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
 from ourodb.server.admin.status import (
     status_report,
@@ -116,7 +115,7 @@ class Daemon:
         cql_port, admin_port, peer_port: the ports it listens on.
         restoring: restores snapshots into the cluster; exists once the node is a member, as the next two do.
         calls: between the nodes, for backups and restores.
-        backups, schedule: this node's side of backups of the cluster, and of their schedule.
+        backups: this node's side of backups of the cluster, and of their schedule.
         ended: fails with the reason when the node can't continue.
     """
 
@@ -290,16 +289,14 @@ class Daemon:
         self.passes.settle = node.settle
 
     def _build_admin(self, node: Member) -> None:
-        self.overview = Overview(node, lambda: self.store.read_only)
-        self.overview.begin()
+        self.overview = Overview(node)
         self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
         self.gate = Gate(node, self._secret, self.admin_port, asks_all=self.config.auth == "password")
         node.reads.monitor(Monitoring(node, self.store).rows)
         self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
         node.serve(self.calls)
-        self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address())
-        self.schedule = ScheduleRoutes(node, self.calls, self._for_jobs())
+        self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address(), self._for_jobs())
         self.restores = RestoreRoutes(node, self._admin_address(), self._for_jobs())
         self.routes = route_table(
             node,
@@ -308,7 +305,6 @@ class Daemon:
             self.tables,
             SnapshotRoutes(node, self.store, self._secret_file()),
             self.backups,
-            self.schedule,
             self.restores,
             self.restoring,
             report_status=self._status,
@@ -317,7 +313,7 @@ class Daemon:
             ),
             on_leave=self._note_leaving,
         )
-        self._stops += self.restoring.stop, self.backups.stop, self.schedule.stop, self.restores.stop
+        self._stops += self.restoring.stop, self.backups.stop, self.restores.stop
 
     async def _wait_for(self, condition: Callable[[], bool], seconds_max: float) -> None:
         deadline_s = self.loop.time() + seconds_max
@@ -561,7 +557,7 @@ class Daemon:
     # The admin API
 
     def _status(self, asked: Scope) -> dict[str, Any]:
-        report = status_report(self.member, asked.keyspace, read_only=self.store.read_only)
+        report = status_report(self.member, asked.keyspace)
         return {
             **report,
             "warnings": [

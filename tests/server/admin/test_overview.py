@@ -66,7 +66,7 @@ def cluster() -> Cluster:
 def test_a_key_is_where_the_ring_shows_it(cluster: Cluster, keyspace: str) -> None:
     """And those nodes have it that the node itself would ask."""
     node = cluster.first
-    overview = Overview(node, lambda: None)
+    overview = Overview(node)
     ranges = overview.report(bodies.Extras(keyspace=keyspace))["ranges"]
     assert sum(one["share"] for one in ranges) == pytest.approx(1, abs=1e-4)
     table = node.view.schema.keyspaces[keyspace].tables["rows"]
@@ -80,7 +80,7 @@ def test_a_key_is_where_the_ring_shows_it(cluster: Cluster, keyspace: str) -> No
 
 @pytest.mark.parametrize("keyspace", KEYSPACES)
 def test_sizes_are_about_right(cluster: Cluster, keyspace: str) -> None:
-    overview = Overview(cluster.first, lambda: None)
+    overview = Overview(cluster.first)
     overview.report(bodies.Extras(keyspaces=True))
     cluster.world.run_for(1)
     told: list[dict[str, Any]] = overview.report(bodies.Extras(keyspaces=True))["keyspaces"]
@@ -90,7 +90,7 @@ def test_sizes_are_about_right(cluster: Cluster, keyspace: str) -> None:
 
 
 def test_all_hear_who_has_much_to_do(cluster: Cluster) -> None:
-    last = Overview(list(nodes(cluster.world).values())[-1], lambda: None)
+    last = Overview(list(nodes(cluster.world).values())[-1])
 
     def rates() -> dict[int, int]:
         return {node["id"]: node["requests_per_s"] for node in last.report(bodies.Extras())["nodes"]}
@@ -114,9 +114,7 @@ def test_the_last_hour_is_kept_while_nobody_looks(cluster: Cluster, monkeypatch:
         cluster.execute(f"SELECT * FROM ring.rows WHERE id = {number}")
     cluster.world.run_for(20)
     other = next(node for node in nodes(cluster.world).values() if node is not cluster.first)
-    overviews = [Overview(node, lambda: None) for node in (cluster.first, other)]
-    for overview in overviews:
-        overview.begin()
+    overviews = [Overview(node) for node in (cluster.first, other)]
     for _ in range(20):
         for number in range(15):
             cluster.execute(f"SELECT * FROM ring.rows WHERE id = {number}")
@@ -163,7 +161,7 @@ def test_all_hear_of_disk_and_memory_but_not_of_each_change(cluster: Cluster) ->
 
 
 def test_a_key_that_is_none_is_explained(cluster: Cluster) -> None:
-    overview = Overview(cluster.first, lambda: None)
+    overview = Overview(cluster.first)
     for asked, reason in (
         ({"keyspace": "nowhere"}, "no keyspace"),
         ({"keyspace": "ring", "table": "none"}, "no table"),

@@ -2,6 +2,5 @@
 
 ``cut`` coordinates; read it first. ``replica_selection`` picks the nodes, and ``copies`` is each node's part.
 ``schedule`` starts runs when they are due. These are deterministic, and run in the simulator. ``checkpoints`` makes the
-copies on disk, and ``server.admin.backup_routes`` and ``server.admin.schedule_routes`` connect all of it to the admin
-port and to jobs.
+copies on disk, and ``server.admin.backup_routes`` connects all of it to the admin port and to jobs.
 """

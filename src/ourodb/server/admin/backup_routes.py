@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,11 +15,13 @@ from ourodb.backup.manifest import Cut
 from ourodb.backup.taking.checkpoints import CheckpointFolders
 from ourodb.backup.taking.copies import Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
+from ourodb.backup.taking.schedule import BackupSchedule, Wanted
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.metadata.backups import Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
@@ -27,7 +30,8 @@ from ourodb.server.net.admin import Reply, answered
 from ourodb.storage.engine.rocks import RocksStore
 
 JOB: Final = "job"
-"""The call that relays /backup/job."""
+PROBE: Final = "probe"
+"""The calls that relay /backup/job and /backup/probe."""
 
 FILE_NAME: Final = re.compile(r"\w[\w.-]{0,99}", re.ASCII)
 
@@ -45,6 +49,11 @@ class RunJob(Run, frozen=True):
     job: dict[str, Any] | None = None
 
 
+class Probe(msgspec.Struct, frozen=True):
+    node: int
+    job: dict[str, Any]
+
+
 class RunFile(Run, frozen=True):
     name: str
 
@@ -57,14 +66,17 @@ class RunEnd(Run, frozen=True):
 
 
 class BackupRoutes:
-    """A member's side of backups.
+    """A member's side of backups, and of their schedule.
 
-    Attributes:
+    Args:
         admin: HOST:PORT at which other machines reach this node's admin port.
+        for_jobs: how a job calls it.
     """
 
-    def __init__(self, node: Member, calls: Calls, store: RocksStore, admin: str) -> None:
-        self.admin = admin
+    def __init__(
+        self, node: Member, calls: Calls, store: RocksStore, admin: str, for_jobs: Mapping[str, str]
+    ) -> None:
+        self._for_jobs = for_jobs
         self._node = node
         self._calls = calls
         self._folders = CheckpointFolders(store)
@@ -74,10 +86,16 @@ class BackupRoutes:
         self._job: Job | None = None
         self._job_request: dict[str, Any] | None = None
         calls.serve(JOB, RunJob, self._job_here)
+        self._schedule = BackupSchedule(node, self._start_runner)
+        self._probe: tuple[Probe, Job] | None = None
+        calls.serve(PROBE, Probe, self._probe_here)
 
     def stop(self) -> None:
-        """Kill the job and give the copy back, since the node stops."""
+        """Kill the jobs and give the copy back, since the node stops."""
         self._copies.stop()
+        self._schedule.stop()
+        if self._probe is not None:
+            self._probe[1].stop()
 
     async def begin(self, request: NewRun) -> Reply:
         """Begin a run, which ends any older one."""
@@ -164,3 +182,30 @@ class BackupRoutes:
         if not FILE_NAME.fullmatch(request.name) or not path.is_file():
             raise InvalidRequest(f"the copy of node {self._node.peers.me} has no file {request.name!r}")
         return path
+
+    def _start_runner(self, run: int, schedule: Schedule) -> Job:
+        request = {**self._for_jobs, "run": run, "schedule": schedule}
+        return Job(["backup-scheduled"], request, lambda job: self._schedule.look_soon())
+
+    async def set_schedule(self, wanted: Wanted) -> Reply:
+        """Set or remove the schedule."""
+        # It refuses an address with a password, which the log would keep.
+        if wanted.every_s and not Target(wanted.target).has_scheme:
+            raise InvalidRequest("a schedule needs an address, such as file:///PATH or s3://BUCKET/PREFIX")
+        return await answered(self._schedule.set, wanted)
+
+    async def heartbeat(self, request: Run) -> Reply:
+        """Note that the operator's command of this run is alive."""
+        self._schedule.hear(request.run)
+        return {}
+
+    async def probe(self, request: Probe) -> Reply:
+        """Start ``ouro backup-probe`` on a node, unless its last probe was the same, and report on it."""
+        return await answered(self._calls.ask, NodeId(request.node), PROBE, request, dict)
+
+    def _probe_here(self, request: Probe) -> Reply:
+        if self._probe is None or self._probe[0] != request:
+            if self._probe is not None:
+                self._probe[1].stop()
+            self._probe = request, Job(["backup-probe"], request.job)
+        return self._probe[1].report()

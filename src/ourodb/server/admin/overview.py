@@ -8,7 +8,7 @@ estimates sizes from a few thousand keys, in time slices, and only while a page 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
@@ -28,21 +28,17 @@ from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.replication.ranges.placement.split_point import key_type
 from ourodb.server.admin import bodies
-from ourodb.server.admin.backups import backups_report, warnings_of_backups
-from ourodb.server.admin.health import warnings_of_links, warnings_of_slow_nodes
+from ourodb.server.admin.backups import backups_report
+from ourodb.server.admin.health import problems
 from ourodb.server.admin.last_hour import LastHour
 from ourodb.server.admin.operations import healing_report, operations_report
-from ourodb.server.admin.ranges import bounds_of, warnings_of_ranges, warnings_of_unequal_copies
-from ourodb.server.admin.repair import warnings_of_copies
+from ourodb.server.admin.ranges import bounds_of
 from ourodb.server.admin.status import (
     PRIMARY,
     key_values,
     members_report,
     replicated_keyspace,
-    warnings_of_clocks,
-    warnings_of_disks,
     warnings_of_keyspaces,
-    warnings_of_metadata,
 )
 from ourodb.storage.read.estimates import TokenSlice, estimate, estimate_ordered
 from ourodb.storage.records.keys import TableKeys
@@ -55,7 +51,6 @@ SLOW_SHOWN: Final = 5
 SLOW_CHARACTERS_MAX: Final = 500
 """A slow statement's text is cut to this length."""
 
-MORE_NODES: Final = "Let more nodes join, on other machines: `ouro serve --join`."
 
 Item = dict[str, Any]
 Size = tuple[int, int]
@@ -63,15 +58,10 @@ Size = tuple[int, int]
 
 
 class Overview:
-    """Builds one node's reports for the admin page.
+    """Builds one node's reports for the admin page."""
 
-    Args:
-        read_only: returns why the node refuses writes; None if it accepts them.
-    """
-
-    def __init__(self, node: Member, read_only: Callable[[], str | None]) -> None:
+    def __init__(self, node: Member) -> None:
         self._node = node
-        self._read_only = read_only
         self._owned: tuple[object, Mapping[NodeId, float]] = None, {}
         """Cache: a ring, and each node's share of it as primary."""
         self._lacking: tuple[object, tuple[list[str], list[str]]] = None, ([], [])
@@ -80,10 +70,6 @@ class Overview:
         """By the incarnation of the table; None where this node has no part of it."""
         self._measured_ns = 0
         self._is_measuring = False
-        self._last_hour: LastHour | None = None
-
-    def begin(self) -> None:
-        """Start recording request rates and latency."""
         self._last_hour = LastHour(self._node)
 
     def report(self, asked: bodies.Extras) -> dict[str, Any]:
@@ -108,7 +94,7 @@ class Overview:
         if asked.keyspaces:
             found["keyspaces"] = self._keyspaces()
             found["slow"] = self._slow()
-        if asked.last_hour and self._last_hour is not None:
+        if asked.last_hour:
             found["last_hour"] = self._last_hour.report()
         name = asked.keyspace
         if name is None:
@@ -149,40 +135,10 @@ class Overview:
     def attention(self) -> list[Item]:
         """Return the current problems, worst first, each with its remedy; commands are in backquotes."""
         node = self._node
-        read_only = self._read_only()
         fates = {one["node"]: one["text"] for one in healing_report(node)["nodes"]}
         down = [id for id in node.view.members if not node.peers.up.get(id)]
-        outages, shortages = self._lacking_keyspaces()
-        it, it_is = ("it", "it is") if len(down) == 1 else ("them", "they are")
-        found = [
-            (outages, "Start the nodes that are down." if down else MORE_NODES),
-            (
-                warnings_of_ranges(node),
-                "A range has a leader again by itself soon after most of its replicas are up.",
-            ),
-            (
-                warnings_of_disks(node, read_only),
-                "Make room on its disk. `ouro tables` shows what fills it; DROP, TRUNCATE and DELETE still work.",
-            ),
-            (warnings_of_metadata(node), ""),
-            (
-                [fates.get(id, f"node {id} at {node.view.members[id].peer[0]} is down") for id in down],
-                (
-                    f"Start {it} again: `ouro up` for a ring on one machine, else `ouro serve` as before. If {it_is}"
-                    f" gone for good: `ouro remove {' '.join(map(str, down))}`."
-                ),
-            ),
-            (warnings_of_links(node), "Check the routes and firewalls between these nodes' peer ports."),
-            (warnings_of_slow_nodes(node), "Look for a quota, another process or failing hardware there."),
-            (warnings_of_unequal_copies(node), "If it happens again, replace the disk, or the node."),
-            (
-                warnings_of_copies(node),
-                "Repair starts by itself as soon as all replicas are up; `ouro repair` shows how far it is.",
-            ),
-            warnings_of_backups(node),
-            (warnings_of_clocks(node), "Have all machines take the time from the same servers (NTP)."),
-            (shortages, "Start the nodes that are down." if down else MORE_NODES),
-        ]
+        of_down = [fates.get(id, f"node {id} at {node.view.members[id].peer[0]} is down") for id in down]
+        found = problems(node, *self._lacking_keyspaces(), of_down=of_down)
         return [{"texts": texts, "remedy": remedy} for texts, remedy in found if texts]
 
     def _lacking_keyspaces(self) -> tuple[list[str], list[str]]:

@@ -14,11 +14,10 @@ from ourodb.config import host_and_port
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.server.admin import bodies, operations, ranges, repair, status, upgrade
-from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Run, RunEnd, RunFile, RunJob
+from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Probe, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
 from ourodb.server.admin.overview import Overview
 from ourodb.server.admin.restore_routes import RestoreEnd, RestoreRoutes
-from ourodb.server.admin.schedule_routes import Probe, ScheduleRoutes
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
 from ourodb.server.admin.tables import Tables
 from ourodb.server.net import page
@@ -36,7 +35,6 @@ def route_table(
     tables: Tables,
     snapshots: SnapshotRoutes,
     backups: BackupRoutes,
-    schedule: ScheduleRoutes,
     restores: RestoreRoutes,
     merges: MergeReceiver,
     *,
@@ -98,9 +96,9 @@ def route_table(
         Route("POST", "/backup/current", SUPERUSER, Run, backups.current),
         Route("POST", "/backup/lineage", SUPERUSER, None, backups.lineage),
         Route("POST", "/backup/end", SUPERUSER, RunEnd, backups.end),
-        Route("POST", "/backup/schedule", SUPERUSER, Wanted, schedule.set),
-        Route("POST", "/backup/alive", SUPERUSER, Run, schedule.heartbeat),
-        Route("POST", "/backup/probe", SUPERUSER, Probe, schedule.probe),
+        Route("POST", "/backup/schedule", SUPERUSER, Wanted, backups.set_schedule),
+        Route("POST", "/backup/alive", SUPERUSER, Run, backups.heartbeat),
+        Route("POST", "/backup/probe", SUPERUSER, Probe, backups.probe),
         Route("POST", "/restore/begin", SUPERUSER, Begin, restores.begin, Kind.UPLOAD),
         Route("POST", "/restore/state", SUPERUSER, None, restores.receiver.state),
         Route("POST", "/restore/work", SUPERUSER, None, restores.receiver.work),

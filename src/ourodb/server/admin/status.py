@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
-from ourodb.base.ports import NodeId, Space
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.state import COMPARED, COPYING, HINTS, LOAD_BYTES
 from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.ranges import lingering
@@ -25,11 +24,9 @@ from ourodb.replication.consistency import quorum, replicas
 from ourodb.replication.ring.streaming.receiver import Progress
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import no_keyspace, no_table
-from ourodb.server.admin.backups import backups_report, warnings_of_backups
-from ourodb.server.admin.health import warnings_of_links, warnings_of_slow_nodes
+from ourodb.server.admin.backups import backups_report
+from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
-from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
-from ourodb.server.admin.repair import warnings_of_copies
 from ourodb.server.admin.upgrade import warnings_of_upgrade
 from ourodb.server.admin.vitals import vitals_of
 from ourodb.storage.tokens import token_of
@@ -40,20 +37,19 @@ ENTRIES_SHOWN = 20
 """How many metadata log entries a report lists."""
 
 
-def status_report(node: Member, name: str | None = None, *, read_only: str | None = None) -> dict[str, Any]:
+def status_report(node: Member, name: str | None = None) -> dict[str, Any]:
     """Return every member as this node sees it, and the warnings.
 
     Args:
         name: of a keyspace; ``owns`` is then the share of its rows that a member replicates, instead of the
             share of the ring for which the member is the primary.
-        read_only: why this node refuses writes, if it does.
     Raises:
         InvalidRequest: there is no such keyspace.
     """
     view = node.view
     placement = _placement(node, name)
     owned = dict.fromkeys(view.members, 0.0) | placement.ownership()
-    outages, shortages = warnings_of_keyspaces(node)
+    found = problems(node, *warnings_of_keyspaces(node), of_upgrade=warnings_of_upgrade(node))
     return {
         "cluster_name": view.cluster_name,
         "cluster_id": str(view.cluster_id),
@@ -70,20 +66,7 @@ def status_report(node: Member, name: str | None = None, *, read_only: str | Non
         "locations": locations_report(node),
         "feeds": node.feeds.report(),
         "members": members_report(node, owned),
-        "warnings": [
-            *outages,
-            *warnings_of_ranges(node),
-            *warnings_of_disks(node, read_only),
-            *warnings_of_metadata(node),
-            *warnings_of_links(node),
-            *warnings_of_slow_nodes(node),
-            *warnings_of_unequal_copies(node),
-            *warnings_of_copies(node),
-            *warnings_of_backups(node)[0],
-            *warnings_of_clocks(node),
-            *warnings_of_upgrade(node),
-            *shortages,
-        ],
+        "warnings": [text for texts, _ in found for text in texts],
     }
 
 
@@ -115,7 +98,6 @@ def members_report(node: Member, owned: Mapping[NodeId, float]) -> list[dict[str
                 "movement": HEAL if id in given_up else _movement(node, id),
                 "lingers": id in given_up,
                 "is_this_node": id == node.peers.me,
-                "cql": f"{member.native[0]}:{member.native[1]}",
                 "tokens": len(member.tokens),
                 "owns": owned[id],
                 "load_bytes": load_bytes,
@@ -133,16 +115,6 @@ def members_report(node: Member, owned: Mapping[NodeId, float]) -> list[dict[str
             }
         )
     return members
-
-
-def warnings_of_disks(node: Member, read_only: str | None) -> list[str]:
-    """Name the live nodes that refuse writes; ``read_only`` is this node's own reason."""
-    warnings = [f"this node is read-only: {read_only}"] if read_only else []
-    for id, space in node.peers.full_disks.items():
-        if id in node.view.members and node.peers.up.get(id):
-            cause = "has failed, or is full to the last byte" if space is Space.NONE else "is full; make room"
-            warnings.append(f"node {id} at {node.view.members[id].peer[0]} is read-only: its disk {cause}")
-    return warnings
 
 
 def transactions_report(node: Member) -> dict[str, Any]:
@@ -234,31 +206,6 @@ def _movement(node: Member, id: NodeId) -> str | None:
     if move is not None and id in move.tokens:
         return JOIN if move.tokens[id] and move.kind == REPLACE else move.kind
     return next((wish.kind for wish in node.view.wishes if wish.node == id), None)
-
-
-def warnings_of_clocks(node: Member) -> list[str]:
-    return [
-        f"the clock of node {id} is {offset.ahead_us / 1_000_000:+.1f} s off this node's, more than"
-        f" {CLOCK_SKEW_WARNING_MS} ms: of two writes of a cell the newer one may lose"
-        for id, offset in node.foundation.skews.warnings()
-        if id in node.view.members
-    ]
-
-
-def warnings_of_metadata(node: Member) -> list[str]:
-    view, metadata = node.view, node.metadata
-    if metadata.fault is not None:
-        return [f"this node can't follow the metadata log any more, restart it: {metadata.fault}"]
-    up = sum(bool(node.peers.up.get(voter)) for voter in view.voters)
-    found = []
-    if up < quorum(len(view.voters)):
-        found.append(
-            f"{up} of {len(view.voters)} voters are up, no majority: the schema can't change and no node can join."
-            " If they are lost for good: ouro metadata recover"
-        )
-    elif not metadata.leader:
-        found.append("no voter leads the metadata log at the moment")
-    return found
 
 
 def warnings_of_keyspaces(node: Member) -> tuple[list[str], list[str]]:
@@ -445,11 +392,7 @@ def metadata_report(node: Member) -> dict[str, Any]:
 def _nodes(node: Member) -> dict[str, dict[str, Any]]:
     """The members by id, as JSON has it."""
     return {
-        str(id): {
-            **_named(member),
-            "cql": f"{member.native[0]}:{member.native[1]}",
-            "up": bool(node.peers.up.get(id)),
-        }
+        str(id): {**_named(member), "up": bool(node.peers.up.get(id))}
         for id, member in node.view.members.items()
     }
 
@@ -457,6 +400,7 @@ def _nodes(node: Member) -> dict[str, dict[str, Any]]:
 def _named(member: model.Member) -> dict[str, str]:
     return {
         "address": f"{member.peer[0]}:{member.peer[1]}",
+        "cql": f"{member.native[0]}:{member.native[1]}",
         "dc": member.data_center,
         "rack": member.rack,
         "host": member.host,
