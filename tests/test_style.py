@@ -39,7 +39,6 @@ SHELL = (
     "backup/restores/piece_files.py",
     "backup/restores/routes.py",
     "backup/taking/routes.py",
-    "backup/taking/schedule_routes.py",
     "backup/snapshot_routes.py",
     "storage/engine/wal.py",
     "backup/targets/transfers.py",

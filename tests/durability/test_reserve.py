@@ -72,7 +72,7 @@ def test_full_nodes_restart_read_and_drop(
     for index in range(nodes):
         report = status_report(ring.node(index))
         assert {one["id"] for one in report["members"] if one["is_read_only"]} == set(map(ring.id, full))
-        assert sum("is read-only" in text for text in report["warnings"]) == len({*full} - {index})
+        assert sum("is read-only" in text for text in report["warnings"]) == len(full)
         assert marks(ring, index)
     ring.done(0, statement)
     ring.run_for(3)

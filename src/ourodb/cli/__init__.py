@@ -1,7 +1,7 @@
 """The ``ouro`` command.
 
-``application`` lists the commands; each lives in a module of its own. Most call a node's admin API (``client.admin``)
-and print the response (``console``). ``serve`` runs a node, ``local`` manages rings on this machine, and ``shell`` is
+``application`` lists the commands; each subject has its own module. Most call a node's admin API (``client.admin``)
+and print the response (``console``). ``serve`` runs a node, ``up`` manages rings on this machine, and ``shell`` is
 the CQL shell.
 
 ``ouro serve`` imports no other command: it must answer its first query within a second, and a serving node shouldn't

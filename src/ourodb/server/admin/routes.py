@@ -10,7 +10,7 @@ from ourodb.backup.load.messages import Begin, Roles
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.taking.cut import CutRequest
 from ourodb.backup.taking.schedule import Wanted
-from ourodb.config import host_and_port
+from ourodb.base.addresses import host_and_port
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.server.admin import bodies, operations, ranges, repair, status, upgrade
@@ -44,9 +44,6 @@ def route_table(
 ) -> list[Route]:
     """Return all routes of a member. ``on_leave`` is called when an operator asks it to decommission itself."""
 
-    def awaited(handler: Callable[..., None]) -> Callable[..., Awaitable[Reply]]:
-        return partial(answered, handler, node)
-
     def decommission(asked: bodies.Removal) -> Awaitable[Reply]:
         if node.peers.me in asked.numbers(node.peers.me):
             on_leave()
@@ -59,8 +56,8 @@ def route_table(
         Route("GET", "/metrics", MONITOR, None, metrics, Kind.METRICS),
         Route("GET POST", "/status", MONITOR, bodies.Scope, report_status),
         Route("GET POST", "/ring", MONITOR, bodies.Lookup, partial(status.ring_report, node)),
-        Route("GET POST", "/ranges", MONITOR, bodies.Ranges, awaited(ranges.ranges_report)),
-        Route("GET POST", "/tables", MONITOR, bodies.Scope, partial(answered, tables.report)),
+        Route("GET POST", "/ranges", MONITOR, bodies.Ranges, _awaited(ranges.ranges_report, node)),
+        Route("GET POST", "/tables", MONITOR, bodies.Scope, _awaited(tables.report)),
         Route("GET POST", "/overview", MONITOR, bodies.Extras, overview.report),
         Route("GET", "/gossip", MONITOR, None, partial(status.gossip_report, node)),
         Route("GET", "/metadata", MONITOR, None, partial(status.metadata_report, node)),
@@ -72,22 +69,22 @@ def route_table(
         Route("GET", "/snapshots", MONITOR, None, snapshots.report),
         Route("GET", "/slow", READ, None, lambda: {"statements": list(node.processor.journal.slow)[::-1]}),
         Route("GET", "/changes", LOGIN, None, partial(changes, node), Kind.STREAM),
-        Route("POST", "/lead", OPERATE, bodies.Lead, awaited(ranges.lead)),
-        Route("POST", "/move", OPERATE, bodies.Move, awaited(ranges.move)),
-        Route("POST", "/split", OPERATE, bodies.Split, awaited(ranges.split)),
-        Route("POST", "/merge", OPERATE, bodies.Merge, awaited(ranges.merge)),
+        Route("POST", "/lead", OPERATE, bodies.Lead, _awaited(ranges.lead, node)),
+        Route("POST", "/move", OPERATE, bodies.Move, _awaited(ranges.move, node)),
+        Route("POST", "/split", OPERATE, bodies.Split, _awaited(ranges.split, node)),
+        Route("POST", "/merge", OPERATE, bodies.Merge, _awaited(ranges.merge, node)),
         Route("POST", "/metadata/recover", OPERATE, bodies.Recovery, partial(operations.recover, node)),
         Route("POST", "/decommission", OPERATE, bodies.Removal, decommission),
-        Route("POST", "/remove", OPERATE, bodies.Removal, awaited(operations.remove)),
-        Route("POST", "/heal", OPERATE, bodies.Healing, awaited(operations.heal)),
-        Route("POST", "/upgrade", OPERATE, bodies.Upgrade, awaited(upgrade.finish_upgrade)),
+        Route("POST", "/remove", OPERATE, bodies.Removal, _awaited(operations.remove, node)),
+        Route("POST", "/heal", OPERATE, bodies.Healing, _awaited(operations.heal, node)),
+        Route("POST", "/upgrade", OPERATE, bodies.Upgrade, _awaited(upgrade.finish_upgrade, node)),
         Route("POST", "/repair", OPERATE, bodies.Scope, partial(repair.repair, node)),
-        Route("POST", "/rebalance", OPERATE, None, awaited(operations.rebalance)),
-        Route("POST", "/views/verify", OPERATE, bodies.Scope, awaited(operations.verify_views)),
+        Route("POST", "/rebalance", OPERATE, None, _awaited(operations.rebalance, node)),
+        Route("POST", "/views/verify", OPERATE, bodies.Scope, _awaited(operations.verify_views, node)),
         Route("POST", "/faults", OPERATE, bodies.Faults, faults),
         Route("POST", "/snapshot", OPERATE, bodies.Snapshot, snapshots.take),
         Route("POST", "/snapshots/delete", OPERATE, bodies.Snapshot, snapshots.delete),
-        Route("POST", "/user", SUPERUSER, bodies.User, awaited(operations.add_user)),
+        Route("POST", "/user", SUPERUSER, bodies.User, _awaited(operations.add_user, node)),
         # A backup is the right to read everything.
         Route("POST", "/backup/begin", SUPERUSER, NewRun, backups.begin),
         Route("POST", "/backup/cut", SUPERUSER, CutRequest, backups.cut),
@@ -107,11 +104,14 @@ def route_table(
         Route("POST", "/restore/access", SUPERUSER, Roles, restores.access, Kind.UPLOAD),
         Route("POST", "/restore/cancel", SUPERUSER, RestoreEnd, restores.cancel),
         Route("POST", "/restore/seen", SUPERUSER, RestoreEnd, restores.seen),
-        Route(
-            "POST", "/restore/keyspace", RESTORE, bytes, partial(answered, merges.bring_keyspace), Kind.UPLOAD
-        ),
-        Route("POST", "/restore/rows", RESTORE, bytes, partial(answered, merges.write_rows), Kind.UPLOAD),
+        Route("POST", "/restore/keyspace", RESTORE, bytes, _awaited(merges.bring_keyspace), Kind.UPLOAD),
+        Route("POST", "/restore/rows", RESTORE, bytes, _awaited(merges.write_rows), Kind.UPLOAD),
     ]
+
+
+def _awaited(handler: Callable[..., None], *first: object) -> Callable[..., Awaitable[Reply]]:
+    """Adapt a handler that responds through a callback."""
+    return lambda *body: answered(handler, *first, *body)
 
 
 def _make_faults(node: Member, transport: PeerTransport, asked: bodies.Faults) -> Reply:
