@@ -48,7 +48,7 @@ log = structlog.get_logger()
 MARK: Final = b"move/"
 """In METADATA, followed by the move's id (u64): the ranges that are gained in it were emptied.
 
-Longer keys hold the progress of the tasks of ``copying``.
+Longer keys hold the progress of the tasks of ``receiver``.
 """
 
 

@@ -1,4 +1,4 @@
-"""Scans ranges that belong to other nodes now, and writes their rows there like any coordinator.
+"""Scans rows that this node is about to delete, and writes them to their present replicas like any coordinator.
 
 Timestamps stay, so nothing newer is replaced, and duplicates do no harm. Data so old that its tombstones may have been
 purged is left out (``storage.records.timestamp_filter``).
@@ -58,6 +58,7 @@ class RowForwarder:
         now_s: Callable[[], int],
         is_current: Callable[[RowForwarder], bool] = lambda run: True,
         skips_damage: bool = False,
+        renew: Callable[[Mutation], Mutation | None] | None = None,
     ) -> None:
         """
         Args:
@@ -65,6 +66,7 @@ class RowForwarder:
             now_s: returns the time.
             is_current: whether the ranges still belong elsewhere; checked before each chunk.
             skips_damage: skip the rest of a range whose files are damaged; else wait for their repair.
+            renew: for the rows of old incarnations: returns what to write of a partition, whatever its age.
         """
         self._scheduler = scheduler
         self._pace = pace
@@ -75,6 +77,7 @@ class RowForwarder:
         self._now_s = now_s
         self._is_current = is_current
         self._skips_damage = skips_damage
+        self._renew = renew
         self._place = self._start_of(0)
         self._window = Window(pace.now_ms)
         self._sent = self._in_flight = 0
@@ -118,7 +121,7 @@ class RowForwarder:
         now_s = self._now_s()
         self._sent += 1
         try:
-            rows = self._rows.known(table.incarnation)
+            rows = self._rows.of(table) if self._renew else self._rows.known(table.incarnation)
             chunk = read_chunk(rows, start, end, slices, now_s, self._window.chunk_bytes)
         except UnknownIncarnation:
             self._next_range()
@@ -126,8 +129,8 @@ class RowForwarder:
         except OuroError as error:
             self._unread(error)
             return
-        oldest_us = (now_s - rows.use.carried_s) * MICROS
-        young = [one for partition in chunk.partitions if (one := fresh(partition, oldest_us))]
+        select = self._renew or partial(fresh, oldest_us=(now_s - rows.use.carried_s) * MICROS)
+        young = [one for partition in chunk.partitions if (one := select(partition))]
         if young:
             reservation = self._window.reserve(sum(map(encoded_bytes, young)))
             written = partial(self._written, reservation, (self._sent, self._place, self._rows_written))

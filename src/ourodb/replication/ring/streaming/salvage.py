@@ -3,9 +3,8 @@
 TRUNCATE gives a table a new incarnation and deletes the old one's rows. A node that is cut off or paused keeps using
 the old one. It acknowledges writes, at ``ONE`` or together with other cut-off nodes, and these are newer than the
 truncation. So a node that learns of a truncation late keeps the old incarnation for a while, scans it, and writes what
-is newer to the current replicas like any coordinator. Timestamps stay, so nothing newer is replaced, and duplicates do
-no harm. A timestamp in the future doesn't show when the data was written, so such data is dropped. The node's hints
-from that time are treated alike.
+is newer to the current replicas (``row_forwarder``). A timestamp in the future doesn't show when the data was written,
+so such data is dropped. The node's hints from that time are treated alike.
 
 Keyspaces with leaders need none of this: their leaders order every write.
 """
@@ -24,14 +23,13 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS, Ports, Store
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import OuroError, RequestError
+from ourodb.errors import OuroError
 from ourodb.replication.pace import Pace
-from ourodb.replication.range_scan import following, read_chunk
 from ourodb.replication.replica.writes import OnWritten
-from ourodb.replication.ring.writer import Writer, write_each
+from ourodb.replication.ring.streaming.row_forwarder import RowForwarder
+from ourodb.replication.ring.writer import Writer
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.unload import renamed_shards
-from ourodb.storage.records.keys import Slice
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.timestamp_filter import written_between
 from ourodb.storage.rows import Rows
@@ -64,11 +62,8 @@ class Salvage:
         self._left = deque(noted(store))
         self._missed = dict(noted(store, MISSED))
         coordinator.writing.hints.renewed = self._renewed
-        self._start = b""
-        self._slices: tuple[Slice, ...] | None = None
-        self._saved = 0
         if self._left:
-            self._go_on()
+            self._pace.add(self._begin)
 
     def keep(self, table: Table, schema: Schema) -> bool:
         """Keep a table's old incarnation if this node learnt of its truncation late; return whether it does."""
@@ -86,7 +81,7 @@ class Salvage:
         self._missed[table.incarnation] = table.id
         self._left.append((table.incarnation, table.id))
         if len(self._left) == 1:
-            self._go_on()
+            self._pace.add(self._begin)
         return True
 
     def _renewed(self, mutation: Mutation) -> Mutation | None:
@@ -96,63 +91,40 @@ class Salvage:
         until_us = self._clock.wall_us() + limits.CLOCK_AHEAD_MAX_US
         return None if table is None else salvaged(mutation, table, until_us)
 
-    def _go_on(self) -> None:
-        self._pace.add(self._step)
-
-    def _step(self) -> None:
-        """Salvage the next chunk."""
+    def _begin(self) -> None:
+        """Forward the rows of the first old incarnation."""
         incarnation, table_id = self._left[0]
         table = present_table(self._coordinator.cluster.schema, table_id)
-        if table is None:
-            # It was dropped, and its rows go with it.
-            self._end()
-            return
-        now_s = self._clock.wall_us() // MICROS
-        try:
-            rows = self._rows.of(replace(table, incarnation=incarnation))
-            chunk = read_chunk(rows, self._start, None, self._slices, now_s)
-        except OuroError as error:
-            self._put_off(error)
-            return
-        start, slices = following(self._start, self._slices, chunk.end)
+        RowForwarder(
+            self._rows,
+            self._scheduler,
+            self._pace,
+            # The rows of a dropped table go with it.
+            [] if table is None else [(replace(table, incarnation=incarnation), b"", None)],
+            self._write,
+            self._end,
+            now_s=lambda: self._clock.wall_us() // MICROS,
+            renew=self._renewed,
+        ).go_on()
 
-        def written(error: RequestError | None) -> None:
-            if error is not None:
-                self._put_off(error)
-            elif not start:
-                self._end()
-            else:
-                self._start, self._slices = start, slices
-                self._go_on()
+    def _write(self, table: Table, mutation: Mutation, now_s: int, done: OnWritten) -> None:
+        self._coordinator.write(table.keyspace, mutation, Consistency.ONE, now_s, done)
 
-        def write(mutation: Mutation, done: OnWritten) -> None:
-            self._coordinator.write(table.keyspace, mutation, Consistency.ONE, now_s, done)
-
-        until_us = self._clock.wall_us() + limits.CLOCK_AHEAD_MAX_US
-        later = [one for partition in chunk.partitions if (one := salvaged(partition, table, until_us))]
-        self._saved += sum(len(mutation.writes) for mutation in later)
-        write_each(later, write, written)
-
-    def _end(self) -> None:
+    def _end(self, saved: int) -> None:
         """Drop the first old incarnation, whose scan is complete, and start the next."""
         incarnation, _ = self._left[0]
         try:
             self._rows.drop(incarnation)
             self._store.apply(((METADATA, _note(incarnation), None),))
         except OuroError as error:
-            self._put_off(error)
+            log.info("rows from before a truncation can't be deleted yet", reason=str(error))
+            self._scheduler.after(limits.STREAM_RETRY_MS, lambda: self._pace.add(lambda: self._end(saved)))
             return
-        if self._saved:
-            log.info("what was written while this node missed a truncation is kept", rows=self._saved)
+        if saved:
+            log.info("what was written while this node missed a truncation is kept", rows=saved)
         self._left.popleft()
-        self._start, self._slices, self._saved = b"", None, 0
         if self._left:
-            self._go_on()
-
-    def _put_off(self, error: Exception) -> None:
-        """Retry later, because no replica is reachable or the store can't be read or written."""
-        log.info("rows from after a truncation can't be written to the table yet", reason=str(error))
-        self._scheduler.after(limits.STREAM_RETRY_MS, self._go_on)
+            self._pace.add(self._begin)
 
 
 def _note(incarnation: int, prefix: bytes = NOTE) -> bytes:
