@@ -195,7 +195,7 @@ class Member:
         self.stream_source = StreamSource(
             lambda: self.view, self.rows, self.acceptor, peers, clock, self.pace
         )
-        self.copying = StreamReceiver(
+        self.stream_receiver = StreamReceiver(
             ports,
             self.writes,
             self.acceptor,
@@ -205,7 +205,7 @@ class Member:
             self._tell_copied,
             config.stream_bytes_per_s,
         )
-        self.cleaning = Cleanup(
+        self.cleanup = Cleanup(
             ports, self.acceptor, self.coordinator, self.pace, lambda epoch: self.reads.began_before(epoch)
         )
         self.repairs = Repairs(
@@ -488,8 +488,8 @@ class Member:
             self.runtime.on_leaving()
             give_hints_away(self.hints, self.coordinator, self.rows, self.identity.host_id)
         try:
-            self.copying.view_changed(view)
-            self.cleaning.view_changed(view)
+            self.stream_receiver.view_changed(view)
+            self.cleanup.view_changed(view)
         except OuroError as error:
             log.error("rows can't move to this node", reason=str(error))
 
@@ -500,7 +500,7 @@ class Member:
                 self.ports.scheduler.after(limits.STREAM_RETRY_MS, lambda: self._tell_copied(move))
 
         if not self.foundation.is_stopped:
-            progress = self.copying.progress
+            progress = self.stream_receiver.progress
             copied = NodeCopied(move, self.peers.me, progress.rows, progress.bytes, progress.skipped)
             self.metadata.submit_member(copied, done)
 
@@ -518,10 +518,10 @@ class Member:
         self.replica.epoch_applied(peers.epoch)
         gossip.update(epoch=peers.epoch, hints=self.hints.total, load_bytes=self.runtime.load_bytes())
         gossip.update(**self.request_rate.measure())
-        if self.copying.progress.move or gossip.states[peers.me].text(COPYING):
-            gossip.update(**{COPYING: self.copying.progress.text()})
-        if self.cleaning.hands_over != bool(gossip.states[peers.me].text(HANDS_OVER)):
-            gossip.update(**{HANDS_OVER: "yes" if self.cleaning.hands_over else ""})
+        if self.stream_receiver.progress.move or gossip.states[peers.me].text(COPYING):
+            gossip.update(**{COPYING: self.stream_receiver.progress.text()})
+        if self.cleanup.hands_over != bool(gossip.states[peers.me].text(HANDS_OVER)):
+            gossip.update(**{HANDS_OVER: "yes" if self.cleanup.hands_over else ""})
         if built := self.processor.index_builds.views_built():
             gossip.update(views_built=built)
         self.foundation.detours.tick(gossip)

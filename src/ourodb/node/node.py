@@ -244,7 +244,7 @@ class Node:
     def was_removed(self, reason: str) -> None:
         """Handle the news that this node is no longer a member."""
         if self.member is not None:
-            owes_rows = not self.member.cleaning.is_let_go
+            owes_rows = not self.member.cleanup.is_let_go
             self._runtime.on_refused(farewell(self.ports.store, self.peers.me, owes_rows))
         elif self.former is None:
             self._runtime.on_refused(NodeRemoved(reason))

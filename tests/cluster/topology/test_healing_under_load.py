@@ -283,8 +283,8 @@ def test_a_node_that_is_started_again_goes_on_copying_where_it_was(how: str) -> 
     spare.stream_bytes_per_s = 10_000
     spare.start()
     start_ns = loaded.world.loop.now_ns
-    loaded.until(lambda: spare.is_ready and spare.program.member.copying.progress.rows > 200)
-    before = spare.program.member.copying.progress
+    loaded.until(lambda: spare.is_ready and spare.program.member.stream_receiver.progress.rows > 200)
+    before = spare.program.member.stream_receiver.progress
     seconds = (loaded.world.loop.now_ns - start_ns) / S
     assert before.ranges_done < before.ranges
     assert before.bytes < 10_000 * seconds + 10_000
@@ -295,9 +295,9 @@ def test_a_node_that_is_started_again_goes_on_copying_where_it_was(how: str) -> 
     loaded.world.run_for(2)
     spare.start()
     assert loaded.world.run_until(
-        lambda: spare.is_ready and bool(spare.program.member.copying.progress.move), 20
+        lambda: spare.is_ready and bool(spare.program.member.stream_receiver.progress.move), 20
     )
-    after = spare.program.member.copying.progress
+    after = spare.program.member.stream_receiver.progress
     assert after.move == before.move
     # What the last moment brought may be gone with its notes.
     assert before.ranges_done - 8 <= after.ranges_done <= before.ranges_done

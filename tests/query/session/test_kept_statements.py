@@ -69,8 +69,8 @@ def test_what_is_used_stays(used_by: str, monkeypatch: pytest.MonkeyPatch) -> No
     processor = ring.node(0).processor
     monkeypatch.setattr(limits, "PREPARED_STATEMENTS_MAX", 2)
     first, second, third = (f"INSERT INTO ks.t (k) VALUES ({key})" for key in range(3))
-    used = processor.preparing.prepare(first, None, None).id
-    processor.preparing.prepare(second, None, None)
+    used = processor.preparer.prepare(first, None, None).id
+    processor.preparer.prepare(second, None, None)
     parameters = QueryParameters(Consistency.ONE, False, [])
     bodies = {
         "PREPARE": (PREPARE, encode_prepare(5, first)),
@@ -85,5 +85,5 @@ def test_what_is_used_stays(used_by: str, monkeypatch: pytest.MonkeyPatch) -> No
     answer = wire.ask(*bodies[used_by], 5_000_000_000)
     assert ring.world.run_until(lambda: answer.is_kept, 5)
     assert not isinstance(answer.value, Exception)
-    processor.preparing.prepare(third, None, None)
+    processor.preparer.prepare(third, None, None)
     assert processor.prepared.get(used)

@@ -68,7 +68,7 @@ def test_a_statement_has_a_bounded_number_of_words() -> None:
 def test_the_schema_may_change_while_it_is_compiled(ring: Ring) -> None:
     processor = ring.node(0).processor
     in_thread = Held()
-    processor._long = LongStatements(processor.compiler, processor.preparing, in_thread)
+    processor._long = LongStatements(processor.compiler, processor.preparer, in_thread)
     late = ring.ask(0, f"INSERT INTO ks.t (k, v) VALUES (1, 7) {COMMENT}")
     gone = ring.ask(0, f"INSERT INTO ks.t (k, w) VALUES (1, 'a') {COMMENT}")
     assert ring.world.run_until(lambda: len(in_thread.ends) == 2, 5)
@@ -86,7 +86,7 @@ def test_others_have_their_turns_between_the_steps_of_compiling(ring: Ring) -> N
     """Each of them copies a word of megabytes, or frees what the one before has made."""
     processor = ring.node(0).processor
     in_thread = Held()
-    processor._long = LongStatements(processor.compiler, processor.preparing, in_thread)
+    processor._long = LongStatements(processor.compiler, processor.preparer, in_thread)
     written = ring.ask(0, f"INSERT INTO ks.t (k, w) VALUES (1, '{COMMENT}')")
     steps = 0
     while not written.is_kept:

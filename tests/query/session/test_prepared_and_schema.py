@@ -196,13 +196,13 @@ def test_who_prepares_elsewhere_is_believed_after_a_while(ring: Ring) -> None:
 def test_ids_of_the_release_before_go_on_being_good() -> None:
     """While a ring is upgraded clients prepare on nodes of both releases, and most want the same id from all."""
     ring = small_ring(2)
-    preparing = ring.node(0).processor.preparing
-    preparing.has_former_peers = lambda: True
+    preparer = ring.node(0).processor.preparer
+    preparer.has_former_peers = lambda: True
     connection = Connection(ring)
     connection.query("USE ks")
     former = connection.prepare(INSERT)
     assert former.statement_id == stem_of(INSERT, "ks")
-    preparing.has_former_peers = lambda: False
+    preparer.has_former_peers = lambda: False
     assert len(Connection(ring).prepare(INSERT).statement_id) > len(former.statement_id)
     later = Connection(ring, 1)
     later.query("USE ks")
@@ -218,11 +218,11 @@ def test_ids_of_the_release_before_go_on_being_good() -> None:
 def test_a_change_is_heard_under_each_id(ring: Ring) -> None:
     """Some clients know a statement by its id of the release before, others by another."""
     text = "SELECT * FROM ks.t WHERE k = ?"
-    preparing = ring.node(0).processor.preparing
-    preparing.has_former_peers = lambda: True
+    preparer = ring.node(0).processor.preparer
+    preparer.has_former_peers = lambda: True
     first, second = Connection(ring), Connection(ring)
     former = first.prepare(text)
-    preparing.has_former_peers = lambda: False
+    preparer.has_former_peers = lambda: False
     prepared = second.prepare(text)
     assert prepared.statement_id != former.statement_id
     for name in "xy":
@@ -241,7 +241,7 @@ def test_a_node_that_was_started_anew_asks_each_connection(ring: Ring) -> None:
     Connection(ring).query("ALTER TABLE ks.t ADD colour int")
     processor = ring.node(0).processor
     processor.prepared = PreparedStatements()
-    processor.preparing = Preparer(processor.compiler, processor.prepared, processor.clock, lambda: False)
+    processor.preparer = Preparer(processor.compiler, processor.prepared, processor.clock, lambda: False)
     new, old = Connection(ring), Connection(ring)
     assert new.prepare(STAR).statement_id == prepared.statement_id
     assert isinstance(new.execute(prepared), Rows)

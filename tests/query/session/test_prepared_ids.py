@@ -43,7 +43,7 @@ def two_ids(ring: Ring) -> tuple[Any, Any]:
 def forget(ring: Ring) -> None:
     """As a restart does."""
     processor = ring.node(0).processor
-    processor.prepared = processor.preparing._prepared = PreparedStatements()
+    processor.prepared = processor.preparer._prepared = PreparedStatements()
 
 
 def test_who_has_two_ids_is_asked_for_one_after_the_other() -> None:

@@ -93,7 +93,7 @@ class Metadata:
         self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up, reports)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
         self.moves = MoveDriver(self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest)
-        self.placing = RangePlacer(self._consensus, self._submissions, reports)
+        self.range_placer = RangePlacer(self._consensus, self._submissions, reports)
         self._healing = Healing(self._consensus, self._submissions)
         self._recollection = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
         self._joining = Joiner(self._consensus, self._peers, ports.transport)
@@ -474,7 +474,7 @@ class Metadata:
     def on_leader(self) -> None:
         self._upkeep.on_leader()
         self.moves.on_leader()
-        self.placing.on_leader()
+        self.range_placer.on_leader()
         self._healing.on_leader()
         self._proposals.on_leader()
         self._submissions.on_leader()
@@ -495,7 +495,7 @@ class Metadata:
         self._catch_up.pull_if_due(now_ms)
         self._joining.tick(now_ms)
         self.moves.tick(now_ms)
-        self.placing.tick(now_ms)
+        self.range_placer.tick(now_ms)
         self._healing.tick(now_ms)
         self._recollection.tick(now_ms)
         if self._upkeep.is_needed and now_ms >= self._check_ms:
@@ -510,7 +510,7 @@ class Metadata:
             due_ms = now_ms + limits.METADATA_TICK_MS
         elif self._recollection.is_needed:
             due_ms = now_ms + limits.METADATA_RETRY_MS
-        elif self.moves.is_needed or self.placing.is_needed:
+        elif self.moves.is_needed or self.range_placer.is_needed:
             due_ms = now_ms + limits.METADATA_MOVES_MS
         elif self._upkeep.is_needed:
             due_ms = max(self._check_ms, now_ms)

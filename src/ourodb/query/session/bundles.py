@@ -212,7 +212,7 @@ class Bundles:
         self,
         compiler: Compiler,
         prepared: PreparedStatements[Any],
-        preparing: Preparer,
+        preparer: Preparer,
         shapes: Shapes,
         coordinator: Coordinator,
         modifier: Modifier,
@@ -223,7 +223,7 @@ class Bundles:
     ) -> None:
         self._compiler = compiler
         self._prepared = prepared
-        self._preparing = preparing
+        self._preparer = preparer
         self._shapes = shapes
         self._coordinator = coordinator
         self._counters = modifier.counters
@@ -336,7 +336,7 @@ class Bundles:
         if statement is None or self._find_recipe(id) is None:
             return None
         plan = statement.plan
-        is_taken = isinstance(plan, ModificationPlan) and self._preparing.is_known(statement, session, None)
+        is_taken = isinstance(plan, ModificationPlan) and self._preparer.is_known(statement, session, None)
         return plan.recipe if is_taken else None
 
     def _parts(self, bundle: Bundle, metadata_id: bytes | None) -> list[tuple[Route, Bundle]]:
@@ -345,7 +345,7 @@ class Bundles:
         connection = session.connection
         if bundle.level in _SERIAL_LEVELS or outdated(plan, connection.version, metadata_id):
             return []
-        if not self._preparing.is_known(bundle.statement, session, metadata_id):
+        if not self._preparer.is_known(bundle.statement, session, metadata_id):
             return []
         try:
             if session.user is not None:

@@ -215,7 +215,7 @@ class ServedSession(Session):
             answer.error(internal_error(error))
 
     def _prepare_for_sure(self, answer: Answer) -> None:
-        self._processor.preparing.made_sure()
+        self._processor.preparer.made_sure()
         answer.may_catch_up = False
         self._carry_out_again(answer)
 
@@ -249,7 +249,7 @@ class ServedSession(Session):
     def _prepare(self, body: bytes, answer: Answer) -> None:
         request = decode_prepare(self.connection.version, body)
         keyspace = request.keyspace or self.keyspace
-        statement = self._processor.preparing.prepare(request.statement, keyspace, self.knowledge)
+        statement = self._processor.preparer.prepare(request.statement, keyspace, self.knowledge)
         answer.prepared(statement)
 
     def _batch(self, body: bytes, answer: Answer) -> None:

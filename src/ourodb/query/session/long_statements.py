@@ -42,9 +42,9 @@ def free_gradually(trees: list[Any]) -> None:
 class LongStatements:
     """Compiles and prepares one node's long statements."""
 
-    def __init__(self, compiler: Compiler, preparing: Preparer, in_thread: ThreadRunner) -> None:
+    def __init__(self, compiler: Compiler, preparer: Preparer, in_thread: ThreadRunner) -> None:
         self._compiler = compiler
-        self._preparing = preparing
+        self._preparer = preparer
         self._in_thread = in_thread
 
     def compile(self, text: str, keyspace: str | None) -> SlicedWork[Plan]:
@@ -71,13 +71,13 @@ class LongStatements:
         self, text: str, in_use: str | None, knowledge: Knowledge | None
     ) -> SlicedWork[PreparedStatement[Any]]:
         """As ``Preparer.prepare``."""
-        preparing = self._preparing
+        preparer = self._preparer
         compiled = None
-        while preparing.known(text, in_use) is None:
-            compiled = yield from computing(self._in_thread, partial(preparing.compiled, text, in_use))
+        while preparer.known(text, in_use) is None:
+            compiled = yield from computing(self._in_thread, partial(preparer.compiled, text, in_use))
             if is_current(compiled.plan, self._compiler.schema):
                 break
-        return preparing.prepare(text, in_use, knowledge, compiled)
+        return preparer.prepare(text, in_use, knowledge, compiled)
 
     def check(self, texts: Sequence[str]) -> SlicedWork[None]:
         """Raises:

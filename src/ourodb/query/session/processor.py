@@ -109,7 +109,7 @@ class QueryProcessor:
     Attributes:
         compiler: makes the plans, and has the view of the cluster that they are for.
         prepared: statements by id.
-        preparing: finds and keeps them.
+        preparer: finds and keeps them.
         bundles: runs those that read or write one row.
         sql: carries out what CQL lacks.
         logins: looks at names and passwords.
@@ -175,14 +175,14 @@ class QueryProcessor:
         self.listeners = Listeners()
         self.pause_detector = PauseDetector(clock, self.inquire)
         self.index_builds.follow(self.schema)
-        self.preparing = Preparer(compiler, self.prepared, clock, has_former_peers)
-        self._long = LongStatements(compiler, self.preparing, ports.in_thread)
+        self.preparer = Preparer(compiler, self.prepared, clock, has_former_peers)
+        self._long = LongStatements(compiler, self.preparer, ports.in_thread)
         self._schema_barrier = SchemaBarrier(coordinator, scheduler)
         self._leader_hints = LeaderHints(coordinator)
         self.bundles = Bundles(
             compiler,
             self.prepared,
-            self.preparing,
+            self.preparer,
             self._shapes,
             coordinator,
             modifications.modifier,
@@ -191,7 +191,7 @@ class QueryProcessor:
             clock,
             ports.random,
         )
-        self.sql = SqlStatements(ports, compiler, self.preparing, tallies, peers, reads.moments)
+        self.sql = SqlStatements(ports, compiler, self.preparer, tallies, peers, reads.moments)
         self.functions = FunctionStatements(ports.functions, lambda: self.schema)
         self.logins = roles.logins
         self.journal = journal
@@ -247,7 +247,7 @@ class QueryProcessor:
 
     def execute_prepared(self, session: Session, request: Execute, answer: Answer) -> None:
         """Run an EXECUTE."""
-        statement = self.preparing.find(session, request.statement_id, request.result_metadata_id)
+        statement = self.preparer.find(session, request.statement_id, request.result_metadata_id)
         plan, parameters, version = statement.plan, request.parameters, session.connection.version
         answer.about = statement
         if session.user is not None:
@@ -287,7 +287,7 @@ class QueryProcessor:
         units = 0
         for one in request.statements:
             if one.statement_id is not None:
-                plan = self.preparing.find(session, one.statement_id).plan
+                plan = self.preparer.find(session, one.statement_id).plan
             else:
                 assert one.statement is not None
                 plan = self._cache.get(one.statement, keyspace, self.compiler.epoch)

@@ -92,14 +92,14 @@ class SqlStatements:
         self,
         ports: Ports,
         compiler: Compiler,
-        preparing: Preparer,
+        preparer: Preparer,
         tallies: Tallies,
         peers: Peers,
         moments: ReadMoments,
     ) -> None:
         self._clock, self._scheduler, self._engine = ports.clock, ports.scheduler, ports.engine
         self._compiler = compiler
-        self._preparing = preparing
+        self._preparer = preparer
         self._tallies = tallies
         self._peers = peers
         self._moments = moments
@@ -175,7 +175,7 @@ class SqlStatements:
             plan = SqlPlan(text, keyspace, given.variables, given.columns)
             compiled = PreparedStatement(b"", text, keyspace, plan, epoch)
             try:
-                statement = self._preparing.prepare(text, keyspace, session.knowledge, compiled)
+                statement = self._preparer.prepare(text, keyspace, session.knowledge, compiled)
                 answer.prepared(statement)
             except Exception as error:
                 answer.error(as_request_error(error))

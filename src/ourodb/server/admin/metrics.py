@@ -347,7 +347,7 @@ def _singles(
     transport: PeerTransport,
     disk: tuple[int, int, int],
 ) -> list[Family]:
-    processor, fetches, copying = node.processor, node.coordinator.fetches, node.copying.progress
+    processor, fetches, copying = node.processor, node.coordinator.fetches, node.stream_receiver.progress
     up = sum(bool(node.peers.up.get(one)) for one in node.view.members)
     disk_bytes, _, free_bytes = disk
     compactions = store.compactions()

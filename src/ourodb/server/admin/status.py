@@ -169,7 +169,7 @@ def moves_report(node: Member) -> dict[str, Any]:
     copying = {}
     for id in view.copying:
         state = node.gossip.states.get(id)
-        progress = node.copying.progress
+        progress = node.stream_receiver.progress
         if id != node.peers.me:
             found = None if state is None else Progress.of_text(state.text(COPYING))
             progress = found or Progress()

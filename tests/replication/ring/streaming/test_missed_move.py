@@ -113,7 +113,7 @@ def test_a_node_that_missed_a_move_and_gets_its_ranges_back_hands_over_first(
     assert ring.world.run_until(lambda: witness.view.move is not None, 20)
     ring.fate = lambda message: LOSE if message.verb == Verb.REPAIR else PASS
     ring.world.network.heal(paths)
-    assert ring.world.run_until(lambda: "hands over" in ring.node(alone).copying.progress.waits, 20)
+    assert ring.world.run_until(lambda: "hands over" in ring.node(alone).stream_receiver.progress.waits, 20)
     if dies:
         ring.machines[alone].kill()
         ring.machines[alone].start()

@@ -749,7 +749,7 @@ def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
         if fails == "deleting":
             raise StoreReadOnly("the disk is full")
         empty(emptying, *arguments)
-        machine = next(one for one in ring.machines if one.program.member.copying._emptying is emptying)
+        machine = next(one for one in ring.machines if one.program.member.stream_receiver._reset is emptying)
         machine.disk.conditions.refuses_settle_one_in = 1
 
     monkeypatch.setattr(RangeReset, "_empty", broken)
@@ -761,7 +761,7 @@ def test_who_can_t_delete_what_it_held_before_takes_no_writes_until_it_can(
         machine.disk.conditions.refuses_settle_one_in = 0
     gaining = next(index for index in staying if ring.id(index) in view(ring).copying)
     key = moving_key(ring, gaining)
-    assert "can't be deleted" in ring.node(gaining).copying.progress.waits
+    assert "can't be deleted" in ring.node(gaining).stream_receiver.progress.waits
     reply = ring.run(gaining, f"INSERT INTO ks.t (k, v) VALUES ({key}, 7)", Consistency.ALL)
     assert reply.error is not None
     assert ring.here(gaining, "t", key) is None

@@ -93,13 +93,13 @@ class Cleanup:
         """This node has lost ranges that nobody copied from it, or is about to."""
         self._last: ClusterView | None = None
         """The last view in which a move was under way."""
-        self._handing_over: tuple[RowForwarder, int] | None = None
+        self._forwarder: tuple[RowForwarder, int] | None = None
         """The running handover, and the log entry that ended its move."""
 
     @property
     def hands_over(self) -> bool:
         """Whether the next move should wait for this node's handover. It doesn't wait for one that is stuck."""
-        return self._is_due and (self._handing_over is None or not self._handing_over[0].was_put_off)
+        return self._is_due and (self._forwarder is None or not self._forwarder[0].was_put_off)
 
     def view_changed(self, view: ClusterView) -> None:
         """Track the move in a new view, and schedule the cleanup once it has ended."""
@@ -170,7 +170,7 @@ class Cleanup:
         lost = self._lost(view)
         if is_settled(self._store, view.moved):
             self._drop(view, lost)
-        elif self._handing_over is None or self._handing_over[1] != view.moved:
+        elif self._forwarder is None or self._forwarder[1] != view.moved:
             run = RowForwarder(
                 self._rows,
                 self._scheduler,
@@ -181,7 +181,7 @@ class Cleanup:
                 now_s=lambda: self._clock.wall_us() // MICROS,
                 is_current=self._is_current,
             )
-            self._handing_over = run, view.moved
+            self._forwarder = run, view.moved
             run.go_on()
 
     def _write(self, table: Table, mutation: Mutation, now_s: int, done: OnWritten) -> None:
@@ -190,7 +190,7 @@ class Cleanup:
     def _handed_over(self, view: ClusterView, lost: list[TableRange], rows: int) -> None:
         if rows:
             log.info("what this node took while it missed a move is handed over", rows=rows)
-        self._handing_over = None
+        self._forwarder = None
         self._drop(view, lost)
 
     def _lost(self, view: ClusterView) -> list[TableRange]:
@@ -228,12 +228,12 @@ class Cleanup:
 
     def _is_current(self, run: RowForwarder) -> bool:
         """Whether the ranges are still those that this node has lost."""
-        view, present = self._view, self._handing_over
+        view, present = self._view, self._forwarder
         if present is None or present[0] is not run:
             return False
         if view is not None and view.move is None and view.moved == present[1]:
             return True
-        self._handing_over = None
+        self._forwarder = None
         return False
 
 

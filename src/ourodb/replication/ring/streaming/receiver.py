@@ -207,7 +207,7 @@ class StreamReceiver:
         self._peers = peers
         self._clock = ports.clock
         self._scheduler = ports.scheduler
-        self._emptying = RangeReset(ports, writes.rows, acceptor, peers, pace, begun)
+        self._reset = RangeReset(ports, writes.rows, acceptor, peers, pace, begun)
         self._copied = copied
         self._pipelines = Pipelines(peers, Verb.STREAM)
         self._bytes_per_second = bytes_per_second
@@ -216,7 +216,7 @@ class StreamReceiver:
         self._session: _Session | None = None
         self._view: ClusterView | None = None
         """The view with the move that this node copies for."""
-        self._emptying.on_empty, self._emptying.on_closed = self._begin, self._wait
+        self._reset.on_empty, self._reset.on_closed = self._begin, self._wait
 
     def view_changed(self, view: ClusterView) -> None:
         """Start or stop copying, as the move in a new view requires."""
@@ -228,17 +228,17 @@ class StreamReceiver:
         elif self._peers.me not in view.copying or self._peers.me in move.copied:
             self._end()
         else:
-            self._view = self._emptying.view = view
+            self._view = self._reset.view = view
             if before is None or before.move is None or before.move.id != move.id:
                 self._close()
                 self.progress = Progress(move.id, len(self._tasks(view)))
-                self._emptying.begin(move)
+                self._reset.begin(move)
 
     def _end(self) -> None:
         """Stop, since this node has nothing (more) to copy."""
         self._close()
         self._view = None
-        self._emptying.end()
+        self._reset.end()
 
     def _close(self) -> None:
         session, self._session = self._session, None
