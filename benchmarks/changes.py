@@ -1,11 +1,15 @@
 """Measures the change feed on three real nodes, with ``ouro follow`` as its reader.
 
     python benchmarks/changes.py latency
+    python benchmarks/changes.py processor
     python benchmarks/changes.py faults
 
 ``latency`` inserts rows at a steady rate, into a table on the ring and into one with leaders. It measures the delay
 from each acknowledgement to the row's arrival on standard output, and at a consumer of Kafka that reads what is
 committed. Then it writes at full speed, in turns with and without ``cdc``. It fails if a row doesn't arrive.
+
+``processor`` measures the processor time of one node: for a write without ``cdc``, with it and with a follower, and for
+a row of a scan.
 
 ``faults`` writes, deletes and lets rows expire while it kills nodes and the follower, moves and splits ranges, and has
 a fourth node join and leave. A consumer keeps the newest event of each key. It fails unless that consumer ends with
@@ -27,7 +31,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter
+import urllib.request
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
@@ -41,7 +46,7 @@ from confluent_kafka.admin import AdminClient
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from loads import FAILURES, FOR_TESTS, Server, create, replication, take_turn
+from loads import FAILURES, FOR_TESTS, Server, create, processor_s, replication, take_turn
 from tests.harness import kafka
 
 from ourodb.cli.bench.options import Options
@@ -49,6 +54,8 @@ from ourodb.client.connection import RECEIVE_BYTES, Client
 from ourodb.cql.wire.client_messages import encode_execute, encode_query
 from ourodb.cql.wire.codes import EXECUTE, QUERY, RESULT, Consistency
 from ourodb.cql.wire.requests import QueryParameters
+from ourodb.testing import cluster
+from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingError
 
 KINDS: Final = {"ring": "eventual", "leaders": "global"}
@@ -87,16 +94,13 @@ def create_table(ring: Ring, keyspace: str, consistency: str, copies: int, colum
 
 
 def wait_until(happened: Callable[[], object], seconds: float = PATIENCE_S) -> bool:
-    until = time.monotonic() + seconds
-    while not happened():
-        if time.monotonic() > until:
-            return False
-        time.sleep(0.05)
-    return True
+    with suppress(RingError):
+        return bool(until(happened, seconds=seconds))
+    return False
 
 
 class Writers:
-    """One connection to each of three nodes, which together send so many writes a second, answered or not.
+    """One connection to each of up to three nodes, which together send so many writes a second, answered or not.
 
     Attributes:
         acknowledged: when each write was, by its number.
@@ -104,7 +108,7 @@ class Writers:
 
     def __init__(self, ring: Ring, rate: float, request: Request) -> None:
         self.acknowledged: dict[int, float] = {}
-        self._rate = rate / 3
+        self._rate = rate / len(ring.nodes[:3])
         self._request = request
         self._numbers = count()
         self._stop = threading.Event()
@@ -320,6 +324,35 @@ def latency(arguments: argparse.Namespace) -> bool:
     return all(outcomes)
 
 
+# Processor time
+
+
+def processor(arguments: argparse.Namespace) -> bool:
+    def write(title: str) -> None:
+        before_s = processor_s(pids)
+        with Writers(ring, arguments.rate, inserts("followed.t")) as writers:
+            time.sleep(arguments.seconds)
+        done = len(writers.acknowledged)
+        spent_us = (processor_s(pids) - before_s) * 1e6
+        print(f"{title}: {spent_us / done:.0f} us a write, at {done / arguments.seconds:,.0f} a second")
+
+    with cluster(nodes=1) as ring:
+        pids = (ring.nodes[0].pid,)
+        create_table(ring, "followed", arguments.consistency, 1, "id bigint PRIMARY KEY, body text")
+        for title, state in (("without cdc", "false"), ("with cdc", "true")):
+            run(ring, f"ALTER TABLE followed.t WITH cdc = {state}")
+            write(title)
+        url = f"http://{ring.nodes[0].admin}/changes?table=followed.t"
+        before_s = processor_s(pids)
+        with urllib.request.urlopen(f"{url}&wait=false") as stream:
+            rows = sum(line.startswith(b'{"op":"r"') for line in stream)
+        print(f"a scan of {rows:,} rows: {(processor_s(pids) - before_s) / rows * 1e6:.0f} us a row")
+        stream = urllib.request.urlopen(f"{url}&since=now")
+        threading.Thread(target=deque, args=(stream, 0), daemon=True).start()
+        write("with a follower")
+    return True
+
+
 # Faults
 
 FAULTY: Final = {"ring": ("eventual", 3), "leaders": ("global", 3), "moving": ("global", 2)}
@@ -484,6 +517,11 @@ def main() -> None:
     one.add_argument("--turn", type=float, default=3, help="seconds of such a turn")
     one.add_argument("--durability", choices=("group", "periodic"), default="group")
     one.set_defaults(measure=latency)
+    one = commands.add_parser("processor", help="what cdc and a follower cost one node")
+    one.add_argument("--rate", type=float, default=5_000, help="writes a second")
+    one.add_argument("--seconds", type=float, default=10, help="of each run")
+    one.add_argument("--consistency", choices=KINDS.values(), default="eventual")
+    one.set_defaults(measure=processor)
     one = commands.add_parser("faults", help="kills, moves and splits under load")
     one.add_argument("--kills", type=int, default=100, help="half of nodes, half of the follower")
     one.add_argument("--rate", type=float, default=600, help="changes a second")

@@ -5,8 +5,7 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from tests.backup.commands import answer, back_up, home, ouro_here, refusal
 from tests.backup.everything import run
 
 from ourodb.testing import cluster
+from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]
@@ -40,13 +40,6 @@ def fill(ring: Ring, keyspace: str) -> None:
 
 def count(ring: Ring, table: str) -> int:
     return len(list(run(ring.session, f"SELECT k FROM {table}")))
-
-
-def until(condition: Callable[[], object]) -> None:
-    end_s = time.monotonic() + SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < end_s
-        time.sleep(0.1)
 
 
 @contextmanager

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 from tests.cli import free_ports, ouro, said
-from tests.cli.test_up import OPTIONS, ports, until
+from tests.cli.test_up import OPTIONS, ports
 from typer.main import get_command
 
 from ourodb.cli.application import application, run
@@ -25,6 +25,7 @@ from ourodb.cli.arguments import _commands
 from ourodb.cli.nodetool import INSTEAD
 from ourodb.cli.shell.output import folded_cql
 from ourodb.client.local.ring import LocalRing
+from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,7 @@ import json
 import re
 import signal
 import subprocess
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
@@ -21,18 +20,12 @@ from cassandra.cluster import Cluster
 from tests.cli import COMMAND, environment, free_ports, ouro, refused, said
 
 from ourodb.client.local.process import started_at
+from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
 
 PATIENCE_S = 120
 OPTIONS = ("--durability=periodic", "--gossip-ms=200", "--memtable-mb=8", "--cache-mb=8", "--host-id=machine")
-
-
-def until(condition: Callable[[], object]) -> None:
-    limit = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(0.05)
 
 
 class Served:

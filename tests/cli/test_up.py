@@ -14,7 +14,6 @@ import socket
 import stat
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -30,18 +29,12 @@ from ourodb.client.admin import AdminError, call
 from ourodb.client.credentials import current
 from ourodb.client.local.process import started_at
 from ourodb.client.local.ring import LocalRing
+from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
 
 PATIENCE_S = 120
 OPTIONS = ("--", "--durability=periodic", "--gossip-ms=200", "--memtable-mb=8", "--cache-mb=8")
-
-
-def until(condition: Callable[[], object], *, pause_s: float = 0.05) -> None:
-    limit = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(pause_s)
 
 
 def until_told(condition: Callable[[], object]) -> None:

@@ -5,9 +5,7 @@ from __future__ import annotations
 import datetime as dt
 import decimal
 import itertools
-import time
 import uuid
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -35,7 +33,7 @@ from cassandra.util import Date, Duration, OrderedMapSerializedKey, SortedSet, T
 from tests.clients import REPLICATION, cluster_of, new_keyspace, sets_timestamps
 from tests.harness.nodes import NodeProcess
 
-WAIT_SECONDS_MAX = 10
+from ourodb.testing.process import until
 
 tables = itertools.count()
 
@@ -44,15 +42,6 @@ tables = itertools.count()
 def table() -> str:
     """A name that no other table of the run has."""
     return f"t{next(tables)}"
-
-
-def eventually(happened: Callable[[], Any]) -> Any:
-    """What `happened` returns as soon as that is true; events come when they come."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not (outcome := happened()):
-        assert time.monotonic() < deadline, "it never happened"
-        time.sleep(0.01)
-    return outcome
 
 
 # --- connections and metadata -----------------------------------------------------------------------------------
@@ -153,17 +142,17 @@ def test_events_reach_other_sessions(
             {"SCHEMA_CHANGE": lambda event: seen.append((event["change_type"], event["target_type"]))}
         )
         name = new_keyspace(session, "events")
-        eventually(lambda: name in other.metadata.keyspaces)
+        until(lambda: name in other.metadata.keyspaces)
         session.execute(f"CREATE TYPE {name}.u (a int)")
-        eventually(lambda: "u" in other.metadata.keyspaces[name].user_types)
+        until(lambda: "u" in other.metadata.keyspaces[name].user_types)
         session.execute(f"CREATE TABLE {name}.t (k int PRIMARY KEY)")
-        eventually(lambda: "t" in other.metadata.keyspaces[name].tables)
+        until(lambda: "t" in other.metadata.keyspaces[name].tables)
         session.execute(f"ALTER TABLE {name}.t ADD v int")
-        eventually(lambda: "v" in other.metadata.keyspaces[name].tables["t"].columns)
+        until(lambda: "v" in other.metadata.keyspaces[name].tables["t"].columns)
         session.execute(f"DROP TABLE {name}.t")
-        eventually(lambda: "t" not in other.metadata.keyspaces[name].tables)
+        until(lambda: "t" not in other.metadata.keyspaces[name].tables)
         session.execute(f"DROP KEYSPACE {name}")
-        eventually(lambda: name not in other.metadata.keyspaces)
+        until(lambda: name not in other.metadata.keyspaces)
         assert seen == [
             (SchemaChangeType.CREATED, SchemaTargetType.KEYSPACE),
             (SchemaChangeType.CREATED, SchemaTargetType.TYPE),
@@ -257,7 +246,7 @@ def test_paging(session: Session, table: str) -> None:
     expected = [(p, c, f"{p}/{c}") for p in range(3) for c in range(41)]
     for values in expected:
         session.execute_async(insert, values)
-    eventually(lambda: session.execute(f"SELECT count(*) FROM {table}").one()[0] == len(expected))
+    until(lambda: session.execute(f"SELECT count(*) FROM {table}").one()[0] == len(expected))
     select = session.prepare(f"SELECT p, c, v FROM {table}")
     for statement in (SimpleStatement(f"SELECT p, c, v FROM {table}", fetch_size=10), select):
         statement.fetch_size = 10
@@ -712,7 +701,7 @@ def test_restart(own_node: NodeProcess, way: tuple[int, str | None]) -> None:
             except NoHostAvailable:
                 return None
 
-        assert eventually(answered) == "before"
+        assert until(answered) == "before"
         session.execute(insert, (2, "after"))
         assert {tuple(row) for row in session.execute(f"SELECT k, v FROM {name}.t")} == {
             (1, "before"),

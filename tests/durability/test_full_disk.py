@@ -13,9 +13,8 @@ import os
 import shutil
 import subprocess
 import threading
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -30,6 +29,7 @@ from ourodb.client.connection import Client, ClientError
 from ourodb.errors import Overloaded, StoreError, StoreReadOnly
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
 
@@ -92,13 +92,6 @@ class Writer:
 
 def value(n: int) -> str:
     return "0x" + n.to_bytes(8).hex() * (VALUE_BYTES // 8)
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < deadline, "it never came to be"
-        time.sleep(0.05)
 
 
 def check(node: NodeProcess, writer: Writer) -> None:

@@ -5,13 +5,9 @@ MariaDB is Debian's, and MySQL is conda-forge's. ``OURO_MYSQLD=/path/to/mysqld``
 
 from __future__ import annotations
 
-import itertools
 import os
-import shutil
 import signal
 import subprocess
-import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -19,8 +15,7 @@ from typing import Any
 
 import pytest
 from tests.harness import conda
-from tests.harness.guard import GUARD
-from tests.harness.nodes import START_SECONDS_MAX, free_port
+from tests.harness.database import Database
 
 PROGRAM = Path("/usr/sbin/mariadbd")
 SETTINGS = {
@@ -45,40 +40,16 @@ def is_here() -> bool:
     return PROGRAM.exists()
 
 
-class MariaDB:
-    """One server; as a context manager it runs, and is removed at the end.
-
-    Attributes:
-        settings: may be changed while it doesn't run.
-    """
+class MariaDB(Database):
+    STOP, CRASH = signal.SIGTERM, signal.SIGKILL
 
     def __init__(self, port: int | None = None, *, program: Path = PROGRAM, **settings: str) -> None:
         self.program = program
         self.is_mysql = program != PROGRAM
-        self.port = port or free_port()
         own = {"mysqlx": "OFF"} if self.is_mysql else {"innodb_log_file_size": "16M"}
-        self.settings = {**SETTINGS, **own, **settings}
-        self.process: subprocess.Popen[bytes] | None = None
-        self.folder = Path(tempfile.mkdtemp(prefix="ouro-mariadb-"))
-        self._numbers = itertools.count(1)
-
-    def __enter__(self) -> MariaDB:
-        try:
-            return self.start()
-        except BaseException:
-            self.close()
-            raise
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    @property
-    def output(self) -> str:
-        """What the server has logged."""
-        return (self.folder / "log").read_text(errors="replace")
+        super().__init__(port, {**SETTINGS, **own, **settings})
 
     def start(self) -> MariaDB:
-        """Start it, and wait until it takes connections."""
         import pymysql
 
         if not (self.folder / "data").exists():
@@ -92,17 +63,7 @@ class MariaDB:
         self.process = self._launch(
             self.program, f"--port={self.port}", f"--socket={self.folder}/socket", *settings
         )
-        GUARD.process(self.process.pid)
-        deadline = time.monotonic() + START_SECONDS_MAX
-        while True:
-            try:
-                self.connect().close()
-            except pymysql.OperationalError:
-                assert self.process.poll() is None, self.output
-                assert time.monotonic() < deadline, self.output
-                time.sleep(0.05)
-            else:
-                return self
+        return self._wait_until_ready(pymysql.OperationalError)
 
     def _launch(self, program: Path | str, *arguments: str) -> subprocess.Popen[bytes]:
         own = [
@@ -110,32 +71,7 @@ class MariaDB:
             f"--tmpdir={self.folder}",
             *["--user=root"] * (os.geteuid() == 0),
         ]
-        with (self.folder / "log").open("ab") as log:
-            return subprocess.Popen(
-                [program, "--no-defaults", *own, *arguments],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-            )
-
-    def stop(self) -> None:
-        """As an operator does."""
-        self._end(signal.SIGTERM)
-
-    def kill(self) -> None:
-        """As in a crash: the next start recovers from the logs."""
-        self._end(signal.SIGKILL)
-
-    def _end(self, how: signal.Signals) -> None:
-        if self.process is not None:
-            self.process.send_signal(how)
-            self.process.wait()
-            self.process = None
-
-    def close(self) -> None:
-        self.kill()
-        shutil.rmtree(self.folder)
+        return self._spawn([program, "--no-defaults", *own, *arguments])
 
     def url(self, database: str = "mysql", user: str = USER) -> str:
         return f"mysql://{user}@127.0.0.1:{self.port}/{database}"

@@ -11,11 +11,8 @@ import json
 import os
 import random
 import re
-import signal
 import socket
-import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -27,7 +24,9 @@ from tests.harness.fork import ForkedNode
 from tests.harness.guard import GUARD
 from tests.harness.ports import of_worker
 
-START_SECONDS_MAX = 60
+from ourodb.client.local.process import start_detached
+from ourodb.testing.process import ServerProcess
+
 ADMIN_SECONDS_MAX = 10
 PORTS = range(10_000, 20_000)
 """Below those that the system hands out by itself, to clients as well."""
@@ -52,7 +51,7 @@ def free_port() -> int:
     raise RuntimeError(f"all ports from {PORTS.start} to {PORTS.stop - 1} are taken")
 
 
-class NodeProcess:
+class NodeProcess(ServerProcess):
     """One node.
 
     Attributes:
@@ -76,6 +75,7 @@ class NodeProcess:
         inside: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
     ) -> None:
+        super().__init__(data.with_name(data.name + ".log"))
         self.data = data
         self.host = host
         self.port = port or free_port()
@@ -85,10 +85,15 @@ class NodeProcess:
         self.inside = inside
         self.environment = dict(environment or {})
         self.is_forked = True
-        self.log_path = data.with_name(data.name + ".log")
-        self.process: subprocess.Popen[bytes] | ForkedNode | None = None
-        self.is_paused = False
-        self._log_start = 0
+
+    def __repr__(self) -> str:
+        return f"<node at {self.host}:{self.port}>"
+
+    story = ServerProcess.log
+
+    def last_words(self) -> str:
+        """All of its last start: tests look for the reason of a refusal."""
+        return self.output
 
     @property
     def command(self) -> list[str]:
@@ -119,18 +124,6 @@ class NodeProcess:
         ]
 
     @property
-    def output(self) -> str:
-        """What it printed since it was started last, standard error included."""
-        with self.log_path.open("rb") as log:
-            log.seek(self._log_start)
-            return log.read().decode(errors="replace")
-
-    @property
-    def story(self) -> str:
-        """What it printed since it was started first."""
-        return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
-
-    @property
     def address(self) -> str:
         """For other nodes to join."""
         return f"{self.host}:{self.peer_port}"
@@ -153,72 +146,15 @@ class NodeProcess:
             # Nodes are processes: they would compile all modules again at each start.
             if not name.startswith("OURO_") and name != "PYTHONDONTWRITEBYTECODE"
         }
-        self.log_path.touch()
-        self._log_start = self.log_path.stat().st_size
         is_usual = type(self).command is NodeProcess.command and not self.inside and not self.environment
         if self.is_forked and is_usual:
-            self.process = ForkedNode(self.arguments, self.log_path, environment)
+            self._launch(lambda: ForkedNode(self.arguments, self.log_path, environment))
         else:
-            with self.log_path.open("ab") as log:
-                self.process = subprocess.Popen(
-                    self.command,
-                    stdout=log,
-                    stderr=subprocess.STDOUT,
-                    stdin=subprocess.DEVNULL,
-                    env={**environment, **self.environment},
-                    start_new_session=True,
-                )
-        self.is_paused = False
-        GUARD.process(self.process.pid)
-
-    def wait_until_ready(self) -> None:
-        """Until it serves clients.
-
-        Raises:
-            RuntimeError: as for ``start``.
-        """
-        assert self.process is not None
-        deadline = time.monotonic() + START_SECONDS_MAX
-        while " ready: " not in self.output:
-            if self.process.poll() is not None:
-                raise RuntimeError(f"the node ended with {self.process.returncode}:\n{self.output}")
-            if time.monotonic() > deadline:
-                self.kill()
-                raise RuntimeError(f"the node isn't ready:\n{self.output}")
-            time.sleep(0.02)
-
-    @property
-    def pid(self) -> int:
-        assert self.process is not None
-        return self.process.pid
-
-    def stop(self) -> int:
-        """SIGTERM; returns the exit code."""
-        assert self.process is not None
-        self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(timeout=60)
-
-    def kill(self) -> None:
-        """SIGKILL."""
-        assert self.process is not None
-        self.process.kill()
-        self.process.wait()
-        self.is_paused = False
-
-    def pause(self) -> None:
-        """SIGSTOP: it does nothing, and its kernel still takes what is sent to it."""
-        assert self.process is not None
-        self.process.send_signal(signal.SIGSTOP)
-        self.is_paused = True
-
-    def resume(self) -> None:
-        """SIGCONT."""
-        assert self.process is not None
-        self.process.send_signal(signal.SIGCONT)
-        self.is_paused = False
+            self._launch(lambda: start_detached(self.command, self.log_path, environment | self.environment))
+        GUARD.process(self.pid)
 
     def alive(self) -> bool:
-        return self.process is not None and self.process.poll() is None
+        return self.is_running
 
     def memory_mib(self) -> int:
         """Resident memory now."""

@@ -6,13 +6,9 @@ exists, starts it in a further namespace that gives this user another number.
 
 from __future__ import annotations
 
-import itertools
 import os
-import shutil
 import signal
 import subprocess
-import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -20,8 +16,7 @@ from typing import Any
 
 import pytest
 from tests.harness import conda
-from tests.harness.guard import GUARD
-from tests.harness.nodes import START_SECONDS_MAX, free_port
+from tests.harness.database import Database
 
 PROGRAMS = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 NOBODY = 65534
@@ -57,41 +52,17 @@ def _other_user() -> tuple[list[str], dict[str, Any]]:
     return ["unshare", f"--map-user={NOBODY}", f"--map-group={NOBODY}"], {}
 
 
-class Postgres:
-    """One server; as a context manager it runs, and is removed at the end.
-
-    Attributes:
-        settings: may be changed while it doesn't run.
-    """
+class Postgres(Database):
+    STOP, CRASH = signal.SIGINT, signal.SIGQUIT
 
     def __init__(self, port: int | None = None, programs: Path | None = None, **settings: str) -> None:
         self.programs = programs or PROGRAMS[-1].parent
-        self.port = port or free_port()
-        self.settings = {**SETTINGS, **settings}
-        self.process: subprocess.Popen[bytes] | None = None
-        self.folder = Path(tempfile.mkdtemp(prefix="ouro-postgres-"))
-        self._numbers = itertools.count(1)
+        super().__init__(port, {**SETTINGS, **settings})
         self._before, self._user = _other_user()
         if self._user:
             os.chown(self.folder, NOBODY, NOBODY)
 
-    def __enter__(self) -> Postgres:
-        try:
-            return self.start()
-        except BaseException:
-            self.close()
-            raise
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    @property
-    def output(self) -> str:
-        """What the server has logged."""
-        return (self.folder / "log").read_text(errors="replace")
-
     def start(self) -> Postgres:
-        """Start it, and wait until it takes connections."""
         import psycopg2
 
         data = self.folder / "data"
@@ -103,47 +74,10 @@ class Postgres:
             )
         settings = [f"--{name}={value}" for name, value in self.settings.items()]
         self.process = self._launch("postgres", "-D", data, "-p", self.port, *settings)
-        GUARD.process(self.process.pid)
-        deadline = time.monotonic() + START_SECONDS_MAX
-        while True:
-            try:
-                self.connect().close()
-            except psycopg2.OperationalError:
-                assert self.process.poll() is None, self.output
-                assert time.monotonic() < deadline, self.output
-                time.sleep(0.02)
-            else:
-                return self
+        return self._wait_until_ready(psycopg2.OperationalError)
 
     def _launch(self, program: str, *arguments: object) -> subprocess.Popen[bytes]:
-        with (self.folder / "log").open("ab") as log:
-            return subprocess.Popen(
-                [*self._before, self.programs / program, *map(str, arguments)],
-                cwd="/",
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-                **self._user,
-            )
-
-    def stop(self) -> None:
-        """As an operator does: sessions are ended, and a checkpoint is written."""
-        self._end(signal.SIGINT)
-
-    def kill(self) -> None:
-        """As in a crash: the next start recovers from the log."""
-        self._end(signal.SIGQUIT)
-
-    def _end(self, how: signal.Signals) -> None:
-        if self.process is not None:
-            self.process.send_signal(how)
-            self.process.wait()
-            self.process = None
-
-    def close(self) -> None:
-        self.kill()
-        shutil.rmtree(self.folder)
+        return self._spawn([*self._before, self.programs / program, *arguments], cwd="/", **self._user)
 
     def url(self, database: str = "postgres", user: str = USER) -> str:
         return f"postgresql://{user}@127.0.0.1:{self.port}/{database}"

@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import random
 import socket
-import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -33,6 +32,8 @@ from tests.harness.namespaces import Network
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base.limits import GOSSIP_ROUND_MS
+from ourodb.testing.places import is_free
+from ourodb.testing.process import RingError, until
 
 CQL_PORT = 9042
 PEER_PORT = 7000
@@ -51,15 +52,11 @@ def eventually(happened: Callable[[], Any], what: str, seconds: float = WAIT_SEC
     Raises:
         AssertionError: it never happened.
     """
-    began_s = time.monotonic()
-    while True:
-        outcome = happened()
-        if outcome:
-            return outcome
-        waited_s = time.monotonic() - began_s
-        assert waited_s < seconds, f"{what}: not within {seconds} s"
-        # Most looks cost a node work, so they become rarer.
-        time.sleep(min(max(0.05, waited_s / 4), 0.2))
+    try:
+        # Most conditions cost a node work, so the pauses grow.
+        return until(happened, lambda: f"not yet true: {what}", seconds, pause_s_max=0.2)
+    except RingError as error:
+        raise AssertionError(error) from error
 
 
 class Ring:
@@ -214,17 +211,8 @@ def loopback_hosts(count: int) -> list[str]:
     while True:
         base = f"127.{draw.randrange(1, 255)}.{draw.randrange(1, 255)}"
         hosts = [f"{base}.{number}" for number in range(1, count + 1)]
-        if all(_is_free(host, port) for host in hosts for port in (CQL_PORT, PEER_PORT, ADMIN_PORT)):
+        if all(is_free(host, port) for host in hosts for port in (CQL_PORT, PEER_PORT, ADMIN_PORT)):
             return hosts
-
-
-def _is_free(host: str, port: int) -> bool:
-    with socket.socket() as probe:
-        try:
-            probe.bind((host, port))
-        except OSError:
-            return False
-    return True
 
 
 def states(node: NodeProcess) -> dict[str, bool]:

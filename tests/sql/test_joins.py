@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from decimal import Decimal
@@ -27,6 +27,7 @@ from ourodb.client.connection import Client
 from ourodb.cql.wire.client_messages import encode_query
 from ourodb.cql.wire.codes import QUERY
 from ourodb.cql.wire.requests import QueryParameters
+from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
 
 pytestmark = pytest.mark.slow
@@ -412,13 +413,6 @@ def is_at_rest(node: NodeProcess) -> bool:
     before = worked_s(node)
     time.sleep(0.5)
     return before > 0 and worked_s(node) - before < 0.05
-
-
-def until(condition: Callable[[], bool]) -> None:
-    limit = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(0.05)
 
 
 def test_a_node_that_dies_meanwhile(ouro: Ring, shop: Any) -> None:

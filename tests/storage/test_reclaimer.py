@@ -8,13 +8,13 @@ from random import Random
 
 import pytest
 from tests.durability.folders import open_store
-from tests.durability.test_full_disk import until
 
 from ourodb.base import limits
 from ourodb.base.ports import Space
 from ourodb.errors import StoreReadOnly
 from ourodb.storage.engine.families import DATA, HINTS, METADATA, PAXOS
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
 

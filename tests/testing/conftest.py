@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from ourodb.testing import process_owner, ring
+from ourodb.testing import process, ring
 
 
 @pytest.fixture(autouse=True, scope="session")
 def unforked_nodes() -> Iterator[None]:
     """Ends with the folder, as the plugin's ring does."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ring, "start_node", process_owner.start_node)
+        patch.setattr(ring, "start_node", process.start_node)
         yield

@@ -7,8 +7,7 @@ reason.
 from __future__ import annotations
 
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 from cassandra import ConsistencyLevel, Unavailable
@@ -16,11 +15,10 @@ from cassandra.cluster import Session
 from cassandra.query import SimpleStatement
 
 from ourodb.testing import cluster
+from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingError, RingNode
 
 pytestmark = pytest.mark.slow
-
-PATIENCE_S = 120
 
 
 @pytest.fixture(scope="module")
@@ -41,13 +39,6 @@ def session(ring: Ring) -> Iterator[Session]:
     session.execute("CREATE TABLE k.rows (id int PRIMARY KEY, value int)")
     yield session
     ring.make_whole()
-
-
-def until(condition: Callable[[], object]) -> None:
-    limit = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < limit
-        time.sleep(0.05)
 
 
 def state(ring: Ring, seen_by: int, number: int) -> str:

@@ -8,7 +8,7 @@
 
 With pytest, the fixtures ``ouro`` and ``ouro_keyspace`` are available automatically (``testing.plugin``). The nodes
 (``ring``) are processes on unused loopback addresses, with their data in a temporary folder (``places``). They never
-outlive the test: the kernel kills them when the test process dies (``process_owner``). ``stage`` runs the simulator's
+outlive the test: the kernel kills them when the test process dies (``process``). ``stage`` runs the simulator's
 workloads on them.
 
 Importing this package is cheap; its dependencies are imported when a ring is created.

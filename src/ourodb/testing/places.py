@@ -40,12 +40,12 @@ def free_network(nodes: int) -> tuple[str, tuple[int, int, int]]:
         first = IPv4Address("127.1.0.0") + 256 * chance.randrange(256 * 254) + 1
         # Something that listens on all addresses takes a port from all of them.
         ports = (PORTS[0] + 10 * number, PORTS[1] + 10 * number, PORTS[2] + 10 * number)
-        if all(_is_free(str(first + node), port) for node in range(nodes) for port in ports):
+        if all(is_free(str(first + node), port) for node in range(nodes) for port in ports):
             return str(first), ports
     raise NoPlaceError("no loopback addresses with free ports were found")
 
 
-def _is_free(address: str, port: int) -> bool:
+def is_free(address: str, port: int) -> bool:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

@@ -8,10 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
-import subprocess
-import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from ourodb.base.trust import Trust
@@ -21,9 +18,11 @@ from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.layout import NodePlan
-from ourodb.client.local.process import WAS_REMOVED, clean_environment, last_lines
+from ourodb.client.local.process import clean_environment
 from ourodb.testing.places import free_network, new_folder
-from ourodb.testing.process_owner import start_node
+from ourodb.testing.process import PATIENCE_S as PATIENCE_S
+from ourodb.testing.process import POLL_S, ServerProcess, start_node, until
+from ourodb.testing.process import RingError as RingError
 
 if TYPE_CHECKING:
     from cassandra.cluster import Session
@@ -36,20 +35,11 @@ OPTIONS: Final = (
     "--faults=on",
 )
 
-PATIENCE_S: Final = 120.0
-"""The timeout of every wait: far longer than needed, even on a very busy machine."""
-
-POLL_S: Final = 0.02
-LOG_LINES: Final = 10
 USER: Final = ("ouro", "ouro")
 """Name and password of the superuser in a ring that requires a login."""
 
 
-class RingError(Exception):
-    """A node failed to do what the test asked; the message has the end of its log."""
-
-
-class RingNode:
+class RingNode(ServerProcess):
     """One node of a test ring.
 
     Attributes:
@@ -57,43 +47,23 @@ class RingNode:
         address, port: where CQL clients connect.
         peer, admin: ADDRESS:PORT for other nodes, and of the admin API.
         data: its data folder.
-        log_path: the file with its output.
         extra_options: more options of ``ouro serve`` for this node alone, used from its next start.
     """
 
     def __init__(self, ring: Ring, number: int, plan: NodePlan) -> None:
+        super().__init__(ring.folder / f"{plan.name}.log")
         self.number = number
         self.address = plan.address
         self.port = plan.cql_port
         self.peer = plan.peer
         self.admin = plan.admin
         self.data = ring.folder / plan.name
-        self.log_path = ring.folder / f"{plan.name}.log"
         self.plan = plan
         self.extra_options: Sequence[str] = ()
         self._ring = ring
-        self._process: subprocess.Popen[bytes] | None = None
-        self._log_start = 0
 
     def __repr__(self) -> str:
         return f"<node {self.number} at {self.address}:{self.port}>"
-
-    @property
-    def pid(self) -> int:
-        """The id of its process. Raises RingError if it was never started."""
-        if self._process is None:
-            raise RingError(f"{self} was never started")
-        return self._process.pid
-
-    @property
-    def is_running(self) -> bool:
-        """Whether it has a process; a paused one counts."""
-        return self._process is not None and self._process.poll() is None
-
-    @property
-    def log(self) -> str:
-        """All that it has printed so far."""
-        return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
     def start(self) -> None:
         """Start it, if it doesn't run; returns when it serves clients.
@@ -115,61 +85,7 @@ class RingNode:
             *self.extra_options,
             *plan.arguments(self._ring.folder, self.plan),
         ]
-        self._log_start = self.log_path.stat().st_size if self.log_path.exists() else 0
-        self._process = start_node(arguments, self.log_path, clean_environment(os.environ))
-
-    def wait_until_ready(self) -> None:
-        """Wait until it serves clients.
-
-        Raises:
-            RingError: it ended, or takes too long.
-        """
-        until = time.monotonic() + PATIENCE_S
-        while b" ready: " not in self._said():
-            self.check_alive()
-            if time.monotonic() > until:
-                raise RingError(f"{self} isn't ready after {PATIENCE_S:.0f} s:\n{self.last_words()}")
-            time.sleep(POLL_S)
-
-    def check_alive(self) -> None:
-        """Raises RingError when its process has ended."""
-        if not self.is_running:
-            code = None if self._process is None else self._process.returncode
-            raise RingError(f"{self} ended with {code}:\n{self.last_words()}")
-
-    @property
-    def has_left(self) -> bool:
-        """Whether its process exited because the cluster has removed it."""
-        return self._process is not None and self._process.poll() == WAS_REMOVED
-
-    def kill(self) -> None:
-        """Send SIGKILL, as in a crash, and wait until the process is gone."""
-        self._signal(signal.SIGKILL)
-        if self._process is not None:
-            self._process.wait()
-
-    def stop(self) -> int:
-        """Send SIGTERM for a clean shutdown, and return the exit code.
-
-        Raises:
-            RingError: it doesn't exit in time.
-        """
-        self.resume()
-        self._signal(signal.SIGTERM)
-        if self._process is None:
-            return 0
-        try:
-            return self._process.wait(PATIENCE_S)
-        except subprocess.TimeoutExpired:
-            raise RingError(f"{self} doesn't stop:\n{self.last_words()}") from None
-
-    def pause(self) -> None:
-        """Send SIGSTOP: the node keeps its connections and goes silent, as when a machine hangs."""
-        self._signal(signal.SIGSTOP)
-
-    def resume(self) -> None:
-        """Send SIGCONT to end a pause."""
-        self._signal(signal.SIGCONT)
+        self._launch(lambda: start_node(arguments, self.log_path, clean_environment(os.environ)))
 
     def status(self, path: str = "/status", body: dict[str, Any] | None = None) -> dict[str, Any]:
         """Send a request to its admin API, and return the response.
@@ -185,21 +101,6 @@ class RingNode:
     def cut_off_from(self, others: Iterable[RingNode]) -> None:
         """Block all traffic between this node and these; earlier cuts to other nodes are healed."""
         self.status("/faults", {"cut": [other.peer for other in others if other is not self]})
-
-    def last_words(self) -> str:
-        """The end of its log."""
-        return "\n".join(last_lines(self.log_path, LOG_LINES, start=self._log_start))
-
-    def _said(self) -> bytes:
-        if not self.log_path.exists():
-            return b""
-        with self.log_path.open("rb") as file:
-            file.seek(self._log_start)
-            return file.read()
-
-    def _signal(self, number: int) -> None:
-        if self.is_running:
-            os.kill(self.pid, number)
 
 
 class Ring:
@@ -282,14 +183,18 @@ class Ring:
         if len(self.nodes) == 1:
             self.nodes[0].wait_until_ready()
             return
-        until = time.monotonic() + PATIENCE_S
-        while missing := disagreement(self.plan.nodes, look(self.plan.nodes, self.operator)):
+        missing: Mapping[str, str] = {}
+
+        def all_agree() -> bool:
+            nonlocal missing
             for node in self.nodes:
                 node.check_alive()
-            if time.monotonic() > until:
-                what = "; ".join(f"{name} {text}" for name, text in missing.items())
-                raise RingError(f"after {PATIENCE_S:.0f} s: {what}")
-            time.sleep(POLL_S)
+            missing = disagreement(self.plan.nodes, look(self.plan.nodes, self.operator))
+            return not missing
+
+        until(
+            all_agree, lambda: "; ".join(f"{name} {text}" for name, text in missing.items()), pause_s=POLL_S
+        )
 
     def add(self, count: int = 1) -> list[RingNode]:
         """Start more nodes, together; returns when they serve clients, each with its part of the rows.
@@ -315,15 +220,15 @@ class Ring:
         Raises:
             RingError: it takes too long.
         """
-        until = time.monotonic() + PATIENCE_S
-        while True:
-            report = next(node for node in self.nodes if node.is_running).status()
-            moves = report["move"] is not None or not all(one["tokens"] for one in report["members"])
-            if not moves:
-                return
-            if time.monotonic() > until:
-                raise RingError(f"after {PATIENCE_S:.0f} s rows are still on the move: {report['move']}")
-            time.sleep(POLL_S)
+
+        def status() -> dict[str, Any]:
+            return next(node for node in self.nodes if node.is_running).status()
+
+        def is_at_rest() -> bool:
+            report = status()
+            return report["move"] is None and all(one["tokens"] for one in report["members"])
+
+        until(is_at_rest, lambda: f"rows are still on the move: {status()['move']}", pause_s=POLL_S)
 
     def split(self, *sides: Sequence[int]) -> None:
         """Cut the ring in parts between which nothing passes: ``ring.split([0, 1], [2])``.

@@ -106,7 +106,7 @@ def test_the_page_word_lists_backups_and_restores(tmp_path: Path) -> None:
             ouro(node, "restore", tmp_path / "backups")
             assert session.execute("SELECT count(*) FROM shop.t").one() == (2,)
         ouro(node, "backup", tmp_path / "scheduled", "--every=1h")
-        eventually(lambda: any((tmp_path / "scheduled").rglob("*.sst")), "the schedule uploads", 120)
+        eventually(lambda: any(tmp_path.glob("scheduled/backups/*.json")), "a scheduled backup", 120)
 
 
 @each_release
