@@ -12,16 +12,14 @@ from hypothesis import strategies as st
 
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.availability import silent_seconds, success_share
-from ourodb.sim.checkers.batches import check_batches
 from ourodb.sim.checkers.columns import DROP, SWAP, check_columns
 from ourodb.sim.checkers.convergence import check_convergence
 from ourodb.sim.checkers.counters import check_counter_reads, check_counters
-from ourodb.sim.checkers.deletions import check_deletions
+from ourodb.sim.checkers.elements import check_batches, check_deletions, check_set
 from ourodb.sim.checkers.linearizability import check_registers, first_unexplained
 from ourodb.sim.checkers.lists import check_lists
 from ourodb.sim.checkers.monotonic import check_monotonic
 from ourodb.sim.checkers.serializability import check_transactions
-from ourodb.sim.checkers.sets import check_set
 from ourodb.sim.checkers.settlement import check_settled
 from ourodb.sim.history import NEVER, Operation, Outcome
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
+from ourodb.base.addresses import format_address
 from ourodb.base.ports import Address
 from ourodb.base.trust import NO_TLS, Trust
 from ourodb.cql.wire import client_messages as messages
@@ -109,8 +110,7 @@ class Client:
             raise
 
     def __str__(self) -> str:
-        host, port = self.address
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        return format_address(*self.address)
 
     def query(self, statement: str) -> list[list[bytes | None]]:
         """Run a statement at ONE and return its rows, with cells in wire format."""

@@ -24,7 +24,7 @@ PASSWORD: Final = "OURODB_NODE_PASSWORD"
 """The environment variable that holds that password."""
 HATCH: Final = "OURODB_NODE_HATCH"
 """The variable with the number of the socket by which the process reaches a node that speaks TLS
-(``server.net.hatch``)."""
+(``server.net.engine``)."""
 
 
 class Ask(IntEnum):

@@ -28,6 +28,7 @@ from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
+from ourodb.base.addresses import format_address
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import memory_limit_bytes, raise_file_limit
 from ourodb.base.observe.log import configure_logging
@@ -68,11 +69,10 @@ from ourodb.server.net.audit import AuditFile
 from ourodb.server.net.clients import ClientProtocol, ClientServer
 from ourodb.server.net.distance import Distance
 from ourodb.server.net.drain import part
-from ourodb.server.net.engine import JOINS, EngineProcess, own_address, within_memory
+from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address, within_memory
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.garbage import Garbage
 from ourodb.server.net.gate import Gate
-from ourodb.server.net.hatch import Hatch
 from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
 from ourodb.server.net.names import Resolver, family_of, resolved
@@ -475,7 +475,7 @@ class Daemon:
         """Return what a job needs to call this node's admin port: its address, and ``Credentials.key``."""
         host = own_address(self.config.listen)
         return {
-            "admin": f"{f'[{host}]' if ':' in host else host}:{self.admin_port}",
+            "admin": format_address(host, self.admin_port),
             "key": self.gate.key,
         }
 
@@ -584,7 +584,7 @@ class Daemon:
     def _admin_address(self) -> str:
         """Return the HOST:PORT at which other machines reach the admin port; the host is the one that clients use."""
         host = self.node.native[0]
-        return f"{f'[{host}]' if ':' in host else host}:{self.admin_port}"
+        return format_address(host, self.admin_port)
 
     def _note_leaving(self) -> None:
         self._is_leaving = True

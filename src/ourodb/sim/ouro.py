@@ -331,18 +331,6 @@ def converge(world: World) -> Script[list[str]]:
     return [f"nothing is read, all hints are delivered: {problem}" for problem in differing]
 
 
-def compare(world: World) -> Script[list[str]]:
-    """Run a repair on all nodes and return the differences that remain."""
-    repairs = [node.repairs for node in nodes(world).values()]
-    wish = max([one.want() for one in repairs], key=lambda wish: wish.since_s)
-    for _ in range(CONVERGENCE_SECONDS_MAX):
-        yield world.sleep(1)
-        if all(one.progress.is_done(wish) for one in repairs):
-            return [f"all copies were compared: {problem}" for problem in differences(world)]
-    told = [f"{one.progress.text()} {one.obstacle}" for one in repairs]
-    return [f"copies weren't compared within {CONVERGENCE_SECONDS_MAX} s: {told}"]
-
-
 def has_lost_writes(world: World) -> bool:
     """Whether a process died or a store refused writes, so that a replica may lack a write that has no hint."""
     witness = world.machines[0].witness

@@ -14,9 +14,8 @@ from tests.harness.ending import assert_all_was_right
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.chance import Chance
-from ourodb.sim.checkers.deletions import check_deletions
+from ourodb.sim.checkers.elements import check_deletions, check_set
 from ourodb.sim.checkers.monotonic import check_monotonic
-from ourodb.sim.checkers.sets import check_set
 from ourodb.sim.faults.paths import between
 from ourodb.sim.history import History, Operation, Outcome
 from ourodb.sim.ouro import build_node, inspect

@@ -7,7 +7,7 @@ import ssl
 import pytest
 import uvloop
 
-from ourodb.server.net.socket_ownership import hand_over
+from ourodb.server.net.sockets import hand_over
 
 
 def test_a_socket_that_was_reset_keeps_no_closed_descriptor():

@@ -11,7 +11,7 @@ import sys
 import time
 
 from ourodb.base import limits
-from ourodb.server.net.clients import bind
+from ourodb.server.net.sockets import bind
 
 PORT = 9042
 

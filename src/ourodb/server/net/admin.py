@@ -24,8 +24,8 @@ import msgspec
 from ourodb.base import limits
 from ourodb.errors import InvalidRequest, OuroError, Overloaded, RequestError
 from ourodb.server.net.browsers import canonical, refusal
-from ourodb.server.net.clients import bind
 from ourodb.server.net.gate import READY, SUPERUSER, Admitted, Gate, Needs, Refusal
+from ourodb.server.net.sockets import bind
 from ourodb.server.net.streams import Open, serve_stream
 from ourodb.server.net.tls import Mixed, Tls
 

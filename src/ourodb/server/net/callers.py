@@ -17,7 +17,7 @@ from typing import Final, cast
 
 from ourodb.base import limits
 from ourodb.server.net.certificates import PROVES, WILL_PROVE, Certificates, reason_of
-from ourodb.server.net.peer_sockets import fit_to_distance
+from ourodb.server.net.sockets import fit_to_distance
 
 NO_CERTIFICATE: Final = "it shows no certificate"
 

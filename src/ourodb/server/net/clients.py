@@ -14,7 +14,6 @@ doesn't finish its handshake; never one that waits for responses, however long t
 from __future__ import annotations
 
 import asyncio
-import errno
 import socket
 from collections.abc import Callable
 
@@ -22,17 +21,16 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.cql.wire.connection import ServerConnection, State
-from ourodb.errors import ConfigurationProblem, PortTaken
 from ourodb.query.session.dispatch import ServedSession
-from ourodb.server.net.keepalive import keep_alive
 from ourodb.server.net.loop import Passes
+from ourodb.server.net.sockets import bind
 from ourodb.server.net.tls import Mixed, Tls, serve
 
 log = structlog.get_logger()
 
 TICK_S = 1
 NAMELESS = ("127.0.0.1", 0)
-"""The address for a client that has none, such as one that comes through ``server.net.hatch``."""
+"""The address for a client that has none, such as one that comes through ``server.net.engine``."""
 
 OpenSession = Callable[[ServerConnection, tuple[str, int], Callable[[], None]], ServedSession]
 
@@ -372,32 +370,3 @@ class ClientServer:
                 log.warning("client cut off", client=protocol.session.peer, reason=reason)
                 protocol.cut_off()
         self._timer = self._loop.call_later(TICK_S, self._on_tick) if self._connections else None
-
-
-def bind(address: str, port: int, option: str, *, takes_ipv4: bool = True) -> socket.socket:
-    """Return a listening socket that doesn't accept connections yet.
-
-    Args:
-        option: the command line's name of the port, for the message.
-        takes_ipv4: on ``::`` it listens on all IPv4 addresses, too.
-    Raises:
-        ConfigurationProblem: the address or the port isn't available.
-    """
-    try:
-        family = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM)[0][0]
-        taken = socket.socket(family, socket.SOCK_STREAM)
-        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6 and not takes_ipv4:
-            taken.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        keep_alive(taken, limits.CLIENT_UNACKNOWLEDGED_MS_MAX, limits.CLIENT_IDLE_PROBE_SECONDS)
-        taken.bind((address, port))
-        # Listen at once, so that another process that wants the port fails now, not when this node starts serving.
-        taken.listen(limits.BACKLOG)
-        taken.setblocking(False)
-    except OSError as error:
-        if error.errno == errno.EADDRINUSE:
-            raise PortTaken(address, port, option) from error
-        raise ConfigurationProblem(f"can't listen on {address}:{port}: {error.strerror or error}") from error
-    except (ValueError, OverflowError) as error:
-        raise ConfigurationProblem(f"can't listen on {address}:{port}: {error}") from error
-    return taken

@@ -2,6 +2,11 @@
 
 If it dies, its unanswered requests are retried once in a new process. If a statement overruns its time and the process
 can't cancel it, the node kills the process; only that statement fails.
+
+If the CQL port uses TLS, the process would have to trust the node's certificate, and present one that the node trusts,
+at every stage of a renewal. Their traffic never leaves the machine, so they skip TLS (``Hatch``): the process inherits
+one end of a socket pair, through which it passes the node one end of a new pair for each connection. No other process
+can reach either pair.
 """
 
 from __future__ import annotations
@@ -10,6 +15,7 @@ import asyncio
 import importlib.util
 import ipaddress
 import os
+import socket
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -24,7 +30,7 @@ from ourodb.base.trust import Trust
 from ourodb.config import OPTIONS, Config
 from ourodb.errors import InvalidRequest, OuroError, Overloaded
 from ourodb.query.sql_messages import HATCH, HEAD, LISTENING, PASSWORD, Answer, encode, framed, too_long
-from ourodb.server.net.hatch import Hatch
+from ourodb.server.net.sockets import hand_over
 from ourodb.sql.engine.memory import joining_mb_within
 
 log = structlog.get_logger()
@@ -296,3 +302,39 @@ async def _see_off(process: asyncio.subprocess.Process) -> None:
     except TimeoutError:
         process.kill()
         await process.wait()
+
+
+class Hatch:
+    """One node's socket pair, which successive processes reuse.
+
+    Attributes:
+        far_end: for the process to inherit.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, client: Callable[[], asyncio.Protocol]) -> None:
+        """
+        Args:
+            client: makes the protocol of a connection.
+        """
+        self._loop = loop
+        self._client = client
+        self._taking: set[asyncio.Task[object]] = set()
+        # The node keeps the far end open, too, so its own never reads an end of file.
+        self._end, self.far_end = socket.socketpair()
+        loop.add_reader(self._end.fileno(), self._take)
+
+    def close(self) -> None:
+        """Take no more connections."""
+        self._loop.remove_reader(self._end.fileno())
+        self._end.close()
+        self.far_end.close()
+
+    def _take(self) -> None:
+        for handle in socket.recv_fds(self._end, 1, 1)[1]:
+            connection = socket.socket(fileno=handle)
+            connection.set_inheritable(False)
+            task = self._loop.create_task(
+                hand_over(connection, self._loop.connect_accepted_socket(self._client, connection))
+            )
+            self._taking.add(task)
+            task.add_done_callback(self._taking.discard)

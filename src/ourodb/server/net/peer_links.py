@@ -11,7 +11,7 @@ else waits.
 **An absent peer** is retried as ``cluster.peer.links`` says. Messages queued on a connection are lost with it, since
 the process that they were meant for may be gone.
 
-**A far peer** gets longer timeouts (``server.net.peer_sockets``). Its distance is unknown until a connection is made,
+**A far peer** gets longer timeouts (``server.net.sockets``). Its distance is unknown until a connection is made,
 so an attempt that follows a failed one waits longer. Each step of the handshake has a deadline of its own.
 
 **A silently cut link** is detected by the kernel, which resets a connection whose data or idle probes stay
@@ -39,8 +39,7 @@ from ourodb.cluster.peer.links import FRESH_S, STEADY_S, BaseLane, LaneState, Li
 from ourodb.server.net.certificates import reason_of
 from ourodb.server.net.loop import LoopScheduler, Passes
 from ourodb.server.net.names import family_of, look_up
-from ourodb.server.net.peer_sockets import fit_to_distance, reach
-from ourodb.server.net.socket_ownership import hand_over
+from ourodb.server.net.sockets import fit_to_distance, hand_over, reach
 from ourodb.server.net.tls import Tls
 
 log = structlog.get_logger()
@@ -336,9 +335,7 @@ class Lane(BaseLane):
                         return
                 # The peer has no TLS yet.
                 reached = await self._reach()
-            protocol = self._protocol = OutgoingProtocol(
-                self, owner.call(link.address, self.number), WANTS_TLS
-            )
+            protocol = self._protocol = OutgoingProtocol(self, owner.call(link.address, self.number))
             await hand_over(reached, owner.loop.create_connection(lambda: protocol, sock=reached))
         except (OSError, TimeoutError, ValueError, NoTls) as error:
             # A name that no resolver takes is a ValueError.

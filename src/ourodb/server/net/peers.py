@@ -27,10 +27,9 @@ from ourodb.base.ports import Address, Link, Random, Receive
 from ourodb.cluster.peer.connection import PeerConnection, State
 from ourodb.cluster.peer.faults import PeerFault
 from ourodb.cluster.peer.handshake import NONCE_BYTES, PeerIdentity, Role
-from ourodb.server.net.clients import bind
 from ourodb.server.net.loop import Passes
 from ourodb.server.net.peer_links import Dialer, PeerLink
-from ourodb.server.net.peer_sockets import fit_to_distance, watch
+from ourodb.server.net.sockets import bind, fit_to_distance, watch
 from ourodb.server.net.tls import Mixed, Tls, serve
 
 
@@ -40,7 +39,7 @@ class IncomingProtocol(asyncio.Protocol):
     Attributes:
         source: where from, for the log.
         link: to the peer, once it has proved who it is.
-        slack_s: see ``server.net.peer_sockets``.
+        slack_s: see ``server.net.sockets``.
     """
 
     __slots__ = ("_deadline", "_owner", "_transport", "connection", "link", "slack_s", "source")
@@ -223,9 +222,8 @@ class PeerTransport(Dialer):
             link = self._links.get(address)
             if link is not None:
                 link.sever()
-        for incoming in [incoming for incoming in self._incoming.values() if incoming.link is not None]:
-            assert incoming.link is not None
-            if incoming.link.address in self.cut:
+        for incoming in list(self._incoming.values()):
+            if incoming.link is not None and incoming.link.address in self.cut:
                 incoming.close()
 
     def links(self) -> list[PeerLink]:

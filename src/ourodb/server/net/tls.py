@@ -27,7 +27,7 @@ from ourodb.config import Config, expanded
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.net.callers import Proof
 from ourodb.server.net.certificates import EXPIRED, Certificates, reason_of
-from ourodb.server.net.socket_ownership import hand_over
+from ourodb.server.net.sockets import hand_over
 
 log = structlog.get_logger()
 
@@ -354,13 +354,10 @@ class Mixed:
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
                 is_tls = await self._first_byte(connection) == HANDSHAKE
-                if is_tls:
-                    await hand_over(
-                        connection,
-                        self._loop.connect_accepted_socket(self._secure, connection, ssl=self._context),
-                    )
-                else:
-                    await hand_over(connection, self._loop.connect_accepted_socket(self._factory, connection))
+                factory, context = (self._secure, self._context) if is_tls else (self._factory, None)
+                await hand_over(
+                    connection, self._loop.connect_accepted_socket(factory, connection, ssl=context)
+                )
         except (OSError, TimeoutError):
             connection.close()
         except asyncio.CancelledError:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from ourodb.sim.checkers.batches import check_batches
+from ourodb.sim.checkers.elements import check_batches
 from ourodb.sim.workloads.sides import final_reads, judged
 from ourodb.sim.workloads.stage import (
     KEYSPACE,

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from ourodb.cql.schema.model import GLOBAL
-from ourodb.sim.checkers.deletions import check_deletions
+from ourodb.sim.checkers.elements import check_deletions
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.set import is_found
 from ourodb.sim.workloads.sides import final_elements, judged

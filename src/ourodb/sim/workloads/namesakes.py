@@ -11,7 +11,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.errors import AlreadyExists, InvalidRequest
-from ourodb.sim.checkers.namesakes import check_namesakes
+from ourodb.sim.checkers.elements import check_namesakes
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.schema import CHANGE_SECONDS, CREATE_KEPT
 from ourodb.sim.workloads.stage import Reply, Script, Stage, bigint, from_bigint, insist, set_up_tables

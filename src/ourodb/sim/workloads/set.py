@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ourodb.sim.checkers.sets import check_set
+from ourodb.sim.checkers.elements import check_set
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.sides import SINGLE, final_elements, judged
 from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, perform, set_up_tables

@@ -76,7 +76,7 @@ class NodeClient(Client):
 
 
 def _through_hatch() -> socket.socket | None:
-    """Open a connection through ``server.net.hatch``; None if the node has no TLS, so that its port can be used.
+    """Open a connection through ``server.net.engine``; None if the node has no TLS, so that its port can be used.
 
     Raises:
         ClientError: the node doesn't accept it.

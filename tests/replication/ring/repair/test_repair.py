@@ -26,9 +26,9 @@ from ourodb.replication.ring.repair.repairs import Wish
 from ourodb.server.admin.repair import warnings_of_copies
 from ourodb.sim import ouro
 from ourodb.sim.machine import Machine
-from ourodb.sim.ouro import build_node, compare, differences
+from ourodb.sim.ouro import CONVERGENCE_SECONDS_MAX, build_node, differences, nodes
 from ourodb.sim.run import SimStage
-from ourodb.sim.workloads.stage import KEYSPACE, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Script, set_up_tables
 from ourodb.sim.world import World
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.keys import ROW_BYTE, TableKeys
@@ -207,3 +207,15 @@ def test_a_write_in_the_second_of_a_comparison_is_read_the_next_time() -> None:
     for written_s, rests in ((began_s, False), (began_s - 2 * limits.COMPARED_SKEW_S, True)):
         ready = Ready(life=1, now_s=began_s, given_s=began_s, compared_s=began_s, written_s=written_s)
         assert comparison._are_resting({NodeId(1): ready, NodeId(2): ready}, began_s) == rests
+
+
+def compare(world: World) -> Script[list[str]]:
+    """Run a repair on all nodes and return the differences that remain."""
+    repairs = [node.repairs for node in nodes(world).values()]
+    wish = max([one.want() for one in repairs], key=lambda wish: wish.since_s)
+    for _ in range(CONVERGENCE_SECONDS_MAX):
+        yield world.sleep(1)
+        if all(one.progress.is_done(wish) for one in repairs):
+            return [f"all copies were compared: {problem}" for problem in differences(world)]
+    told = [f"{one.progress.text()} {one.obstacle}" for one in repairs]
+    return [f"copies weren't compared within {CONVERGENCE_SECONDS_MAX} s: {told}"]
