@@ -111,7 +111,7 @@ def route_table(
 
 def _awaited(handler: Callable[..., None], *first: object) -> Callable[..., Awaitable[Reply]]:
     """Adapt a handler that responds through a callback."""
-    return lambda *body: answered(handler, *first, *body)
+    return lambda *body: answered(partial(handler, *first, *body))
 
 
 def _make_faults(node: Member, transport: PeerTransport, asked: bodies.Faults) -> Reply:
