@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from tests.backup.cuts import PARTITIONS, Cluster, Taken
+from tests.backup.cuts import PARTITIONS, earliest_us, rows_in
 from tests.harness.hours import WINDOW_S
 
 from ourodb.errors import OuroError
+from ourodb.sim.backups import Backup, Operator
 from ourodb.sim.faults.paths import between
 from ourodb.sim.history import Outcome
 from ourodb.sim.machine import Machine
@@ -38,10 +39,10 @@ class Runner:
     """
 
     def __init__(self, stage: SimStage) -> None:
-        self.taken: list[tuple[Taken, int, int]] = []
+        self.taken: list[tuple[Backup, int, int]] = []
         self.problems: list[str] = []
         self.world = stage._world
-        self.cluster = Cluster(self.world)
+        self.cluster = Operator(self.world)
         self.chance = self.world.chance.child("runner")
         # Mostly a copy follows at once; sometimes much happens before it.
         self.cluster.flush_ms = lambda machine: self.chance.choice((0, 0, 0, 40, 800))
@@ -52,7 +53,7 @@ class Runner:
             yield from self.take()
             yield self.world.sleep(self.chance.below(200) / 1000)
 
-    def take(self, first: Sequence[Machine] = ()) -> Script[Taken | OuroError | None]:
+    def take(self, first: Sequence[Machine] = ()) -> Script[Backup | OuroError | None]:
         """Take a cut that prefers any nodes, or these before all others."""
         ready = [machine for machine in self.world.machines if machine.is_ready]
         if not ready:
@@ -61,7 +62,7 @@ class Runner:
         preferred = tuple(dict.fromkeys(machine.program.node.peers.me for machine in order))
         began_ns = self.world.loop.now_ns
         taken = yield from self.cluster.take(self.chance.choice(ready), preferred=preferred)
-        if isinstance(taken, Taken):
+        if isinstance(taken, Backup):
             self.taken.append((taken, began_ns, self.world.loop.now_ns))
         return taken
 
@@ -75,16 +76,16 @@ class Runner:
         """A healed cluster has to give a cut, and to keep nothing after its run."""
         for _ in range(LAST_TRIES):
             taken = yield from self.take()
-            if isinstance(taken, Taken):
+            if isinstance(taken, Backup):
                 break
         else:
             raise NeverDone(f"no cut: {taken}")
         yield from self.cluster.end(self.world.machines[0], taken)
         yield self.world.sleep(1)
         self.problems += [
-            f"node {side.node.peers.me} keeps a copy, or doesn't purge"
-            for side in self.cluster.equip()
-            if side.kept or side.node.upkeep.is_purge_held or side.node.range_store.is_past_held
+            f"node {agent.node.peers.me} keeps a copy, or doesn't purge"
+            for agent in self.cluster.equip()
+            if agent.kept or agent.node.upkeep.is_purge_held or agent.node.range_store.is_past_held
         ]
 
 
@@ -135,17 +136,17 @@ class Transfers:
         ]
         return found[:5] + self.runner.problems
 
-    def _judge(self, taken: Taken, began_ns: int) -> Iterator[str]:
+    def _judge(self, taken: Backup, began_ns: int) -> Iterator[str]:
         moment_us = taken.cut.moment_us
-        since_us = min(max(taken.since_us(KEYSPACE), self._opened_us), moment_us)
+        since_us = min(max(earliest_us(taken, KEYSPACE), self._opened_us), moment_us)
         earlier = [self.runner.chance.between(since_us, moment_us) for _ in range(MOMENTS - 1)]
         for at_us in (since_us, *earlier, moment_us):
-            notes = taken.rows(KEYSPACE, "notes", at_us)
+            notes = rows_in(taken, KEYSPACE, "notes", at_us)
             balances = dict.fromkeys(range(PARTITIONS), BALANCE)
             for note in notes:
                 balances[note["payer"]] -= 1
                 balances[note["payee"]] += 1
-            if balances != {row["n"]: row["balance"] for row in taken.rows(KEYSPACE, "accounts", at_us)}:
+            if balances != {row["n"]: row["balance"] for row in rows_in(taken, KEYSPACE, "accounts", at_us)}:
                 yield f"run {taken.run} has half a transfer {moment_us - at_us} us before its moment"
         lacked = _acknowledged(self._stage, "transfer", began_ns) - {note["n"] for note in notes}
         if lacked:
@@ -225,7 +226,7 @@ class Writes:
     def problems(self) -> list[str]:
         stage, found = self._stage, []
         for taken, began_ns, ended_ns in self.runner.taken:
-            rows = {row["n"] for row in taken.rows(KEYSPACE, "rows")}
+            rows = {row["n"] for row in rows_in(taken, KEYSPACE, "rows")}
             doomed = {one.key for one in stage.history if one.kind == "delete" and one.invoked_ns < ended_ns}
             if lacked := _acknowledged(stage, "put", began_ns) - doomed - rows:
                 found.append(f"run {taken.run} lacks acknowledged rows: {sorted(lacked)[:5]}")

@@ -81,8 +81,7 @@ class Loader:
     has_files = False
 
     def __init__(self, node: Member, backups: dict[str, Backup], *, is_paused: bool = False) -> None:
-        self.restorer = Restorer(node)
-        self.restorer.on_work = self._go_on
+        self.restorer = Restorer(node, "", self._go_on)
         self.is_paused = is_paused
         self._node = node
         self._backups = backups

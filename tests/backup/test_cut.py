@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.backup.cuts import PARTITIONS, Cluster, Taken
+from tests.backup.cuts import PARTITIONS, earliest_us, rows_in
 from tests.harness.virtual_ring import Ring
 
 from ourodb.backup.taking.copies import Attempt, Order
@@ -14,6 +14,7 @@ from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.errors import InvalidRequest, StoreError
 from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import split
+from ourodb.sim.backups import Backup, Operator
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import Task
 
@@ -31,12 +32,12 @@ class Scene:
 
     def __init__(self, keyspace: str) -> None:
         self.ring = ring = Ring()
-        self.cluster = Cluster(ring.world)
+        self.cluster = Operator(ring.world)
         ring.done(0, keyspace)
         ring.done(0, TABLE)
         for n in range(PARTITIONS):
             ring.done(0, f"INSERT INTO ks.t (p, id, n) VALUES ({n}, 0, {n})")
-        self.sides = self.cluster.equip()
+        self.agents = self.cluster.equip()
 
     def start(self, *preferred: int, **request: Any) -> Task[Any]:
         nodes = tuple(map(self.ring.id, preferred))
@@ -62,26 +63,26 @@ class Scene:
         self.ring.run_for(0.1)
         return task.value
 
-    def chosen(self, taken: Taken) -> list[int]:
+    def chosen(self, taken: Backup) -> list[int]:
         return [self.ring.index(copy.node) for copy in taken.cut.copies]
 
     def keeping(self) -> list[int]:
-        return [index for index, side in enumerate(self.cluster.equip()) if side.kept]
+        return [index for index, agent in enumerate(self.cluster.equip()) if agent.kept]
 
     def holding(self) -> list[int]:
-        return [index for index, side in enumerate(self.cluster.equip()) if side.node.upkeep.is_purge_held]
+        return [index for index, agent in enumerate(self.cluster.equip()) if agent.node.upkeep.is_purge_held]
 
 
 def test_only_the_chosen_keep_a_copy_until_the_run_ends() -> None:
     scene = Scene(RING)
     taken = scene.outcome(scene.start(2, 1))
     assert (scene.chosen(taken), scene.keeping(), scene.holding()) == ([2, 1], [1, 2], [])
-    assert taken.rows("ks", "t") == ALL
-    scene.sides[1].lack = "its disk is full"
+    assert rows_in(taken, "ks", "t") == ALL
+    scene.agents[1].lack = "its disk is full"
     scene.ring.run_for(limits.COPY_LOOK_MS / 1000)
     assert scene.keeping() == [2]
     with pytest.raises(InvalidRequest, match="its disk is full"):
-        scene.sides[1].copies.name_of(taken.run)
+        scene.agents[1].copies.name_of(taken.run)
     scene.ring.world.carry_out(scene.cluster.begin(scene.ring.machines[1]), 10)
     assert scene.keeping() == []
 
@@ -100,9 +101,9 @@ def test_nodes_without_room_or_with_a_failing_store_are_passed_over() -> None:
             raise StoreError("the checkpoint fails")
 
     scene = Scene(LED)
-    scene.sides[0].lack, scene.cluster.before_copy = "its disk is full", fail
+    scene.agents[0].lack, scene.cluster.before_copy = "its disk is full", fail
     taken = scene.outcome(scene.start(0, 1))
-    assert (scene.chosen(taken), taken.rows("ks", "t")) == ([2], ALL)
+    assert (scene.chosen(taken), rows_in(taken, "ks", "t")) == ([2], ALL)
 
 
 def test_a_node_that_has_restarted_makes_no_copy_by_its_old_ticket() -> None:
@@ -111,11 +112,11 @@ def test_a_node_that_has_restarted_makes_no_copy_by_its_old_ticket() -> None:
     ring = scene.ring
     run = ring.world.carry_out(scene.cluster.begin(ring.machines[0]), 10)
     attempt = Attempt(run, 2, 1, 0, ())
-    ticket = scene.sides[1].copies._prepare(attempt).offer.ticket
+    ticket = scene.agents[1].copies._prepare(attempt).offer.ticket
     ring.kill(1)
     ring.start(1)
     ring.run_for(1)
-    copies = scene.cluster.side(ring.machines[1]).copies
+    copies = scene.cluster.agent(ring.machines[1]).copies
     copies._prepare(attempt)
     with pytest.raises(InvalidRequest, match="restarted"):
         copies._copy(Order(attempt, ticket, ()))
@@ -128,11 +129,11 @@ def test_no_copy_outlives_its_attempt() -> None:
     scene = Scene(RING)
     task = scene.slowly(1, 2)
     scene.ring.run_for(0.2)
-    (first,) = scene.sides[2].kept
+    (first,) = scene.agents[2].kept
     scene.ring.machines[1].kill()
     assert scene.chosen(scene.outcome(task)) == [2, 0]
-    assert len(scene.sides[2].kept) == 1
-    assert scene.sides[2].kept != [first]
+    assert len(scene.agents[2].kept) == 1
+    assert scene.agents[2].kept != [first]
 
 
 def test_purges_go_on_when_the_coordinator_dies(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -152,7 +153,7 @@ def test_the_moment_outlasts_a_short_history_and_a_truncation() -> None:
     task = scene.slowly(1, seconds=14)
     scene.ring.done(0, "UPDATE ks.t SET n = 99 WHERE p = 1 AND id = 0")
     scene.ring.done(0, "TRUNCATE ks.t")
-    assert scene.outcome(task).rows("ks", "t") == ALL
+    assert rows_in(scene.outcome(task), "ks", "t") == ALL
 
 
 def test_a_quiet_range_that_splits_needs_no_new_attempt() -> None:
@@ -165,7 +166,7 @@ def test_a_quiet_range_that_splits_needs_no_new_attempt() -> None:
     taken = scene.outcome(task)
     assert len(decode_view(taken.cut.view).ranges) > count
     assert taken.cut.moment_us < before_us
-    assert taken.rows("ks", "t") == ALL
+    assert rows_in(taken, "ks", "t") == ALL
 
 
 @pytest.mark.thorough
@@ -187,7 +188,7 @@ def test_an_upheaval_has_the_cut_taken_anew(keyspace: str, statements: tuple[str
         scene.ring.run_for(0.03)
     taken = scene.outcome(task)
     assert taken.cut.moment_us > before_us
-    assert taken.rows("ks", "t") == (ALL if len(statements) == 1 else [])
+    assert rows_in(taken, "ks", "t") == (ALL if len(statements) == 1 else [])
 
 
 def test_keyspaces_that_come_or_go_meanwhile_are_left_out() -> None:
@@ -216,7 +217,7 @@ def test_a_keyspace_that_lacks_nodes_is_named_and_can_be_left_out(
     assert telling in str(error)
     assert "--without frail" in str(error)
     assert scene.holding() == []
-    assert scene.outcome(scene.start(without=("frail",))).rows("ks", "t") == ALL
+    assert rows_in(scene.outcome(scene.start(without=("frail",))), "ks", "t") == ALL
 
 
 def test_a_cut_has_the_moments_before_a_merge() -> None:
@@ -231,6 +232,6 @@ def test_a_cut_has_the_moments_before_a_merge() -> None:
     assert ring.world.run_until(lambda: len(node.view.ranges) == 1, 10)
     ring.done(0, update.format(60))
     taken = scene.outcome(scene.start())
-    assert taken.since_us("ks") <= before_us
-    assert taken.rows("ks", "t", before_us) == ALL
-    assert taken.rows("ks", "t") == [{"n": 60}] * PARTITIONS
+    assert earliest_us(taken, "ks") <= before_us
+    assert rows_in(taken, "ks", "t", before_us) == ALL
+    assert rows_in(taken, "ks", "t") == [{"n": 60}] * PARTITIONS

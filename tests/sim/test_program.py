@@ -123,7 +123,7 @@ def test_a_violation_is_told_made_smaller_and_can_be_had_again(
 
 def test_seeds_bring_every_workload_fault_and_layout() -> None:
     plans = [drawn(seed) for seed in range(400)]
-    assert {plan.workload for plan in plans} == set(WORKLOADS)
+    assert {plan.workload for plan in plans} == {*WORKLOADS, "backup"}
     assert {kind for plan in plans for kind in plan.faults} == set(FAULTS)
     assert {plan.nodes for plan in plans} == {3, 4, 5, 6}
     assert {plan.data_centers for plan in plans} == {1, 2}

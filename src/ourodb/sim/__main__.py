@@ -22,8 +22,8 @@ from ourodb.sim.knobs import KNOBS, parse_limits
 from ourodb.sim.network import CLIENTS
 from ourodb.sim.ouro import build_node
 from ourodb.sim.outage import inspection
-from ourodb.sim.profiles import OPTIONS, command, drawn
-from ourodb.sim.run import LOCAL_QUORUM, ON_REQUEST, QUORUM, Plan, Verdict, run
+from ourodb.sim.profiles import DRAWN, OPTIONS, command, drawn
+from ourodb.sim.run import IN_SIMULATOR, LOCAL_QUORUM, QUORUM, Plan, Verdict, run
 from ourodb.sim.shrink import SECONDS_MIN, TRIES_MAX, shrink
 from ourodb.sim.sweep import Progress, fresh_seeds, seeds_of, sweep
 from ourodb.sim.workloads import WORKLOADS
@@ -48,7 +48,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = _parser()
     chosen = parser.parse_args(arguments)
     said = {field: getattr(chosen, field) for field in OPTIONS if hasattr(chosen, field)}
-    workloads = said.pop("workload", tuple(WORKLOADS))
+    workloads = said.pop("workload", DRAWN)
     if hasattr(chosen, "hours"):
         said["seconds"] = chosen.hours * 3600
     try:
@@ -165,8 +165,8 @@ def _parser() -> argparse.ArgumentParser:
     plan.add_argument(
         "--workload",
         type=_workloads,
-        help=f"all, or one is drawn from a list of: {', '.join(WORKLOADS)};"
-        f" not among all: {', '.join(ON_REQUEST)}",
+        help=f"all, or one is drawn from a list of: {', '.join(DRAWN)};"
+        f" not among all: {', '.join(name for name in IN_SIMULATOR if name not in DRAWN)}",
     )
     plan.add_argument("--nodes", type=_number(int, 1, most=NODES_MAX))
     plan.add_argument("--dcs", type=_count, dest="data_centers", help="data centres")
@@ -267,11 +267,11 @@ _count = _number(int, 1)
 
 
 def _workloads(text: str) -> tuple[str, ...]:
-    names = tuple(WORKLOADS) if text == "all" else tuple(part.strip() for part in text.split(","))
+    names = DRAWN if text == "all" else tuple(part.strip() for part in text.split(","))
     for name in names:
-        if name not in WORKLOADS and name not in ON_REQUEST:
+        if name not in WORKLOADS and name not in IN_SIMULATOR:
             raise argparse.ArgumentTypeError(
-                f"no workload is called '{name}'; there are {', '.join([*WORKLOADS, *ON_REQUEST])}"
+                f"no workload is called '{name}'; there are {', '.join([*WORKLOADS, *IN_SIMULATOR])}"
             )
     return names
 

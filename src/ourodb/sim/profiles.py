@@ -59,8 +59,10 @@ HARMLESS_TO_UNSYNCED: Final = tuple(kind for kind in FAULTS if kind not in HARMF
 restart syncs first.
 """
 
-
+DRAWN: Final = (*WORKLOADS, "backup")
+"""The workloads that seeds draw by default."""
 LED: Final = (
+    "backup",
     "register",
     "append",
     "set",
@@ -82,7 +84,7 @@ NEEDED_KNOBS: Final = {"snapshot": ("CHUNK_ROWS_MAX",)}
 """The small limits without which a workload checks little."""
 
 
-def drawn(seed: int, *, workloads: Sequence[str] = tuple(WORKLOADS), **said: Any) -> Plan:
+def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
     """Return the plan of a seed.
 
     Args:

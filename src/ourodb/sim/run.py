@@ -38,6 +38,7 @@ from ourodb.sim.reach import Reach
 from ourodb.sim.tasks import Promise, S
 from ourodb.sim.trace import WORLD, Kind
 from ourodb.sim.workloads import WORKLOADS
+from ourodb.sim.workloads.backup import BackupWorkload
 from ourodb.sim.workloads.feed import FeedWorkload
 from ourodb.sim.workloads.sides import SINGLE
 from ourodb.sim.workloads.stage import NeverDone, Reply, Script, Stage, Workload
@@ -74,8 +75,8 @@ NO_PROOF = "nothing is proved"
 STRUCK = "while faults struck"
 """The only phase in which possibly no operation is expected to succeed."""
 
-ON_REQUEST: dict[str, Callable[[Stage, World], Workload]] = {"feed": FeedWorkload}
-"""The workloads that reach into the nodes, and that no seed draws unless it is asked to."""
+IN_SIMULATOR: dict[str, Callable[[Stage, World], Workload]] = {"backup": BackupWorkload, "feed": FeedWorkload}
+"""The workloads that reach into the nodes, and so run only in the simulator."""
 
 Inspect = Callable[[World, Stage], Script[list[str]]]
 """Examines the healed cluster from inside and returns its problems."""
@@ -87,7 +88,7 @@ class Plan:
 
     Attributes:
         seed: the source of all randomness.
-        workload: a name in ``WORKLOADS`` or ``ON_REQUEST``.
+        workload: a name in ``WORKLOADS`` or ``IN_SIMULATOR``.
         nodes, data_centers, racks (in each), clients: how many.
         threads: of each client. They share its connection, and each counts as a client for the workload.
         consistency: the keyspace's, "eventual" or "global".
@@ -338,7 +339,7 @@ def _run(plan: Plan, build: Build, inspect: Inspect | None) -> Verdict:
     if plan.round_trip_ms >= FAR_MS and plan.workload == "transaction":
         stage.patience = FAR_PATIENCE
     name = plan.workload
-    workload = ON_REQUEST[name](stage, world) if name in ON_REQUEST else WORKLOADS[name](stage)
+    workload = IN_SIMULATOR[name](stage, world) if name in IN_SIMULATOR else WORKLOADS[name](stage)
     nemesis = Nemesis(world, plan.faults, only=plan.strikes, gap_ms_max=plan.gap_ms_max)
     with captured(world) as bugs:
         try:

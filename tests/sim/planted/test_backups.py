@@ -1,4 +1,4 @@
-"""Mistakes planted in the cut of a backup. If this fails, the simulator is blind to backups that are wrong."""
+"""Mistakes planted in backups and restores. If this fails, the simulator is blind to backups that are wrong."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from tests.backup.cut_workloads import Absences, Outages, Refetches, Transfers
 from tests.sim.planted.away import where_all_ends_by_itself
 from tests.sim.planted.hunt import hunt
 
+from ourodb.backup.contents import merging
 from ourodb.backup.taking import copies, replica_selection
 from ourodb.backup.taking.copies import Copies
 from ourodb.base import limits
@@ -39,6 +40,12 @@ def takes_half_of_all_data_centers(patch: pytest.MonkeyPatch) -> None:
 
 def purges_between_copies(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Copies, "_hold", lambda self, is_held: None)
+
+
+def restores_only_one_copy(patch: pytest.MonkeyPatch) -> None:
+    """A replica that was cut off lacks rows that a quorum has acknowledged."""
+    side_by_side = merging._side_by_side
+    patch.setattr(merging, "_side_by_side", lambda replicas: side_by_side(replicas[:1]))
 
 
 def where_intents_last(patch: pytest.MonkeyPatch) -> None:
@@ -97,4 +104,16 @@ def test_a_purge_between_two_copies() -> None:
         Absences,
         circumstances=where_all_ends_by_itself,
         seconds=10,
+    )
+
+
+def test_a_restore_that_reads_only_one_copy() -> None:
+    hunt(
+        restores_only_one_copy,
+        "a restored table",
+        "backup",
+        ("partition", "kill"),
+        first=12,
+        gap_ms_max=500,
+        clients=2,
     )

@@ -53,10 +53,10 @@ class Restorer:
         on_work: called at each look with the restore, if the node misses rows of it; else with None.
     """
 
-    def __init__(self, node: Member, admin: str = "") -> None:
+    def __init__(self, node: Member, admin: str, on_work: Callable[[Restore | None], None]) -> None:
         self.admin = admin
         self.error = ""
-        self.on_work: Callable[[Restore | None], None] = lambda run: None
+        self.on_work = on_work
         self._node = node
         self._timer: Timer | None = None
         self._is_stopped = False

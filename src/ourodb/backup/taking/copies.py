@@ -160,12 +160,19 @@ class Copies:
         on_released: called before a copy is deleted.
     """
 
-    def __init__(self, node: Member, calls: Calls, checkpoints: Checkpoints, admin: str) -> None:
+    def __init__(
+        self,
+        node: Member,
+        calls: Calls,
+        checkpoints: Checkpoints,
+        admin: str,
+        on_released: Callable[[], None],
+    ) -> None:
         """
         Args:
             admin: HOST:PORT at which other machines reach this node's admin port.
         """
-        self.on_released: Callable[[], None] = lambda: None
+        self.on_released = on_released
         self._node = node
         self._checkpoints = checkpoints
         self._admin = admin

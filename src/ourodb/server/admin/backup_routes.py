@@ -80,8 +80,7 @@ class BackupRoutes:
         self._node = node
         self._calls = calls
         self._folders = CheckpointFolders(store)
-        self._copies = Copies(node, calls, self._folders, admin)
-        self._copies.on_released = self._end_job
+        self._copies = Copies(node, calls, self._folders, admin, self._end_job)
         self._cuts = Cuts(node, calls)
         self._job: Job | None = None
         self._job_request: dict[str, Any] | None = None

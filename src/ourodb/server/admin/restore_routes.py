@@ -61,8 +61,7 @@ class RestoreRoutes:
         self._store = cast(RocksStore, node.ports.store)
         self._cache: Path = node.config.data_path.absolute() / CACHE
         self._request = {**for_jobs, "cache": str(self._cache)}
-        self.receiver = Restorer(node, admin)
-        self.receiver.on_work = self._follow
+        self.receiver = Restorer(node, admin, self._follow)
         self._job: Job | None = None
         self._restore = 0
         """The restore that the last job was for."""
