@@ -38,7 +38,7 @@ from loads import FAILURES, Server, create, fill, ouro, processor_s, settle
 
 from ourodb.cli.bench.generator import Channel, Router, connect
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.workload import Operation, Workload, statements_of
+from ourodb.cli.bench.workload import Operation, Workload
 from ourodb.client.connection import RECEIVE_BYTES, Client
 from ourodb.client.routing import ring_of
 from ourodb.testing.ring import RingError
@@ -123,7 +123,7 @@ def senders_of(options: Options, client: str, stack: ExitStack) -> list[Sender]:
     """Connect as this kind of client, and deal uniformly chosen keys to the connections."""
     hosts = options.hosts[:1] * len(options.hosts) if client == "one port" else options.hosts
     clients: list[Client] = [stack.enter_context(closing(connect(options, at))) for at in hosts * CONNECTIONS]
-    channels = [Channel(one, options, statements_of(options)) for one in clients]
+    channels = [Channel(one, options) for one in clients]
     router = Router(channels, ring_of(clients[0]) if client == "tokens" else ())
     dealt: dict[Channel, list[Operation]] = {channel: [] for channel in channels}
     for at, operation in enumerate(Workload(options, 0).draw(FRAMES * len(channels))):

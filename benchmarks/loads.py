@@ -21,7 +21,6 @@ from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import PhaseResult, prepare_schema
 from ourodb.cli.bench.worker import MEASURE, PRELOAD
-from ourodb.cli.bench.workloads import statements_of
 from ourodb.client.connection import ClientError
 from ourodb.errors import RequestError
 from ourodb.testing.ring import Ring
@@ -173,9 +172,9 @@ def take_turn(
 
 def _run(server: Server, options: Options, phase: Phase, is_whole: bool = True) -> Turn:
     result = PhaseResult(phase.name, 0)
-    generator = Generator(options, 0, statements_of(options), result.add)
+    generator = Generator(options, 0, result.add)
     try:
-        source = generator.workload.preload() if phase.name == PRELOAD else generator.workload
+        source = generator.workload.preload() if phase.name == PRELOAD else generator.workload.draw
         theirs_s, ours_s, result.started_ns = processor_s(server.pids), time.process_time(), clock()
         generator.run(phase._replace(start_ns=result.started_ns), source)
         result.ended_ns, ours_s = clock(), time.process_time() - ours_s

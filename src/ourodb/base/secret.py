@@ -78,6 +78,15 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
         raise
 
 
+def sync_folder(folder: Path) -> None:
+    """Make the names in a folder durable. Raises OSError."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def proof(secret: bytes, port: int, now_s: float) -> str:
     """Return a token that proves to this admin port that the caller knows the secret."""
     return f"{int(now_s)}.{_signed(secret, port, int(now_s))}"

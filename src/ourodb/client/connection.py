@@ -87,13 +87,14 @@ class Client:
             ClientError: the server is unreachable, or refuses the connection.
         """
         self.address = address
+        self._name = format_address(*address)
         self.is_patient = False
         self._in_columns = codes.IN_COLUMNS in (startup or ())
         self._streams = itertools.cycle(range(1 << 15))
         try:
             self.socket = connection or socket.create_connection(address, timeout_s)
         except OSError as error:
-            raise ClientError(f"can't connect to {self}: {error.strerror or error}") from error
+            raise ClientError(f"can't connect to {self._name}: {error.strerror or error}") from error
         self.socket.settimeout(timeout_s)
         if connection is None:
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -101,16 +102,13 @@ class Client:
             self.socket = trust.wrapped(self.socket)
         except (OSError, ConfigurationProblem) as error:
             self.socket.close()
-            raise ClientError(f"no TLS with {self}: {error}") from error
+            raise ClientError(f"no TLS with {self._name}: {error}") from error
         self.wire = ClientConnection(version, compression)
         try:
             self._shake_hands(role, credentials, {"DRIVER_NAME": driver_name, **(startup or {})})
         except BaseException:
             self.close()
             raise
-
-    def __str__(self) -> str:
-        return format_address(*self.address)
 
     def query(self, statement: str) -> list[list[bytes | None]]:
         """Run a statement at ONE and return its rows, with cells in wire format."""
@@ -190,20 +188,22 @@ class Client:
         opcode, (message, *_) = self._answer(0)
         if opcode == codes.ERROR and wire.server_version not in (0, wire.version):
             raise ClientError(
-                f"{self} doesn't speak protocol version {wire.version}, but {wire.server_version}"
+                f"{self._name} doesn't speak protocol version {wire.version}, but {wire.server_version}"
             )
         if opcode == codes.AUTHENTICATE:
             user, password = credentials
             if not user:
-                raise LoginWanted(f"{self} asks for a user and a password")
+                raise LoginWanted(f"{self._name} asks for a user and a password")
             token = f"{role}\0{user}\0{password}".encode()
             wire.send(0, codes.AUTH_RESPONSE, messages.encode_auth_response(token))
             opcode, (message, *_) = self._answer(0)
         if isinstance(message, RequestError):
             failure = LoginRefused if isinstance(message, BadCredentials) else ClientError
-            raise failure(f"{self} refused the connection: {message.message}")
+            raise failure(f"{self._name} refused the connection: {message.message}")
         if wire.state is not State.READY:
-            raise ClientError(f"{self} answered the handshake with message {opcode}, expected {codes.READY}")
+            raise ClientError(
+                f"{self._name} answered the handshake with message {opcode}, expected {codes.READY}"
+            )
 
     def _answer(self, stream: int) -> tuple[int, Response]:
         while True:
@@ -220,11 +220,11 @@ class Client:
                 with suppress(*[TimeoutError] if self.is_patient else []):
                     data = self.socket.recv(RECEIVE_BYTES)
                     if not data:
-                        raise ClientError(f"{self} closed the connection")
+                        raise ClientError(f"{self._name} closed the connection")
                     if envelopes := wire.receive(data):
                         return envelopes
-            raise ClientError(f"{self} broke the protocol: {wire.error.message}")
+            raise ClientError(f"{self._name} broke the protocol: {wire.error.message}")
         except TimeoutError as error:
-            raise ClientError(f"{self} doesn't answer") from error
+            raise ClientError(f"{self._name} doesn't answer") from error
         except OSError as error:
-            raise ClientError(f"the connection to {self} is lost: {error.strerror or error}") from error
+            raise ClientError(f"the connection to {self._name} is lost: {error.strerror or error}") from error

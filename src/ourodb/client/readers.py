@@ -1,18 +1,32 @@
-"""Reads the parts of a scan side by side, each in a thread."""
+"""Divides a scan into ranges of tokens, and reads its parts side by side, each in a thread."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
+from itertools import pairwise
 from queue import Empty, SimpleQueue
 from threading import Semaphore, Thread
 from typing import Final
 
+from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN
+from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.client_messages import Page
 
 Pages = Generator[Page, None, None]
 
 _CHECK_S: Final = 0.2
+
+
+def token_ranges(count: int) -> list[tuple[int, int]]:
+    """Cut the ring into equal parts, each as the token before it and its last one."""
+    return list(pairwise(TOKEN_MIN + (TOKEN_MAX - TOKEN_MIN) * step // count for step in range(count + 1)))
+
+
+def within(partition_key: Sequence[str], before: int, last: int) -> str:
+    """Return the condition for a range of tokens."""
+    token = f"token({', '.join(map(quote_identifier, partition_key))})"
+    return f"{token} > {before} AND {token} <= {last}"
 
 
 def interleaved(parts: Sequence[Pages], ahead_max: int, check: Callable[[], None] = lambda: None) -> Pages:

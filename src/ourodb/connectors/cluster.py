@@ -206,10 +206,6 @@ class Cluster:
             self._client = None
 
 
-def qualified(keyspace: str, name: str) -> str:
-    return f"{quote_identifier(keyspace)}.{quote_identifier(name)}"
-
-
 def listed(names: Sequence[str], form: str = "{}", between: str = ", ") -> str:
     """Quote the names, put each into ``form``, and join them."""
     return between.join(form.format(quote_identifier(name)) for name in names)

@@ -65,10 +65,6 @@ def identifier(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def literal(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"
-
-
 def selected(names: Iterable[str]) -> str:
     """Columns for a SELECT. They lose their names, which psycopg2 would read as ASCII."""
     return ", ".join(f'{identifier(name)} AS "?"' for name in names)
@@ -94,7 +90,7 @@ class Session:
                 connection_factory=self._factory,
             )
         except psycopg2.Error as error:
-            reason = _reason(error)
+            reason = reason_of(error).rstrip(".")
             for words, advice in _REFUSALS:
                 if re.search(words, reason):
                     raise ImportProblem(
@@ -186,7 +182,7 @@ class Session:
             raise ImportProblem(f"the plan names {name!r}, which the source's encoding lacks") from None
         except psycopg2.Error as error:
             self.close()
-            reason = _reason(error)
+            reason = reason_of(error).rstrip(".")
             if error.pgcode is None or error.pgcode.startswith(_PASSING):
                 raise SourceAway(f"{self.address.text}: {reason}") from None
             kind = Locked if error.pgcode == "55P03" else ImportProblem
@@ -198,8 +194,9 @@ class Session:
             self._connection = None
 
 
-def _reason(error: Any) -> str:
-    return " ".join((error.diag.message_primary or str(error)).split()).rstrip(".")
+def reason_of(error: psycopg2.Error) -> str:
+    """On one line."""
+    return " ".join((error.diag.message_primary or str(error)).split())
 
 
 def _advice(error: Any) -> str:

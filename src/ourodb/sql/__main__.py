@@ -117,39 +117,34 @@ class Process:
 
     def _outcome(self, question: Question, task: Task) -> Answer | None:
         """Run a request, and return its response; None if it was preempted."""
-        answer: Answer | None
         try:
-            answer = self._answer_of(question, task)
+            if question.ask == Ask.PAGE:
+                return self._engine.page(question)
+            task.check()
+            if question.ask == Ask.PREPARE:
+                return self._engine.prepare(question)
+            return self._engine.run(question, task)
         except PutBack:
-            answer = None
+            return None
         except GivenUp:
             # The node learns that nothing is under way any more.
-            answer = Answer()
+            return Answer()
         except NotUnderstood as refused:
-            answer = Answer(str(refused), int(refused.error.code), is_understood=False)
+            return Answer(str(refused), int(refused.error.code), is_understood=False)
         except RequestError as error:
-            answer = Answer(str(error), int(error.code))
+            return Answer(str(error), int(error.code))
         except MemoryError:
-            answer = Answer(MEMORY, int(InvalidRequest.code))
+            return Answer(MEMORY, int(InvalidRequest.code))
         except Exception as error:
             # A mistake of ours costs one client one answer, and goes to the node's log.
             sys.excepthook(type(error), error, error.__traceback__)
-            answer = Answer(f"{type(error).__name__} in the process that joins rows", int(ServerError.code))
-        return answer
+            return Answer(f"{type(error).__name__} in the process that joins rows", int(ServerError.code))
 
     def tell(self, message: bytes) -> None:
         """Write a whole message to the node, without interleaving."""
         with self._lock:
             while message:
                 message = message[os.write(self._out, message) :]
-
-    def _answer_of(self, question: Question, task: Task) -> Answer:
-        if question.ask == Ask.PAGE:
-            return self._engine.page(question)
-        task.check()
-        if question.ask == Ask.PREPARE:
-            return self._engine.prepare(question)
-        return self._engine.run(question, task)
 
 
 def main() -> None:

@@ -15,7 +15,6 @@ from tests.cli.bench.servers import MILLISECOND, Sums, count_of, options_for, re
 from ourodb.cli.bench.generator import Generator, Phase, clock
 from ourodb.cli.bench.histogram import bounds_of
 from ourodb.cli.bench.options import Options
-from ourodb.cli.bench.workload import statements_of
 from ourodb.client.connection import ClientError
 from ourodb.cql.wire.connection import Request
 from ourodb.errors import Overloaded, RequestError
@@ -27,8 +26,8 @@ WAYS = [(3, "none"), (4, "none"), (4, "lz4"), (5, "none"), (5, "lz4")]
 
 def generate(options: Options, phase: Phase, interrupt: int = -1) -> tuple[Sums, Generator]:
     sums = Sums()
-    generator = Generator(options, 0, statements_of(options), sums, interrupt)
-    generator.run(phase, generator.workload)
+    generator = Generator(options, 0, sums, interrupt)
+    generator.run(phase, generator.workload.draw)
     generator.close()
     return sums, generator
 

@@ -42,12 +42,12 @@ def measured(options: Options, requests: int) -> Sums:
     options.check()
     prepare_schema(options)
     sums = Sums()
-    generator = Generator(options, 0, statements_of(options), sums)
+    generator = Generator(options, 0, sums)
     if options.preload:
         generator.run(Phase("preload", clock()), generator.workload.preload())
         assert sums.histogram().total == options.keys // options.preload_rows
         sums.intervals.clear()
-    generator.run(count_of(requests), generator.workload)
+    generator.run(count_of(requests), generator.workload.draw)
     generator.close()
     assert (sums.errors(), sums.histogram().total) == ({}, requests)
     return sums

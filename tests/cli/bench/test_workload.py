@@ -48,7 +48,7 @@ def test_preload_covers_every_key_once_over_all_processes() -> None:
     seen = []
     for process in range(3):
         source = Workload(options, process).preload()
-        while operations := source.draw(7):
+        while operations := source(7):
             seen += [key for _, key, _ in operations]
     assert sorted(seen) == list(range(101))
 

@@ -26,6 +26,7 @@ from typing import IO, Any, Final, Self
 from ourodb.backup.manifest import Backup, decode_backup
 from ourodb.backup.write_behind import WriteBehind
 from ourodb.base.limits.backup import TARGET_CHUNK_BYTES, TARGET_PART_BYTES
+from ourodb.base.secret import sync_folder
 from ourodb.config import expanded
 from ourodb.errors import StoreDamaged, StoreError
 
@@ -351,7 +352,7 @@ class _FolderWriter:
             # The page cache is for the rows of a node on this machine.
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         self._part.rename(self._path)
-        _sync_folder(self._path.parent)
+        sync_folder(self._path.parent)
 
     def discard(self) -> None:
         with closing(self._file):
@@ -362,15 +363,7 @@ def _make_folder(folder: Path) -> None:
     if not folder.is_dir():
         _make_folder(folder.parent)
         folder.mkdir(0o700, exist_ok=True)
-        _sync_folder(folder.parent)
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        sync_folder(folder.parent)
 
 
 class _Remote:

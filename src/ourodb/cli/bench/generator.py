@@ -30,18 +30,8 @@ from typing import Final, NamedTuple
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.partitions import Scans, batch_body
-from ourodb.cli.bench.workload import (
-    BATCH,
-    INSERT,
-    KIND_NAMES,
-    PAGE,
-    READ,
-    SLICE,
-    Operation,
-    Source,
-    Statements,
-)
-from ourodb.cli.bench.workloads import workload_of
+from ourodb.cli.bench.workload import BATCH, INSERT, KIND_NAMES, PAGE, READ, SLICE, Operation, Source
+from ourodb.cli.bench.workloads import statements_of, workload_of
 from ourodb.client.connection import RECEIVE_BYTES, Client
 from ourodb.client.routing import WITH_HINTS, Tablet, TokenMap, host_id_of, ring_of
 from ourodb.cql.wire import codes
@@ -157,12 +147,12 @@ class Channel:
         "socket", "unsent", "waiting", "wire",
     )  # fmt: skip
 
-    def __init__(self, client: Client, options: Options, statements: Statements) -> None:
+    def __init__(self, client: Client, options: Options) -> None:
         self.client = client
         self.socket = client.socket
         self.wire = client.wire
         self.fileno = client.socket.fileno()
-        self.prepared = statements.by_kind
+        self.prepared = statements_of(options).by_kind
         self.encoders: list[Encoder] = [
             _encoder(kind, client.prepare(self.prepared[kind]), options)
             if kind in self.prepared
@@ -285,12 +275,7 @@ class Generator:
     """
 
     def __init__(
-        self,
-        options: Options,
-        process: int,
-        statements: Statements,
-        report: Callable[[Interval], None],
-        interrupt: int = -1,
+        self, options: Options, process: int, report: Callable[[Interval], None], interrupt: int = -1
     ) -> None:
         """Connect, and prepare the statements.
 
@@ -317,7 +302,7 @@ class Generator:
             # The processes start at different hosts.
             address = options.hosts[(index + process) % len(options.hosts)]
             client = connect(options, address, WITH_HINTS if options.follow_leaders else None)
-            channel = Channel(client, options, statements)
+            channel = Channel(client, options)
             if options.follow_tokens and not index:
                 ring = ring_of(client)
             client.socket.setblocking(False)
@@ -335,7 +320,7 @@ class Generator:
             for kind in range(len(KIND_NAMES))
         ] + [sys.maxsize]
         """By a slot's kind, ``_PREPARING`` last: a result of at least this size is counted without a look into it."""
-        self._begin(Phase("", clock()), self.workload)
+        self._begin(Phase("", clock()), self.workload.draw)
 
     def close(self) -> None:
         self._poll.close()
@@ -429,7 +414,7 @@ class Generator:
             count = min(
                 len(channel.free) if self._router is None else self._slots - self._in_flight, self._left
             )
-            operations = self._source.draw(count)
+            operations = self._source(count)
             if len(operations) < count or count == self._left:
                 self._exhausted = True
             self._left -= len(operations)
@@ -474,7 +459,7 @@ class Generator:
                 break
             channel = channels[(first + index) % len(channels)]
             count = min(math.ceil(waiting / (len(channels) - index)), len(channel.free))
-            operations = self._source.draw(count)
+            operations = self._source(count)
             start = self._issued
             self._issued += count
             self._in_flight += count

@@ -17,7 +17,17 @@ from typing import Final
 
 from ourodb.cli.bench import workload
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.workload import BATCH, INSERT, PAGE, SLICE, Operation, Statements, Workload
+from ourodb.cli.bench.workload import (
+    BATCH,
+    INSERT,
+    PAGE,
+    SLICE,
+    Operation,
+    Statements,
+    Workload,
+    pack_key,
+    pack_two_keys,
+)
 from ourodb.cql.wire.client_messages import decode_page, encode_parameters
 from ourodb.cql.wire.codes import BATCH_UNLOGGED
 from ourodb.cql.wire.requests import QueryParameters
@@ -25,8 +35,6 @@ from ourodb.cql.wire.requests import QueryParameters
 BATCH_ROWS: Final = 10
 
 _BATCH_HEAD: Final = struct.pack(">BH", BATCH_UNLOGGED, BATCH_ROWS)
-_pack_key = struct.Struct(">iq").pack
-_pack_two_keys = struct.Struct(">iqiq").pack
 
 
 def append_statements(options: Options) -> Statements:
@@ -71,12 +79,12 @@ class Appends(Workload):
         operations: list[Operation] = []
         for key in self._keys.draw(count):
             if chance() < reads:
-                operations.append((SLICE, key, _pack_key(8, key // rows)))
+                operations.append((SLICE, key, pack_key(8, key // rows)))
             else:
                 values = b""
                 for _ in range(self._rows_at_once):
                     row += 1
-                    values += _pack_two_keys(8, key // rows, 8, row) + columns(make(key, row))
+                    values += pack_two_keys(8, key // rows, 8, row) + columns(make(key, row))
                 operations.append((self._kind, key, values))
         self._row = row
         return operations

@@ -20,14 +20,14 @@ from ourodb.cli.bench.workload import (
     Operation,
     Statements,
     Workload,
+    pack_key,
+    pack_two_keys,
 )
 
 BALANCE: Final = 1_000_000_000
 CENTS: Final = 1
 
-_pack_account = struct.Struct(">iqiq").pack
 _pack_transfer = struct.Struct(">iqiqiqiqiqiq").pack
-_pack_key = struct.Struct(">iq").pack
 
 
 def statements_of(options: Options) -> Statements:
@@ -74,10 +74,10 @@ class Transfers(Workload):
         operations: list[Operation] = []
         for payer in self._keys.draw(count):
             if chance() < reads:
-                operations.append((READ, payer, _pack_key(8, payer)))
+                operations.append((READ, payer, pack_key(8, payer)))
                 continue
             if self._options.workload == "condition":
-                operations.append((CONDITION, payer, _pack_account(8, BALANCE - payer, 8, payer)))
+                operations.append((CONDITION, payer, pack_two_keys(8, BALANCE - payer, 8, payer)))
                 continue
             payee = (payer + apart) % accounts if parts == 1 else payer
             while parts > 1 and payee * parts // accounts == payer * parts // accounts:
@@ -88,7 +88,7 @@ class Transfers(Workload):
 
     def insert(self, key: int) -> Operation:
         """Return the insert of an account with its opening balance."""
-        return INSERT, key, _pack_account(8, key, 8, BALANCE)
+        return INSERT, key, pack_two_keys(8, key, 8, BALANCE)
 
     def answer_bytes_min(self, kind: int) -> int:
         """See ``Workload.answer_bytes_min``."""
@@ -102,9 +102,9 @@ class Counters(Transfers):
         """The next operations of the measured load; see ``Source``."""
         reads, chance = self._options.reads, self._chance
         return [
-            (READ if chance() < reads else COUNT, key, _pack_key(8, key)) for key in self._keys.draw(count)
+            (READ if chance() < reads else COUNT, key, pack_key(8, key)) for key in self._keys.draw(count)
         ]
 
     def insert(self, key: int) -> Operation:
         """Return the first addition to a counter."""
-        return COUNT, key, _pack_key(8, key)
+        return COUNT, key, pack_key(8, key)

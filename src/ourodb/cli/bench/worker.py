@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 from ourodb.cli.bench.generator import Generator, Phase
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.workloads import statements_of
 from ourodb.client.connection import ClientError
 from ourodb.errors import RequestError
 
@@ -43,24 +42,17 @@ def work(options: Options, process: int, pipe: Connection) -> None:
     # Ctrl-C reaches all processes of the terminal; the parent decides.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
-        _serve(options, process, pipe)
+        generator = Generator(options, process, pipe.send, pipe.fileno())
+        workload = generator.workload
+        pipe.send(Ready(time.monotonic_ns(), 0.0, ""))
+        while not generator.stopped and (phase := pipe.recv()) is not None:
+            assert isinstance(phase, Phase)
+            used = time.process_time()
+            generator.run(phase, workload.preload() if phase.name == PRELOAD else workload.draw)
+            ended = time.monotonic_ns()
+            pipe.send(Ready(ended, time.process_time() - used, generator.failure))
+        generator.close()
     except (BenchError, ClientError, RequestError) as error:
         pipe.send(BenchError(str(error)))
     except (EOFError, BrokenPipeError):
         os._exit(1)  # the parent is gone
-
-
-def _serve(options: Options, process: int, pipe: Connection) -> None:
-    generator = Generator(options, process, statements_of(options), pipe.send, pipe.fileno())
-    workload = generator.workload
-    pipe.send(Ready(time.monotonic_ns(), 0.0, ""))
-    while not generator.stopped:
-        phase = pipe.recv()
-        if phase is None:
-            break
-        assert isinstance(phase, Phase)
-        used = time.process_time()
-        generator.run(phase, workload.preload() if phase.name == PRELOAD else workload)
-        ended = time.monotonic_ns()
-        pipe.send(Ready(ended, time.process_time() - used, generator.failure))
-    generator.close()

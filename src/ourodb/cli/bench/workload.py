@@ -25,7 +25,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import islice
 from random import Random
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from ourodb.cli.bench.keys import UniformKeys, ZipfKeys
 from ourodb.cli.bench.options import STAMP_BYTES, Options
@@ -46,8 +46,8 @@ _SPREAD_KEY: Final = 0x9E3779B1
 _SPREAD_VERSION: Final = 0x85EBCA6B
 _VERSION_SHIFT: Final = 40
 
-_pack_key = struct.Struct(">iq").pack
-_pack_two_keys = struct.Struct(">iqiq").pack
+pack_key = struct.Struct(">iq").pack
+pack_two_keys = struct.Struct(">iqiq").pack
 _pack_stamp = struct.Struct(">qq").pack
 _unpack_stamp = struct.Struct(">qq").unpack_from
 
@@ -58,12 +58,8 @@ For a statement without markers the bytes are the EXECUTE's parameters; for one 
 """
 
 
-class Source(Protocol):
-    """Supplies the operations of a phase."""
-
-    def draw(self, count: int) -> list[Operation]:
-        """The next operations; fewer than ``count`` when there are no more."""
-        ...
+Source = Callable[[int], list[Operation]]
+"""Gives so many of the next operations of a phase; fewer when there are no more."""
 
 
 class Payloads:
@@ -170,7 +166,8 @@ class Workload:
 
     def preload(self) -> Source:
         """Return a source that inserts this process's share of the rows, once each."""
-        return _Preload(self)
+        keys = iter(self.preload_keys())
+        return lambda count: list(map(self.insert, islice(keys, count)))
 
     def preload_keys(self) -> range:
         """The numbers of the rows that this process preloads."""
@@ -211,21 +208,12 @@ class Workload:
         return key - max(row + self._options.slice_rows - self._options.rows_per_partition, 0)
 
 
-class _Preload:
-    def __init__(self, workload: Workload) -> None:
-        self._keys = iter(workload.preload_keys())
-        self._insert = workload.insert
-
-    def draw(self, count: int) -> list[Operation]:
-        return [self._insert(key) for key in islice(self._keys, count)]
-
-
 def _key_encoder(options: Options) -> Callable[[int], bytes]:
     """Return a function that encodes a row's number as the [value]s of its key columns."""
     if options.workload == "kv":
-        return partial(_pack_key, 8)
+        return partial(pack_key, 8)
     rows = options.rows_per_partition
-    return lambda key: _pack_two_keys(8, key // rows, 8, key % rows)
+    return lambda key: pack_two_keys(8, key // rows, 8, key % rows)
 
 
 def column_slices(options: Options) -> list[slice]:

@@ -10,6 +10,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
+from ourodb.base.secret import sync_folder
+
 
 def is_stream(path: Path) -> bool:
     """Whether it is a pipe, a device or an inherited descriptor, which a rename would replace or miss."""
@@ -34,8 +36,4 @@ def replacing(path: Path) -> Iterator[IO[bytes]]:
         hidden.unlink(missing_ok=True)
     # Some file systems can't sync a folder.
     with suppress(OSError):
-        folder = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
+        sync_folder(path.parent)

@@ -10,7 +10,7 @@ from typing import Any, Final
 import numpy as np
 
 from ourodb.connectors.importing.spelled import text_writer
-from ourodb.cql.types import TEXT, CqlType, ListType, MapType, SetType, TupleType, UserType, VectorType
+from ourodb.cql.types import TEXT, CqlType, MapType, UserType
 from ourodb.cql.types.civil import DATE_EPOCH, MILLIS_PER_DAY, NANOS_PER_DAY, days_from_civil
 from ourodb.sql.fetch import arrow
 from ourodb.sql.fetch.cells import STRINGS, WHOLE, Cells
@@ -24,8 +24,6 @@ _SPANS: Final = {
 }
 _KEYS: Final = (*WHOLE, *STRINGS, "boolean", "uuid", "timeuuid", "inet", "varint")
 """DuckDB would take other keys of a map for equal, such as 0.0 and -0.0."""
-_SHORT_BYTES_MAX: Final = 15
-"""Of whole numbers that surely have no more than ``DIGITS_MAX`` digits."""
 
 
 class ParquetColumn:
@@ -71,7 +69,7 @@ class ParquetColumn:
                 return "nanoseconds"
         if kind in ("decimal", "varint") and cells.data:
             return self._misfit_of_numbers(cells, has_scales=kind == "decimal")
-        return next(filter(None, map(self._misfit, type_.parts, _inside(type_, cells))), "")
+        return next(filter(None, map(self._misfit, type_.parts, arrow.inside(type_, cells))), "")
 
     def _misfit_of_numbers(self, cells: Cells, *, has_scales: bool) -> str:
         skipped = 4 * has_scales
@@ -82,7 +80,7 @@ class ParquetColumn:
                 return "different numbers of decimal places"
             if not 0 <= self._scale <= DIGITS_MAX:
                 return "numbers with exponents"
-        if cells.lengths.max() - skipped > _SHORT_BYTES_MAX and any(
+        if cells.lengths.max() - skipped > arrow.SHORT_BYTES_MAX and any(
             abs(int.from_bytes(cell[skipped:], signed=True)) >= 10**DIGITS_MAX
             for cell in cells.listed()
             if cell
@@ -102,15 +100,3 @@ def _has_counterpart(type_: CqlType) -> bool:
             _has_counterpart(part) and part.cql_name not in ("uuid", "timeuuid") for part in type_.parts
         )
     return type_.cql_name in (*_KEYS, "float", "double", "decimal")
-
-
-def _inside(type_: CqlType, cells: Cells) -> list[Cells]:
-    """The cells of each of the type's parts."""
-    rows: list[Any] = []
-    if isinstance(type_, ListType | SetType | VectorType):
-        return [Cells.of([part for cell in cells.listed() if cell for part in type_.split(cell)])]
-    if isinstance(type_, MapType):
-        rows = [pair for cell in cells.listed() if cell for pair in type_.split(cell)]
-    elif isinstance(type_, TupleType | UserType):
-        rows = [type_.split(cell) for cell in cells.listed() if cell]
-    return [Cells.of([row[at] for row in rows if at < len(row)]) for at in range(len(type_.parts))]

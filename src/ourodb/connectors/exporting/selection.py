@@ -6,22 +6,21 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.connectors.cluster import Refused, listed, qualified
+from ourodb.client.readers import token_ranges, within
+from ourodb.connectors.cluster import Refused, listed
 from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.scan import Nodes
-from ourodb.connectors.importing.layouts import OF_TABLE, create_type, estimate_rows, fields_of, layout_of
+from ourodb.connectors.importing import layouts
 from ourodb.connectors.importing.names import unused
 from ourodb.connectors.importing.plan import Column, Table
-from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.names import is_system_keyspace, qualified
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.lexer import tokenize, unquote_name
 from ourodb.cql.syntax.parser import parse
-from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN, CqlType, UserType
-from ourodb.cql.types.identifiers import quote_identifier
+from ourodb.cql.types import CqlType, UserType
 from ourodb.cql.wire.column_types import type_of
 from ourodb.cql.wire.columns import ColumnSpec
 from ourodb.errors import RequestError
@@ -45,17 +44,12 @@ class Selection:
     table: Table | None = None
     rows: int = 0
     keyspace: str = ""
-    table_id: bytes | None = None
+    table_id: str = ""
 
     def check_table(self, nodes: Nodes) -> None:
         """A table that was made anew under the same name would have given no rows, and no error."""
-        if self.table and _id_of(nodes, self.keyspace, self.table.name) != self.table_id:
+        if self.table and layouts.table_id(nodes, self.keyspace, self.table.name) != self.table_id:
             raise ExportProblem(f"{qualified(self.keyspace, self.table.name)} was dropped meanwhile")
-
-
-def _id_of(nodes: Nodes, keyspace: str, name: str) -> bytes | None:
-    rows = nodes.rows(f"SELECT id FROM system_schema.tables {OF_TABLE}", [keyspace.encode(), name.encode()])
-    return next(rows, [None])[0]
 
 
 def select(nodes: Nodes, source: str) -> Selection:
@@ -70,20 +64,19 @@ def select(nodes: Nodes, source: str) -> Selection:
 
 
 def _of_table(nodes: Nodes, keyspace: str, name: str) -> Selection:
-    table_id = _id_of(nodes, keyspace, name)
-    table = layout_of(nodes, keyspace, name)
+    table_id = layouts.table_id(nodes, keyspace, name)
+    table = layouts.layout_of(nodes, keyspace, name)
     if not table.columns or is_system_keyspace(keyspace):
         # The node knows its virtual tables, and says what is missing otherwise.
         return Selection([f"SELECT * FROM {qualified(keyspace, name)}"])
     whole = f"SELECT {listed(table.source_columns)} FROM {qualified(keyspace, name)}"
-    described = nodes.texts(f"DESCRIBE ONLY KEYSPACE {quote_identifier(keyspace)}")[0][-1]
-    rows = 0 if "'by': 'key'" in described else estimate_rows(nodes, keyspace, table)
+    is_by_key = layouts.is_sharded_by_key(nodes, keyspace)
+    rows = 0 if is_by_key else layouts.estimate_rows(nodes, keyspace, table)
     parts = [whole]
     if rows > limits.EXPORT_ALONE_ROWS_MAX:
-        token, count = f"token({listed(table.partition_key)})", limits.EXPORT_READERS
-        bounds = [TOKEN_MIN + (TOKEN_MAX - TOKEN_MIN) * step // count for step in range(count + 1)]
-        parts = [f"{whole} WHERE {token} > {after} AND {token} <= {last}" for after, last in pairwise(bounds)]
-    moment = f" AS OF {nodes.choose_moment()}" if "consistency = 'global'" in described else ""
+        ranges = token_ranges(limits.EXPORT_READERS)
+        parts = [f"{whole} WHERE {within(table.partition_key, *one)}" for one in ranges]
+    moment = f" AS OF {nodes.choose_moment()}" if layouts.consistency_of(nodes, keyspace) == "global" else ""
     return Selection([part + moment for part in parts], table, rows, keyspace, table_id)
 
 
@@ -115,9 +108,11 @@ def user_types(nodes: Nodes, types: Sequence[CqlType]) -> tuple[str, ...]:
     statements: dict[str, str] = {}
     for type_ in dict.fromkeys(_user_types_in(types)):
         # A result doesn't tell which fields are frozen.
-        declared = dict(fields_of(nodes, type_.keyspace).get(type_.name, ()))
+        declared = dict(layouts.fields_of(nodes, type_.keyspace).get(type_.name, ()))
         parts = zip(type_.field_names, type_.components, strict=True)
-        text = create_type(type_.name, [(name, declared.get(name, part.cql_name)) for name, part in parts])
+        text = layouts.create_type(
+            type_.name, [(name, declared.get(name, part.cql_name)) for name, part in parts]
+        )
         if statements.setdefault(type_.name, text) != text:
             raise ExportProblem(f"the query has two types called {type_.name}; select the fields of one")
     return tuple(statements.values())

@@ -6,7 +6,6 @@ The file is replaced as a whole, so a kill leaves the old one or the new one. It
 from __future__ import annotations
 
 import fcntl
-import os
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -15,7 +14,7 @@ from typing import IO
 from msgspec import DecodeError, json
 
 from ourodb.base import limits
-from ourodb.base.secret import replace_file
+from ourodb.base.secret import replace_file, sync_folder
 from ourodb.connectors.following.sink import Batch, FollowProblem, Table
 
 
@@ -79,11 +78,7 @@ class PositionFile:
         self._sync()
         try:
             replace_file(self._path, json.encode(self._positions) + b"\n")
-            folder = os.open(self._path.parent, os.O_RDONLY)
-            try:
-                os.fsync(folder)
-            finally:
-                os.close(folder)
+            sync_folder(self._path.parent)
         except OSError as error:
             raise FollowProblem(f"can't keep the position in {self._path}: {error.strerror}") from None
         self._is_saved, self._saved_s = True, time.monotonic()

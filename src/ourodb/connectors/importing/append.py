@@ -13,13 +13,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from ourodb.connectors.cluster import listed, qualified
+from ourodb.connectors.cluster import listed
 from ourodb.connectors.importing import checksums
 from ourodb.connectors.importing.bulk_copy import converted, origin_of, parts_of
 from ourodb.connectors.importing.checksums import Sums
-from ourodb.connectors.importing.comparison import Mend, compare
+from ourodb.connectors.importing.comparison import KEYS_NAMED_MAX, Mend, compare
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.encoded_rows import EncodedRows
 from ourodb.connectors.importing.job import Compared, Job, Meter, Outcome
@@ -29,8 +29,7 @@ from ourodb.connectors.importing.state import BY_CLUSTER, StoredPart
 from ourodb.connectors.importing.values import Cells, Converter, split_cells
 from ourodb.connectors.importing.workers import Step
 from ourodb.connectors.importing.writer import rejection
-
-_KEYS_NAMED_MAX: Final = 5
+from ourodb.cql.schema.names import qualified
 
 
 class _Lookup(NamedTuple):
@@ -188,14 +187,11 @@ def _write(job: Job, table: Table, parts: Sequence[StoredPart], *, replaces: boo
 
     def take(task: _Append, step: Step) -> None:
         counts.update(step.found or ())
-        for rejected in step.rejected:
-            counts["added"] = max(counts["added"] - 1, 0)
-            state.reject(rejected)
+        counts["added"] = max(counts["added"] - len(step.rejected), 0)
         if step.is_last:
             state.end_part(table.name, task.stored.number, task.stored.part.rows)
-        meter.add(table.name, step.rows)
 
-    job.workers.run(tasks, left, take)
+    job.run(tasks, left, meter, take)
     return counts
 
 
@@ -210,14 +206,11 @@ def _check(job: Job, table: Table) -> Compared:
         checksums.add(in_both, arrived)
         checksums.add(only_in_files, missing)
         result.missing += len(missing)
-        for key, _digest in missing[: _KEYS_NAMED_MAX - len(result.keys)]:
+        for key, _digest in missing[: KEYS_NAMED_MAX - len(result.keys)]:
             result.keys.append(f"{converter.key_text(split_cells(key))}: only in the source")
-        for rejected in step.rejected:
-            state.reject(rejected)
-        meter.add(table.name, step.rows)
 
     state.forget_unfit(table.name)
-    job.workers.run([_Check(table, one) for one in parts], meter.total, take)
+    job.run([_Check(table, one) for one in parts], meter.total, meter, take)
     state.write_rejected()
     result.source_rows, result.source_checksum = checksums.total(in_both + only_in_files)
     result.cluster_rows, result.cluster_checksum = checksums.total(in_both)

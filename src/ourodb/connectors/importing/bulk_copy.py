@@ -83,28 +83,22 @@ def copy(job: Job, tables: Sequence[Table]) -> None:
     meter = Meter(job.display, "copying", done, done + left)
     copied: dict[_Copy, int] = {}
 
-    def begin(task: _Copy) -> None:
-        copied[task] = 0
-        state.forget_rejected(task.table.name, origin_of(task.number))
-        state.begin_part(task.table.name, task.number)
-
     def take(task: _Copy, step: Step) -> None:
-        if step.is_again:
-            meter.done -= copied[task]
-            begin(task)
+        if step.is_first:
+            meter.done -= copied.get(task, 0)
+            copied[task] = 0
+            state.forget_rejected(task.table.name, origin_of(task.number))
+            state.begin_part(task.table.name, task.number)
         copied[task] += step.rows
-        for rejected in step.rejected:
-            state.reject(rejected)
         if step.found:
             job.copied_sums[task.table.name].update(step.found)
         if step.is_last:
             meter.total += copied[task] - task.part.rows
             state.end_part(task.table.name, task.number, copied.pop(task))
-        meter.add(task.table.name, step.rows)
 
     # A table that can't be divided takes longest, so it begins first.
     tasks.sort(key=lambda task: task.part.rows <= 2 * limits.IMPORT_PART_ROWS)
-    job.workers.run(tasks, left, take, begin)
+    job.run(tasks, left, meter, take)
 
 
 def parts_of(job: Job, table: Table) -> list[Part]:

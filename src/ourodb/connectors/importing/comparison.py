@@ -17,27 +17,27 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from enum import IntEnum
-from itertools import pairwise
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.connectors.cluster import listed, qualified
+from ourodb.client.readers import token_ranges, within
+from ourodb.connectors.cluster import listed
 from ourodb.connectors.importing import checksums
 from ourodb.connectors.importing.bulk_copy import converted, origin_of, parts_of
 from ourodb.connectors.importing.checksums import Sums, bucket_of, page_entries, source_entries
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.job import Compared, Job, Meter
+from ourodb.connectors.importing.layouts import is_sharded_by_key
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.source import Part, Row
 from ourodb.connectors.importing.state import BY_CLUSTER
-from ourodb.connectors.importing.tables import is_sharded_by_key
 from ourodb.connectors.importing.values import Cells, Converter, split_cells
 from ourodb.connectors.importing.workers import Step
 from ourodb.connectors.importing.writer import Writer, rejection
 from ourodb.connectors.problems import SourceAway
-from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN
+from ourodb.cql.schema.names import qualified
 
-_KEYS_NAMED_MAX: Final = 5
+KEYS_NAMED_MAX: Final = 5
 _DUPLICATES: Final = "duplicates"
 
 
@@ -52,17 +52,16 @@ class Mend(IntEnum):
 
 def compare(job: Job, tables: Sequence[Table], mend: Mend) -> list[Compared]:
     """Compare and mend these tables. Nothing is deleted from one that had rows before the import."""
-    can_divide = not is_sharded_by_key(job)
     stored = sum(one.part.rows for table in tables for one in job.state.parts(table.name))
     meter = Meter(job.display, "comparing both sides of", 0, 2 * stored)
     results = []
     for table in tables:
         known = job.state.known(table.name)
         allowed = mend if known is not None and not known.is_shared else min(mend, Mend.WRITE)
-        result = _Comparison(job, table, meter, can_divide=can_divide).run(allowed)
+        result = _Comparison(job, table, meter).run(allowed)
         if result.mended:
             meter.total += result.source_rows + result.cluster_rows
-            again = _Comparison(job, table, meter, can_divide=can_divide).run(Mend.NAME)
+            again = _Comparison(job, table, meter).run(Mend.NAME)
             result = replace(again, mended=result.mended)
         results.append(result)
     job.state.write_rejected()
@@ -71,27 +70,21 @@ def compare(job: Job, tables: Sequence[Table], mend: Mend) -> list[Compared]:
 
 def written_since(job: Job) -> list[Table]:
     """The tables that the import has finished with, and that others have changed since."""
-    can_divide = not is_sharded_by_key(job)
     meter = Meter(job.display, "looking for newer rows in", 0, 0)
 
     def is_written(table: Table) -> bool:
         sums = Sums()
-
-        def take(_: _ReadCluster, step: Step) -> None:
-            sums.update(step.found or ())
-            meter.add(table.name, step.rows)
-
         rows = sum(one.part.rows for one in job.state.parts(table.name))
-        job.workers.run([_ReadCluster(table, one) for one in _ranges(rows, can_divide)], rows, take)
+        tasks = [_ReadCluster(table, one) for one in _ranges(job, rows)]
+        job.run(tasks, rows, meter, lambda _, step: sums.update(step.found or ()))
         return checksums.total(sums)[1] != job.state.seal_of(table.name)
 
     return [table for table in job.plan.tables if job.state.seal_of(table.name) and is_written(table)]
 
 
-def _ranges(rows: int, can_divide: bool) -> Sequence[tuple[int, int] | None]:
-    count = rows // limits.IMPORT_PART_ROWS + 1 if can_divide else 1
-    bounds = [TOKEN_MIN + (TOKEN_MAX - TOKEN_MIN) * step // count for step in range(count + 1)]
-    return list(pairwise(bounds)) if count > 1 else [None]
+def _ranges(job: Job, rows: int) -> Sequence[tuple[int, int] | None]:
+    count = rows // limits.IMPORT_PART_ROWS + 1
+    return [None] if count == 1 or is_sharded_by_key(job.cluster, job.plan.keyspace) else token_ranges(count)
 
 
 @dataclass(eq=False)
@@ -121,8 +114,7 @@ class _ReadCluster:
         names = listed([column.name for column in converter.columns])
         statement = f"SELECT {names} FROM {qualified(connections.setup.plan.keyspace, self.table.name)}"
         if self.tokens is not None:
-            token = f"token({listed(self.table.partition_key)})"
-            statement += f" WHERE {token} > {self.tokens[0]} AND {token} <= {self.tokens[1]}"
+            statement += f" WHERE {within(self.table.partition_key, *self.tokens)}"
         for page in connections.cluster.pages(statement):
             found = None
             if self.wanted is None:
@@ -139,7 +131,7 @@ class _ReadCluster:
 class _Comparison:
     """Steps 1 and 2 for one table."""
 
-    def __init__(self, job: Job, table: Table, meter: Meter, *, can_divide: bool) -> None:
+    def __init__(self, job: Job, table: Table, meter: Meter) -> None:
         self._job = job
         self._table = table
         self._meter = meter
@@ -148,7 +140,7 @@ class _Comparison:
         stored = job.state.parts(table.name)
         self._parts = [one.part for one in stored] if self._is_summed else parts_of(job, table)
         self._rows = sum(part.rows for part in self._parts)
-        self._ranges = _ranges(self._rows, can_divide)
+        self._ranges = _ranges(job, self._rows)
         self._source, self._cluster = job.copied_sums.pop(table.name, Sums()), Sums()
         self._result = Compared(table.name)
 
@@ -177,15 +169,12 @@ class _Comparison:
         tasks += [_ReadCluster(self._table, tokens) for tokens in self._ranges]
 
         def take(task: _SumSource | _ReadCluster, step: Step) -> None:
-            if step.is_again and isinstance(task, _SumSource):
+            if step.is_first and isinstance(task, _SumSource):
                 self._job.state.forget_rejected(self._table.name, origin_of(task.number))
-            for rejected in step.rejected:
-                self._job.state.reject(rejected)
             if step.found is not None:
                 (self._source if isinstance(task, _SumSource) else self._cluster).update(step.found)
-            self._meter.add(self._table.name, step.rows)
 
-        self._job.workers.run(tasks, self._rows, take)
+        self._job.run(tasks, self._rows, self._meter, take)
 
     def _compare_keys(self, buckets: frozenset[int], mend: Mend) -> None:
         """Step 2. The sums of these buckets are made anew, since the source may have changed."""
@@ -199,7 +188,7 @@ class _Comparison:
         path = job.state.folder / "keys.sqlite"
         path.unlink(missing_ok=True)
         try:
-            with closing(sqlite3.connect(path)) as keys, job.writer() as writer:
+            with closing(sqlite3.connect(path)) as keys, job.connections.writer(job.state.reject) as writer:
                 keys.executescript(
                     "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -16384;"
                     " CREATE TABLE keys (key BLOB PRIMARY KEY, hash INT, is_seen INT) WITHOUT ROWID"
@@ -224,10 +213,9 @@ class _Comparison:
         def take(_: _ReadCluster, step: Step) -> None:
             checksums.add(self._cluster, step.found or ())
             keys.executemany("REPLACE INTO keys VALUES (?, ?, 0)", step.found or ())
-            self._meter.add(self._table.name, step.rows)
 
-        self._job.workers.run(
-            [_ReadCluster(self._table, one, buckets) for one in self._ranges], self._rows, take
+        self._job.run(
+            [_ReadCluster(self._table, one, buckets) for one in self._ranges], self._rows, self._meter, take
         )
 
     def _look_up_source(
@@ -265,5 +253,5 @@ class _Comparison:
                 self._meter.add(self._table.name, len(rows) + len(rejected))
 
     def _name(self, cells: Cells, how: str) -> None:
-        if len(self._result.keys) < _KEYS_NAMED_MAX:
+        if len(self._result.keys) < KEYS_NAMED_MAX:
             self._result.keys.append(f"{self._converter.key_text(cells)}: {how}")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ourodb.connectors.cluster import Cluster, qualified
+from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing import names, plan_file
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.layouts import layout_of
@@ -19,7 +19,7 @@ from ourodb.connectors.importing.source import ROW_NUMBER, SourceTable
 from ourodb.connectors.importing.state import State
 from ourodb.connectors.importing.tables import difference, has_rows
 from ourodb.connectors.problems import ImportProblem
-from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.names import is_system_keyspace, qualified
 
 
 def keyspace_with(cluster: Cluster, table: str) -> str:

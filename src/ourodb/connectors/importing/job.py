@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Protocol
@@ -15,8 +16,7 @@ from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.source import ROW_NUMBER, Log, Source
 from ourodb.connectors.importing.state import State
 from ourodb.connectors.importing.timestamps import RESERVED_US, Timestamps
-from ourodb.connectors.importing.workers import Workers
-from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.importing.workers import Step, T, Workers
 
 _BOUND: Final = "timestamps"
 _UNSETTLED: Final = "unsettled"
@@ -120,15 +120,19 @@ class Job:
         """Opens it if need be. Raises SourceAway."""
         return self.connections.source
 
-    def reopen_source(self) -> None:
-        """Close the connection to the source; the next use of ``source`` makes a new one."""
-        self.connections.close_source()
-
     def open_log(self) -> Log:
         return self.source.log(self.state.name, self.followed, str(self.state.folder))
 
-    def writer(self) -> Writer:
-        return self.connections.writer(self.state.reject)
+    def run(self, tasks: Sequence[T], rows: int, meter: Meter, take: Callable[[T, Step], None]) -> None:
+        """As ``Workers.run``; it also records the rejected rows, and moves the meter."""
+
+        def record(task: T, step: Step) -> None:
+            for rejected in step.rejected:
+                self.state.reject(rejected)
+            take(task, step)
+            meter.add(task.table.name, step.rows)
+
+        self.workers.run(tasks, rows, record)
 
     def begin(self) -> None:
         """Wait until no write of a killed run can land: a leader would take it for newer than this run's."""

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from graphlib import TopologicalSorter
-from typing import Final
+from typing import Final, Literal
 
-from ourodb.connectors.cluster import Cluster, listed, qualified
+from ourodb.connectors.cluster import Cluster, listed
 from ourodb.connectors.importing.plan import Column, Table
 from ourodb.connectors.importing.values import column_type
+from ourodb.cql.schema.names import qualified
 from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN, parse_type
 from ourodb.cql.types.identifiers import quote_identifier
 
@@ -20,6 +21,29 @@ OF_TABLE: Final = "WHERE keyspace_name = ? AND table_name = ?"
 _SAMPLE_ROWS: Final = 2_000
 _KINDS: Final = ("partition_key", "clustering", "static", "regular")
 _decode_texts: Final = parse_type("list<text>").decode
+
+
+def consistency_of(cluster: Cluster, keyspace: str) -> Literal["global", "eventual"] | None:
+    """None if there is no such keyspace."""
+    if not cluster.texts(
+        "SELECT keyspace_name FROM system_schema.keyspaces WHERE keyspace_name = ?", keyspace
+    ):
+        return None
+    return "global" if "consistency = 'global'" in _described(cluster, keyspace) else "eventual"
+
+
+def is_sharded_by_key(cluster: Cluster, keyspace: str) -> bool:
+    return "'by': 'key'" in _described(cluster, keyspace)
+
+
+def _described(cluster: Cluster, keyspace: str) -> str:
+    return cluster.texts(f"DESCRIBE ONLY KEYSPACE {quote_identifier(keyspace)}")[0][-1]
+
+
+def table_id(cluster: Cluster, keyspace: str, name: str) -> str:
+    """In hexadecimal; "" if there is no such table."""
+    rows = cluster.rows(f"SELECT id FROM system_schema.tables {OF_TABLE}", [keyspace.encode(), name.encode()])
+    return (next(rows, [None])[0] or b"").hex()
 
 
 def layout_of(cluster: Cluster, keyspace: str, name: str) -> Table:

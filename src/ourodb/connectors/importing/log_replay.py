@@ -119,7 +119,7 @@ class Replay:
         try:
             added = additions(job)
         except SourceAway:
-            job.reopen_source()
+            job.connections.close_source()
             return
         if unsaid := sorted(set(added) - set(self.added)):
             job.display.say(advice(job, unsaid))
@@ -147,7 +147,7 @@ class Replay:
         self._is_away = True
         self._job.display.show("Waiting for the source")
         time.sleep(RETRY_S)
-        self._job.reopen_source()
+        self._job.connections.close_source()
 
     def _apply(self, *, until_now: bool) -> Reached | None:
         """Read the log once. Returns a position that has stale tables; None at the end."""

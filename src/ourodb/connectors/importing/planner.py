@@ -22,13 +22,12 @@ from ourodb.connectors.addresses import Address
 from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing import destination, mistakes, names, plan_file, proposal, queries
 from ourodb.connectors.importing.destination import Destination
-from ourodb.connectors.importing.layouts import create_types, layout_of
+from ourodb.connectors.importing.layouts import consistency_of, create_types, layout_of
 from ourodb.connectors.importing.plan import Plan
 from ourodb.connectors.importing.report import Report, comments_of, report_of
 from ourodb.connectors.importing.source import Description, Publisher, column_names
 from ourodb.connectors.importing.sources import open_source
 from ourodb.connectors.importing.state import name_of
-from ourodb.connectors.importing.tables import consistency_of
 from ourodb.connectors.problems import ImportProblem
 
 SUFFIX: Final = ".toml"

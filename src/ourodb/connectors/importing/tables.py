@@ -12,18 +12,26 @@ import hashlib
 import re
 import shlex
 from collections import Counter
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 
 from ourodb.connectors import addresses
-from ourodb.connectors.cluster import Cluster, listed, qualified
+from ourodb.connectors.cluster import Cluster, listed
 from ourodb.connectors.importing.job import Job
-from ourodb.connectors.importing.layouts import MERGE, OF_TABLE, create_types, layout_of
+from ourodb.connectors.importing.layouts import (
+    MERGE,
+    OF_TABLE,
+    consistency_of,
+    create_types,
+    layout_of,
+    table_id,
+)
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.state import Known
 from ourodb.connectors.importing.values import Converter, column_type
 from ourodb.connectors.problems import ImportProblem
+from ourodb.cql.schema.names import qualified
 from ourodb.cql.types.identifiers import quote_identifier
 
 _REPLICATION: Final = 3
@@ -53,19 +61,6 @@ def prepare(job: Job) -> list[Table]:
     return existing
 
 
-def consistency_of(cluster: Cluster, keyspace: str) -> Literal["global", "eventual"] | None:
-    """None if there is no such keyspace."""
-    if not cluster.texts(
-        "SELECT keyspace_name FROM system_schema.keyspaces WHERE keyspace_name = ?", keyspace
-    ):
-        return None
-    return "global" if "consistency = 'global'" in _described(cluster, keyspace) else "eventual"
-
-
-def is_sharded_by_key(job: Job) -> bool:
-    return "'by': 'key'" in _described(job.cluster, job.plan.keyspace)
-
-
 def create_table(keyspace: str, table: Table) -> str:
     columns = [
         f"{quote_identifier(one.name)} {one.type}{' STATIC' if one.name in table.static else ''}"
@@ -77,10 +72,6 @@ def create_table(keyspace: str, table: Table) -> str:
         order = [f"{quote_identifier(name)} {_order(table, name).upper()}" for name in table.clustering_key]
         text += f" WITH CLUSTERING ORDER BY ({', '.join(order)})"
     return text
-
-
-def _described(cluster: Cluster, keyspace: str) -> str:
-    return cluster.texts(f"DESCRIBE ONLY KEYSPACE {quote_identifier(keyspace)}")[0][-1]
 
 
 def _prepare_keyspace(job: Job) -> None:
@@ -206,9 +197,7 @@ def _had_rows(job: Job, table: Table) -> bool:
 
 
 def _id(job: Job, table: Table) -> str:
-    names = [job.plan.keyspace.encode(), table.name.encode()]
-    rows = list(job.cluster.rows(f"SELECT id FROM system_schema.tables {OF_TABLE}", names))
-    return (rows[0][0] or b"").hex() if rows else ""
+    return table_id(job.cluster, job.plan.keyspace, table.name)
 
 
 def has_rows(cluster: Cluster, keyspace: str, table: str) -> bool:

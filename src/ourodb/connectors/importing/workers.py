@@ -18,6 +18,7 @@ from ourodb.base import limits
 from ourodb.base.children import Child, parent_connection
 from ourodb.base.machine import usable_cores
 from ourodb.connectors.importing.connections import Connections
+from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.state import Rejected
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.problems import ImportProblem
@@ -31,19 +32,21 @@ class Step(NamedTuple):
     Attributes:
         rows: since its last step.
         found: the task's own results.
-        is_again: the source was away, so the task begins anew; what it has reported doesn't count.
+        is_first: it is about to begin, or begins anew because the source was away; earlier steps don't count.
         is_last: it is done.
     """
 
     rows: int = 0
     rejected: Sequence[Rejected] = ()
     found: Any = None
-    is_again: bool = False
+    is_first: bool = False
     is_last: bool = False
 
 
 class Task(Protocol):
     """Can be pickled."""
+
+    table: Table
 
     def run(self, connections: Connections, report: Callable[[Step], None]) -> None: ...
 
@@ -59,24 +62,17 @@ class Workers:
         self._tell = tell
         self._processes: dict[Connection, Child] = {}
 
-    def run(
-        self,
-        tasks: Sequence[T],
-        rows: int,
-        take: Callable[[T, Step], None],
-        begin: Callable[[T], None] = lambda _: None,
-    ) -> None:
+    def run(self, tasks: Sequence[T], rows: int, take: Callable[[T, Step], None]) -> None:
         """Run all tasks. After an error this object can only be closed.
 
         Args:
             rows: of all tasks, about.
             take: gets each step.
-            begin: is called before a task begins.
         """
         count = min(limits.IMPORT_WORKERS_MAX, usable_cores(), len(tasks))
         if count < 2 or rows <= limits.IMPORT_ALONE_ROWS_MAX:
             for task in tasks:
-                begin(task)
+                take(task, Step(is_first=True))
                 _perform(task, self._connections, partial(take, task))
             return
         while len(self._processes) < count:
@@ -89,7 +85,7 @@ class Workers:
             while waiting and idle:
                 pipe = idle.pop()
                 busy[pipe] = task = waiting.popleft()
-                begin(task)
+                take(task, Step(is_first=True))
                 with suppress(OSError):
                     pipe.send((task, stamp_us))
             ready = wait(list(busy), 0.25)
@@ -159,7 +155,7 @@ def _perform(task: Task, connections: Connections, report: Callable[[Step], None
     def attempt() -> None:
         nonlocal tries
         if tries:
-            report(Step(is_again=True))
+            report(Step(is_first=True))
         tries += 1
         task.run(connections, report)
 

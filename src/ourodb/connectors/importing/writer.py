@@ -7,7 +7,7 @@ from functools import cached_property, lru_cache
 from typing import Any
 
 from ourodb.base import limits
-from ourodb.connectors.cluster import Cluster, listed, qualified
+from ourodb.connectors.cluster import Cluster, listed
 from ourodb.connectors.importing.encoded_rows import EncodedRows
 from ourodb.connectors.importing.pipeline import Pipeline, Statement, Write
 from ourodb.connectors.importing.plan import Table
@@ -17,6 +17,7 @@ from ourodb.connectors.importing.state import BY_CLUSTER, Rejected, shown
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.importing.values import Cells, Converter, column_type, split_cells
 from ourodb.connectors.problems import Unfit
+from ourodb.cql.schema.names import qualified
 from ourodb.cql.types import COUNTER
 from ourodb.cql.wire.columns import encode_row
 from ourodb.cql.wire.primitives import NOT_SET, NULL, pack_int, pack_long, pack_short

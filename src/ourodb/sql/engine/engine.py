@@ -311,11 +311,7 @@ class Engine:
     def _known(self, epoch: int) -> Catalog:
         if self._catalog[0] != epoch:
             self._connections.renew()
-            client = self._connections.own()
-            try:
-                self._catalog = epoch, read_catalog(client.query)
-            finally:
-                self._connections.give_back([client])
+            self._catalog = epoch, self._connections.ask_own(lambda client: read_catalog(client.query))
         return self._catalog[1]
 
 

@@ -68,7 +68,7 @@ _UNKNOWN: Final = 1
 """The form of a column of decimals without values, so that what is calculated with it is known to be a decimal."""
 _WRITTEN_MAX: Final = 1_000
 """Digits of a number."""
-_SHORT_MAX: Final = 15
+SHORT_BYTES_MAX: Final = 15
 """Bytes of whole numbers that surely have no more than 38 digits."""
 
 
@@ -127,7 +127,7 @@ def form_of(type_: CqlType, pages: Sequence[Cells], name: str) -> Form:
     if type_.cql_name == "time":
         return None if any((cells.fixed(WHOLE["time"]) % 1000).any() for cells in pages) else 0
     if type_.cql_name == "varint":
-        is_long = any((cells.lengths > _SHORT_MAX).any() for cells in pages)
+        is_long = any((cells.lengths > SHORT_BYTES_MAX).any() for cells in pages)
         return Scales((0,), is_text=True) if is_long else 0
     if type_.cql_name == "decimal":
         return _form_of_decimals(pages, name)
@@ -135,7 +135,7 @@ def form_of(type_: CqlType, pages: Sequence[Cells], name: str) -> Form:
     if type_.cql_name == "duration":
         return None if any(type_.decode(cell).nanoseconds % 1000 for cell in values) else 0
     # Inside others all decimals have as many digits after the point as the longest.
-    return max((scale for cell in values for scale in _scales(type_, cell, name)), default=_UNKNOWN)
+    return max((scale for cells in pages for scale in _scales(type_, cells, name)), default=_UNKNOWN)
 
 
 def _form_of_decimals(pages: Sequence[Cells], name: str) -> Form:
@@ -157,30 +157,29 @@ def _form_of_decimals(pages: Sequence[Cells], name: str) -> Form:
     return scales[0] if len(scales) == 1 else Scales(scales, is_text=False)
 
 
-def _scales(type_: CqlType, cell: bytes, name: str) -> Iterator[int]:
-    """Yield the scales of the decimals inside a value."""
+def _scales(type_: CqlType, cells: Cells, name: str) -> Iterator[int]:
+    """Yield the scales of the decimals inside these values."""
     if type_.cql_name == "decimal":
-        scale = int.from_bytes(cell[:4], "big", signed=True)
-        if not -_WRITTEN_MAX <= scale <= DIGITS_MAX:
-            raise _too_long(name)
-        yield max(scale, 0)
-    elif type_.cql_name == "duration":
-        if type_.decode(cell).nanoseconds % 1000:
-            raise InvalidRequest(
-                f"Column {name} has durations with nanoseconds, which joins don't take there"
-            )
-    elif isinstance(type_, MapType):
-        for key, element in type_.split(cell):
-            yield from _scales(type_.key, key, name)
-            yield from _scales(type_.element, element, name)
-    elif isinstance(type_, ListType | SetType | VectorType):
-        for part in type_.split(cell):
-            if part:
-                yield from _scales(type_.element, part, name)
-    elif isinstance(type_, UserType | TupleType):
-        for component, field in zip(type_.components, type_.split(cell), strict=False):
-            if field:
-                yield from _scales(component, field, name)
+        for scale in set(cells.scales()[cells.lengths > 0].tolist()):
+            if not -_WRITTEN_MAX <= scale <= DIGITS_MAX:
+                raise _too_long(name)
+            yield max(scale, 0)
+    elif type_.cql_name == "duration" and form_of(type_, [cells], name) is None:
+        raise InvalidRequest(f"Column {name} has durations with nanoseconds, which joins don't take there")
+    for part, its_cells in zip(type_.parts, inside(type_, cells), strict=True):
+        yield from _scales(part, its_cells, name)
+
+
+def inside(type_: CqlType, cells: Cells) -> list[Cells]:
+    """The cells of each of the type's parts. A tuple or a user type gives one for each of its own, null or not."""
+    rows: list[Any] = []
+    if isinstance(type_, ListType | SetType | VectorType):
+        return [Cells.of([part for cell in cells.listed() if cell for part in type_.split(cell)])]
+    if isinstance(type_, MapType):
+        rows = [pair for cell in cells.listed() if cell for pair in type_.split(cell)]
+    elif isinstance(type_, TupleType | UserType):
+        rows = [type_.split(cell) if cell else [] for cell in cells.listed()]
+    return [Cells.of([row[at] if at < len(row) else None for row in rows]) for at in range(len(type_.parts))]
 
 
 def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> Any:
@@ -238,13 +237,8 @@ def column(type_: CqlType, cells: Cells, name: str, form: Form = _UNKNOWN) -> An
         child = nanoarrow.c_array_from_buffers(entries, number, [None], children=[keys, values])
         return of(_offsets(pairs), children=[child])
     elif isinstance(type_, UserType | TupleType):
-        rows = [type_.split(cell) if cell else [] for cell in cells.listed()]
-        return of(
-            children=[
-                column(part, Cells.of([row[index] if index < len(row) else None for row in rows]), name, form)
-                for index, part in enumerate(type_.components)
-            ]
-        )
+        fields = zip(type_.components, inside(type_, cells), strict=True)
+        return of(children=[column(part, its_cells, name, form) for part, its_cells in fields])
     return of(cells.offsets().tobytes(), cells.data)
 
 

@@ -6,12 +6,12 @@ import os
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from ourodb.base.ports import Address
 from ourodb.base.trust import NO_TLS, trust_of
-from ourodb.client.connection import Client, ClientError
+from ourodb.client.connection import Client, ClientError, T
 from ourodb.client.routing import peers_of
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import Page, Prepared
@@ -117,15 +117,18 @@ class RingConnections:
         except ClientError as error:
             raise Overloaded(f"The node can't be read: {error}") from None
 
-    def others(self, role: str) -> list[NodeClient]:
-        """Borrow one connection to each other node that responds."""
+    def ask_own(self, ask: Callable[[NodeClient], T]) -> T:
+        """Lend a connection to this process's node for one call."""
         own = self.own()
         try:
-            peers = peers_of(own).values()
+            return ask(own)
         finally:
             self.give_back([own])
+
+    def others(self, role: str) -> list[NodeClient]:
+        """Borrow one connection to each other node that responds."""
         found = []
-        for peer in peers:
+        for peer in self.ask_own(peers_of).values():
             if time.monotonic() - self._silent.get(peer, -AGAIN_S) < AGAIN_S:
                 continue
             try:

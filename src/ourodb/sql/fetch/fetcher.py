@@ -22,7 +22,8 @@ from itertools import chain, islice, product
 from typing import Final, NamedTuple
 
 from ourodb.client.connection import ClientError
-from ourodb.client.readers import Pages, interleaved
+from ourodb.client.readers import Pages, interleaved, token_ranges, within
+from ourodb.cql.schema.names import qualified
 from ourodb.cql.types import ListType
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.client_messages import Page
@@ -62,7 +63,6 @@ TRIED_ROWS_MIN: Final = 2_000
 """Reads by key that are worth a scan of fewer rows don't try one."""
 KEPT_PARTS: Final = 4
 """Scans that are kept for other sources may use one part in this many of the memory."""
-_TOKENS: Final = 1 << 64
 KEYS_MAX: Final = 5_000
 """Partitions that are read one by one; for more of them the whole table is read."""
 
@@ -477,17 +477,12 @@ class Fetching:
     def _all_pages(self, query: Query) -> Pages:
         """Scan all partitions, with each node reading one token slice in parallel."""
         source = query.source
-        names = ", ".join(map(quote_identifier, source.table.partition_key))
         clients = [self.client]
         if source.table.keyspace not in self._question.led:
             self.borrowed = self.borrowed or self._connections.others(self._question.role)
             clients += self.borrowed
-        bounds = [_TOKENS * number // len(clients) - _TOKENS // 2 for number in range(1, len(clients))]
-        slices = []
-        for number in range(len(clients)):
-            slice_ = [f"token({names}) > {bounds[number - 1]}"] if number else []
-            slice_ += [f"token({names}) <= {bounds[number]}"] if number < len(bounds) else []
-            slices.append(slice_)
+        key, count = source.table.partition_key, len(clients)
+        slices = [[within(key, *each)] if count > 1 else [] for each in token_ranges(count)]
         if query.conditions and not self._is_taken(query, slices[0]):
             query = query._replace(conditions=())
         parts = [self._slice(query, *each) for each in zip(clients, slices, strict=True)]
@@ -638,7 +633,7 @@ class Fetching:
     def _text(self, query: Query, slice_: Sequence[str] = ()) -> str:
         table = query.source.table
         columns = ", ".join(map(str if query.source.is_totals else quote_identifier, query.source.columns))
-        text = f"SELECT {columns} FROM {quote_identifier(table.keyspace)}.{quote_identifier(table.name)}"
+        text = f"SELECT {columns} FROM {qualified(table.keyspace, table.name)}"
         where = [f"{quote_identifier(column)} = ?" for column in query.named]
         where += [*(f"{quote_identifier(each.column)} {each.op} ?" for each in query.conditions), *slice_]
         if where:

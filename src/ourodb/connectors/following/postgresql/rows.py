@@ -29,7 +29,7 @@ from ourodb.connectors.following.postgresql.catalog import Attribute, Relation
 from ourodb.connectors.following.sink import FollowProblem, Table
 from ourodb.connectors.importing.plan import Column
 from ourodb.connectors.importing.values import zone_of
-from ourodb.connectors.postgresql_session import identifier
+from ourodb.connectors.postgresql_session import identifier, reason_of
 from ourodb.errors import InvalidRequest
 
 _PASSING: Final = ("08", "25", "40", "53", "55", "57", "58")
@@ -72,11 +72,6 @@ def may_pass(error: psycopg2.Error) -> bool:
     if error.pgcode is None:
         return isinstance(error, (psycopg2.OperationalError, psycopg2.InterfaceError))
     return bool(error.pgcode[:2] in _PASSING)
-
-
-def reason_of(error: psycopg2.Error) -> str:
-    """On one line."""
-    return " ".join((error.diag.message_primary or str(error)).split())
 
 
 def id_of(key: bytes) -> str:

@@ -26,11 +26,11 @@ from ourodb.base import limits
 from ourodb.connectors.addresses import Address
 from ourodb.connectors.following.postgresql import catalog, claims, sequences
 from ourodb.connectors.following.postgresql.catalog import SCHEMA, Attribute, Relation
-from ourodb.connectors.following.postgresql.rows import Event, Rows, id_of, may_pass, reason_of
+from ourodb.connectors.following.postgresql.rows import Event, Rows, id_of, may_pass
 from ourodb.connectors.following.sink import Away, Batch, Events, FollowProblem, Say, Table
 from ourodb.connectors.importing.plan import Column, Plan
 from ourodb.connectors.importing.source import ROW_NUMBER
-from ourodb.connectors.postgresql_session import Session, identifier
+from ourodb.connectors.postgresql_session import Session, identifier, reason_of
 from ourodb.connectors.problems import ImportProblem, SourceAway
 
 # A follower that is paused within a transaction mustn't keep its successor out for ever.

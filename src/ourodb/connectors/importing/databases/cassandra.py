@@ -17,14 +17,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice, pairwise, repeat, zip_longest
+from itertools import islice, repeat, zip_longest
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from ourodb.base.trust import Trust
+from ourodb.client.readers import token_ranges, within
 from ourodb.connectors.addresses import Address
-from ourodb.connectors.cluster import Access, Cluster, Refused, listed, qualified
+from ourodb.connectors.cluster import Access, Cluster, Refused, listed
 from ourodb.connectors.importing.layouts import MERGE, create_types, estimate_rows, fields_of, layout_of
 from ourodb.connectors.importing.plan import Column, Table
 from ourodb.connectors.importing.source import (
@@ -39,17 +40,8 @@ from ourodb.connectors.importing.source import (
 from ourodb.connectors.importing.stamped import Slot, Stamp, StampedRow
 from ourodb.connectors.importing.values import Cell, Cells, column_type, split_cells
 from ourodb.connectors.problems import ImportProblem, SourceAway
-from ourodb.cql.types import (
-    COUNTER,
-    TOKEN_MAX,
-    TOKEN_MIN,
-    CqlType,
-    ListType,
-    MapType,
-    SetType,
-    UserType,
-    parse_type,
-)
+from ourodb.cql.schema.names import qualified
+from ourodb.cql.types import COUNTER, CqlType, ListType, MapType, SetType, UserType, parse_type
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.codes import Consistency
 
@@ -58,7 +50,6 @@ _OPTIONS: Final = ("consistency", MERGE, "tls_ca", "tls_cert", "tls_key")
 _LEVELS: Final = ("ONE", "LOCAL_ONE", "QUORUM", "LOCAL_QUORUM", "ALL")
 _PARTS_MAX: Final = 100_000
 _FAILING_SECONDS_MAX: Final = 5
-_TOKENS: Final = TOKEN_MAX - TOKEN_MIN
 _OF_KEYSPACE: Final = "WHERE keyspace_name = ?"
 _decode_options: Final = parse_type("map<text, text>").decode
 
@@ -152,17 +143,14 @@ class CassandraSource:
         count = min(rows // rows_each + 1, _PARTS_MAX)
         if count == 1:
             return [Part("", rows)]
-        bounds = [TOKEN_MIN + _TOKENS * step // count for step in range(count + 1)]
-        return [Part(f"{before} {last}", rows // count) for before, last in pairwise(bounds)]
+        return [Part(f"{before} {last}", rows // count) for before, last in token_ranges(count)]
 
     def read(self, table: Table, part: Part) -> Iterator[Sequence[Row]]:
         layout = self._layout(table)
         stamper = _Stamper(table, fields_of(self._cluster, self._keyspace), self._tells_elements(layout))
         statement = f"SELECT {stamper.selection} FROM {qualified(self._keyspace, layout.name)}"
         if part.bounds:
-            before, last = map(int, part.bounds.split())
-            token = f"token({listed(layout.partition_key)})"
-            statement += f" WHERE {token} > {before} AND {token} <= {last}"
+            statement += f" WHERE {within(layout.partition_key, *map(int, part.bounds.split()))}"
         for page in self._cluster.pages(statement):
             yield [stamper.row(cells) for cells in page.cells()]
 

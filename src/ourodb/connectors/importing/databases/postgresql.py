@@ -25,8 +25,9 @@ from ourodb.connectors.importing.databases.postgresql_log import PostgresqlLog, 
 from ourodb.connectors.importing.databases.postgresql_types import parsers
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.source import ROW_NUMBER, Description, Log, Part, Row, Source
-from ourodb.connectors.postgresql_session import Session, identifier, literal, selected
+from ourodb.connectors.postgresql_session import Session, identifier, selected
 from ourodb.connectors.problems import ImportProblem, Withheld
+from ourodb.cql.types.base import quote_string
 
 
 def open_source(address: Address, options: Mapping[str, str]) -> Source:
@@ -214,7 +215,7 @@ def _between(key: Sequence[str], start: Sequence[str] | None, end: Sequence[str]
     """From a key on, up to and without another; None is no bound."""
     columns = ", ".join(map(identifier, key))
     tests = [
-        f"({columns}) {operator} ({', '.join(map(literal, bound))})"
+        f"({columns}) {operator} ({', '.join(map(quote_string, bound))})"
         for operator, bound in ((">=", start), ("<", end))
         if bound is not None
     ]

@@ -11,8 +11,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from ourodb.connectors.postgresql_session import Session, identifier, literal
+from ourodb.connectors.postgresql_session import Session, identifier
 from ourodb.connectors.problems import ImportProblem
+from ourodb.cql.types.base import quote_string
 
 DEFAULT_SCHEMA: Final = "public"
 OWN_SCHEMAS: Final = (
@@ -99,7 +100,7 @@ class Catalog:
         self._types: dict[int, Type] = {}
         self.tables: dict[str, Relation] = {}
         self._relations: dict[int, Relation] = {}
-        if wanted := ", ".join(map(literal, names)):
+        if wanted := ", ".join(map(quote_string, names)):
             self._read_relations(wanted)
         if oids := ", ".join(map(str, self._relations)):
             self._read_keys(oids, self._read_attributes(oids))

@@ -21,8 +21,9 @@ from ourodb.base import limits
 from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases.postgresql_catalog import NAME, with_partitions
 from ourodb.connectors.importing.databases.postgresql_publication import GENERATED_SINCE
-from ourodb.connectors.postgresql_session import Locked, Session, literal
+from ourodb.connectors.postgresql_session import Locked, Session
 from ourodb.connectors.problems import ImportProblem
+from ourodb.cql.types.base import quote_string
 
 
 class Publication:
@@ -81,7 +82,7 @@ class Publication:
             f"""CREATE SCHEMA {name};
             CREATE FUNCTION {name}.guard() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
                 SET search_path = pg_catalog, pg_temp SET jit = off SET lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}
-                AS {literal(body)};
+                AS {quote_string(body)};
             CREATE EVENT TRIGGER {name} ON ddl_command_end EXECUTE FUNCTION {name}.guard();
             ALTER EVENT TRIGGER {name} ENABLE ALWAYS"""
         )

@@ -45,14 +45,9 @@ from ourodb.connectors.importing.databases.postgresql_publication import (
 from ourodb.connectors.importing.databases.postgresql_types import parsers
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.source import Change, Event, Notice, Reached, Truncated
-from ourodb.connectors.postgresql_session import (
-    Locked,
-    Session,
-    identifier,
-    literal,
-    selected,
-)
+from ourodb.connectors.postgresql_session import Locked, Session, identifier, selected
 from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged
+from ourodb.cql.types.base import quote_string
 
 PREFIX: Final = "ouro_import_"
 """Of the names of slots and publications."""
@@ -446,7 +441,9 @@ class _Decoder:
         """None if the table has no row of that key any more: a later change deletes it, or brings its new key."""
         self._wait_until_visible()
         decode = self._session.charset.decode
-        tests = " AND ".join(f"{identifier(name)} = {literal(decode(row[name]))}" for name in relation.key)
+        tests = " AND ".join(
+            f"{identifier(name)} = {quote_string(decode(row[name]))}" for name in relation.key
+        )
         types = [self._catalog.type_of(relation.attributes[name].type_oid).oid for name in missing]
         found = self._session.raw(
             f"{relation.key_path} SELECT {selected(missing)} FROM {relation.only} WHERE {tests}", types

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Protocol
 
@@ -108,9 +108,8 @@ class ExportedTable:
             consistency=manifest.consistency,
         )
 
-    def _texts(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
-        for batch in self.read({column.name: "text" for column in columns}, (0, 2**62, 0, 0)):
-            yield from (row for row in batch if not isinstance(row, Unreadable))
+    def _texts(self, types: Mapping[str, str]) -> Iterator[list[Row | Unreadable]]:
+        return self.read(dict.fromkeys(types, "text"), (0, 2**62, 0, 0))
 
     def spans(self, rows_each: int) -> list[Span]:
         return self._records.spans(rows_each)

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
-from typing import Any, Final
+from typing import Final
 
 from ourodb.base import limits
 from ourodb.connectors.importing.files.options import Options, shown
-from ourodb.connectors.importing.source import ROW_NUMBER, SourceColumn, SourceTable
+from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
 
 _TYPES: Final = ("tinyint", "smallint", "int", "bigint", "varint", "text", "uuid", "date")
 _NAME: Final = re.compile(
     r"(?:(?:^|[\W_])(?i:id|key|code|sku|uuid|guid|no|nr|number|isbn|email)|[a-z]I[dD])\.?$"
 )
 
-Values = Callable[[Sequence[SourceColumn]], Iterable[Sequence[Any]]]
-"""Reads some columns of all rows."""
+Values = Callable[[Mapping[str, str]], Iterable[Sequence[Row | Unreadable]]]
+"""Reads some columns of all rows as the given types, in batches."""
 
 
 def with_key(
@@ -59,7 +59,9 @@ def with_key(
 def _unique(columns: Sequence[SourceColumn], values: Values, options: Options) -> str | None:
     """SQLite sorts the values in a temporary file that has no name, with a few megabytes of memory."""
     names = [f"c{index}" for index in range(len(columns))]
-    rows = ([None if value is None else str(value) for value in row] for row in values(columns))
+    batches = values({column.name: column.cql_type for column in columns})
+    readable = (row for batch in batches for row in batch if not isinstance(row, Unreadable))
+    rows = ([None if value is None else str(value) for value in row] for row in readable)
     try:
         with closing(sqlite3.connect("")) as database:
             database.execute("PRAGMA temp_store = FILE")

@@ -145,7 +145,8 @@ class ParquetTable:
                 self._options.note(
                     f"{name} is a decimal of more than 38 digits, and only about 15 are read; write it as text"
                 )
-        return keys.with_key(columns, self._columns, self._one("count(*)"), self._values, self._options)
+        values = partial(self.read, span=(0, 2**62, 0, 0))
+        return keys.with_key(columns, self._columns, self._one("count(*)"), values, self._options)
 
     def _describe(self, name: str, column: str, kind: str) -> SourceColumn:
         source_type = kind.lower()
@@ -170,10 +171,6 @@ class ParquetTable:
             return SourceColumn(name, source_type, f"frozen<list<{element}>>")
         is_json = "to_json" in _as_text(column, kind) or kind == "JSON"
         return SourceColumn(name, source_type, "text", note="stored as JSON" if is_json else "")
-
-    def _values(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
-        for batch in self.read({column.name: column.cql_type for column in columns}, (0, 2**62, 0, 0)):
-            yield from (row for row in batch if not isinstance(row, Unreadable))
 
     def spans(self, rows_each: int) -> list[Span]:
         count = self._one("count(*)")

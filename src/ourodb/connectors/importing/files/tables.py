@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -14,7 +15,7 @@ from ourodb.connectors.importing.files.layout import Layout
 from ourodb.connectors.importing.files.options import Options
 from ourodb.connectors.importing.files.survey import ColumnSurvey, conclude
 from ourodb.connectors.importing.files.text import START, Place
-from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
+from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceTable, Unreadable
 from ourodb.connectors.problems import Unfit
 
 Span = tuple[int, int, int, int]
@@ -37,7 +38,8 @@ class TextTable:
         columns = conclude(surveys, self._options, self._rows.line)
         possible = [one.name for one in surveys if one.may_be_key and one.cells == count]
         ascending = [one.name for one in surveys if one.is_ascending]
-        return keys.with_key(columns, possible, count, self._values, self._options, ascending=ascending)
+        values = partial(self.read, span=(0, -1, *START))
+        return keys.with_key(columns, possible, count, values, self._options, ascending=ascending)
 
     def _survey(self) -> tuple[list[ColumnSurvey], int]:
         rows, options = self._rows, self._options
@@ -73,10 +75,6 @@ class TextTable:
         if isinstance(rows, Layout) and rows.starts:
             self.surveyed_spans = _spans(rows.starts, count + rejected)
         return surveys, count
-
-    def _values(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
-        for batch in self.read({column.name: column.cql_type for column in columns}, (0, -1, *START)):
-            yield from (row for row in batch if not isinstance(row, Unreadable))
 
     def account(self, *, is_plain: bool) -> Account | None:
         return self._rows.account(is_plain=is_plain)

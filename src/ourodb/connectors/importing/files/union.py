@@ -211,11 +211,10 @@ class Union:
             if lacking := [name for name in names if name not in columns]:
                 options.note(f"it has no column {', '.join(lacking)}; its rows get null there")
 
-    def _values(self, columns: Sequence[SourceColumn]) -> Iterator[Row]:
+    def _values(self, types: Mapping[str, str]) -> Iterator[Sequence[Row | Unreadable]]:
         for entry in self._columns:
             with closing(entry.contents):
-                for batch in read(entry, {one.name: one.cql_type for one in columns}, _ALL_ROWS):
-                    yield from (row for row in batch if not isinstance(row, Unreadable))
+                yield from read(entry, types, _ALL_ROWS)
 
 
 def read(entry: Entry, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
