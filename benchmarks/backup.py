@@ -43,7 +43,7 @@ from goodput import LOAD, MS_NS, REST_S, measured
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.targets.target import Target
 from ourodb.cli.bench.options import Options
-from ourodb.cli.bench.transfers import BALANCE
+from ourodb.cli.bench.workloads import BALANCE
 from ourodb.client.connection import Client
 from ourodb.config import Config
 from ourodb.cql.wire.client_messages import encode_execute, encode_query

@@ -19,8 +19,7 @@ from unittest.mock import patch
 from ourodb.cli.bench.generator import SECOND_NS, Generator, Phase, clock, connect
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.run import PhaseResult, prepare_schema
-from ourodb.cli.bench.worker import MEASURE, PRELOAD
+from ourodb.cli.bench.run import MEASURE, PRELOAD, PhaseResult, prepare_schema
 from ourodb.client.connection import ClientError
 from ourodb.errors import RequestError
 from ourodb.testing.ring import Ring

@@ -9,8 +9,7 @@ from msgspec.structs import replace
 
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.proposal import propose
-from ourodb.connectors.importing.source import Change, Reached, Truncated
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import Change, Reached, Truncated, open_source
 from ourodb.connectors.importing.values import Converter, column_type
 
 Rows = dict[tuple[bytes | None, ...], list[bytes | None]]

@@ -23,8 +23,7 @@ from ourodb.cli.output import width
 from ourodb.client.credentials import read_password
 from ourodb.config import expanded
 from ourodb.connectors import addresses
-from ourodb.connectors.following.debezium import as_debezium_json
-from ourodb.connectors.following.follower import Follower, Progress
+from ourodb.connectors.following.follower import Follower, Progress, as_debezium_json
 from ourodb.connectors.following.lines import Lines, ReaderGone
 from ourodb.connectors.following.postgresql.omissions import omissions
 from ourodb.connectors.following.posts import Posts

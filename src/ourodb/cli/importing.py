@@ -106,7 +106,7 @@ def import_(
     For a plan it creates the tables, copies the rows and compares them. Run it again to go on after an interruption.
     """
     from ourodb.cli.shell.output import harmless
-    from ourodb.connectors.importing.sources import needing_libraries
+    from ourodb.connectors.importing.source import needing_libraries
 
     mode = _mode(yes=yes, follow=follow, switch=switch, overwrite=mend, report=report)
     if accept_loss and not switch:
@@ -123,7 +123,7 @@ def import_(
         with needing_libraries():
             from ourodb.connectors import addresses
             from ourodb.connectors.importing import planner
-            from ourodb.connectors.importing.files import pipes
+            from ourodb.connectors.importing.files.contents import is_pipe, save_pipe
 
             if len(source) == 1 and source[0].lower().endswith(planner.SUFFIX):
                 _refuse_wishes(source[0], plan=plan, keyspace=keyspace, table=table, into=into, option=option)
@@ -136,8 +136,8 @@ def import_(
             else:
                 in_keyspace, into = _table(into, _name(keyspace))
                 plan_path, options = _plan_path(plan), _options(option or [])
-                if len(source) == 1 and pipes.is_pipe(source[0]):
-                    saved = pipes.save(source[0])
+                if len(source) == 1 and is_pipe(source[0]):
+                    saved = save_pipe(source[0])
                     source, plan_path = [str(saved)], plan_path or saved.with_suffix(planner.SUFFIX)
                 address = addresses.parse(_one_text(source), password)
                 wishes = planner.Wishes(plan_path, in_keyspace, table or (), options, into)

@@ -1,4 +1,6 @@
 """Moves rows in and out. These are clients: nothing of them runs in a node.
 
 ``importing`` brings in databases and files, ``exporting`` writes files, and ``following`` sends a table's changes on.
+The modules beside them are what they share: ``cluster`` retries statements at any node, ``postgresql_session`` connects
+to PostgreSQL.
 """

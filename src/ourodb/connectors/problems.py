@@ -1,4 +1,4 @@
-"""What can go wrong in an import."""
+"""What can go wrong in an import or an export."""
 
 from __future__ import annotations
 
@@ -27,3 +27,7 @@ class SchemaChanged(ImportProblem):
 
 class Withheld(ImportProblem):
     """The source doesn't show something to this user. The text names the right that would show it."""
+
+
+class ExportProblem(OuroError):
+    """The export can't go on; the text names the cause, and says what to do."""

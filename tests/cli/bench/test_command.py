@@ -15,7 +15,7 @@ from tests.cli.bench.servers import responder
 
 from ourodb.cli.bench.command import parse_hosts, parse_replication
 from ourodb.cli.bench.options import BenchError
-from ourodb.cli.bench.transfers import BALANCE
+from ourodb.cli.bench.workloads import BALANCE
 from ourodb.testing import cluster
 
 pytestmark = pytest.mark.slow

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from ourodb.cli.bench.keys import UniformKeys, ZipfKeys
+from ourodb.cli.bench.workload import UniformKeys, ZipfKeys
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ from itertools import permutations
 import pytest
 
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.transfers import Transfers
 from ourodb.cli.bench.workload import INSERT, READ, SLICE, Payloads, Workload, statements_of
+from ourodb.cli.bench.workloads import Transfers
 from ourodb.cql.wire.primitives import Reader
 
 pytestmark = pytest.mark.slow

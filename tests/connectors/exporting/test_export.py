@@ -23,8 +23,8 @@ from ourodb.base import limits
 from ourodb.cli.import_progress import Progress
 from ourodb.client.connection import Client
 from ourodb.connectors import cluster
-from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.run import Target, run
+from ourodb.connectors.problems import ExportProblem
 from ourodb.sql.fetch import batches
 
 pytestmark = pytest.mark.slow

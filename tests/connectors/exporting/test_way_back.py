@@ -11,7 +11,7 @@ from tests.connectors.importing.imports import new_name
 from ourodb.base import limits
 from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing.layouts import layout_of
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import open_source
 
 pytestmark = pytest.mark.slow
 

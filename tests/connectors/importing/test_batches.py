@@ -12,10 +12,10 @@ from ourodb.base import limits
 from ourodb.connectors.importing.checksums import page_entries, source_entries
 from ourodb.connectors.importing.encoded_rows import encode_rows
 from ourodb.connectors.importing.files.cells import MISSING, Exact
-from ourodb.connectors.importing.files.column_readings import ColumnReading
 from ourodb.connectors.importing.files.contents import Contents
 from ourodb.connectors.importing.files.entries import Entry
 from ourodb.connectors.importing.files.options import Options
+from ourodb.connectors.importing.files.readings import ColumnReading
 from ourodb.connectors.importing.plan import Column, Table
 from ourodb.connectors.importing.values import Cell, Converter
 from ourodb.connectors.problems import Unfit

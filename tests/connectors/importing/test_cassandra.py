@@ -9,7 +9,7 @@ from tests.connectors.importing.imports import Import, new_name
 from ourodb.base import limits
 from ourodb.connectors.importing.databases.cassandra import _Stamper
 from ourodb.connectors.importing.plan import Column, Plan, Table
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import open_source
 from ourodb.connectors.problems import ImportProblem
 
 pytestmark = pytest.mark.slow

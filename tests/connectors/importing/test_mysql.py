@@ -23,8 +23,7 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.connectors.importing.plan import Plan
-from ourodb.connectors.importing.source import ROW_NUMBER, Change, Notice, Reached, Truncated
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import ROW_NUMBER, Change, Notice, Reached, Truncated, open_source
 from ourodb.connectors.importing.values import Converter, column_type
 from ourodb.connectors.problems import (
     ImportProblem,

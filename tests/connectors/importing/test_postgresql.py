@@ -18,8 +18,15 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.connectors.importing.plan import Column, Table
-from ourodb.connectors.importing.source import ROW_NUMBER, Change, Log, Reached, SourceTable, Truncated
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import (
+    ROW_NUMBER,
+    Change,
+    Log,
+    Reached,
+    SourceTable,
+    Truncated,
+    open_source,
+)
 from ourodb.connectors.importing.values import Converter, column_type
 from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged, SourceAway, Unfit
 from ourodb.cql.types import Duration

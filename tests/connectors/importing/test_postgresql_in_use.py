@@ -19,8 +19,7 @@ from tests.harness.ring import eventually
 
 from ourodb.base import limits
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.source import Change, Notice, Part
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import Change, Notice, Part, open_source
 from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged
 
 pytestmark = pytest.mark.slow

@@ -14,8 +14,7 @@ from msgspec.structs import replace
 from tests.harness.mirror import Mirror
 
 from ourodb.base import limits
-from ourodb.connectors.importing.source import ROW_NUMBER, Change, column_names
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import ROW_NUMBER, Change, column_names, open_source
 from ourodb.connectors.problems import ImportProblem, LogLost
 
 pytestmark = pytest.mark.slow

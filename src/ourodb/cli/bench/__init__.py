@@ -3,7 +3,7 @@
 What runs where::
 
     parent    options -> schema -> phases -> merged histograms -> report        run, report
-    process   its connections, its share of the rate and of the keys            worker, generator
+    process   its connections, its share of the rate and of the keys            generator
     ------    one for each core that the load needs; they talk to the parent through pipes
 
 A run has up to three *phases*: preload (writes every key once), warm-up (not counted) and measurement. The parent sends

@@ -19,8 +19,7 @@ from ourodb.cli.admin import beside, meant
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.report import milliseconds, render, report
-from ourodb.cli.bench.run import PhaseResult, Second, run
-from ourodb.cli.bench.worker import MEASURE, PRELOAD
+from ourodb.cli.bench.run import MEASURE, PRELOAD, PhaseResult, Second, run
 from ourodb.cli.console import console
 from ourodb.cli.output import refuse
 from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in

@@ -1,7 +1,11 @@
-"""The parent's side of a run: creates the schema, starts the processes, runs the phases and merges their results.
+"""A run: the parent creates the schema, starts the processes, runs the phases and merges their results.
 
 The processes are spawned, not forked, and not pinned to cores. They share the machine's monotonic clock, so the parent
 starts a phase in all of them at one time slightly in the future, and second n is the same in all.
+
+The parent sends each ``Phase`` after the previous one has ended, and None to make the process exit (which first ends a
+running phase). The process sends ``Ready`` once it is connected and after each phase, an ``Interval`` for each second,
+or the ``BenchError`` that ends it.
 """
 
 from __future__ import annotations
@@ -10,6 +14,7 @@ import math
 import multiprocessing
 import os
 import platform
+import signal
 import sys
 import time
 from collections.abc import Callable
@@ -18,18 +23,58 @@ from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from ourodb.base.machine import memory_bytes
-from ourodb.cli.bench.generator import SECOND_NS, Counts, Interval, Phase, connect
+from ourodb.cli.bench.generator import SECOND_NS, Counts, Generator, Interval, Phase, connect
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.worker import MEASURE, PRELOAD, WARM_UP, Ready, work
 from ourodb.cli.bench.workloads import statements_of
+from ourodb.client.connection import ClientError
 from ourodb.client.routing import peers_of
 from ourodb.errors import RequestError
 
 _HEAD_START_NS: Final = 50_000_000
 _CONNECT_SECONDS_MAX: Final = 60.0
+
+
+PRELOAD = "preload"
+WARM_UP = "warm-up"
+MEASURE = "measure"
+
+
+class Ready(NamedTuple):
+    """Reports that the process is connected, or has finished a phase.
+
+    Attributes:
+        ended_ns: when its last response arrived, by the generator's clock.
+        cpu_s: processor time that the phase took.
+        failure: why the phase ended early, or "".
+    """
+
+    ended_ns: int
+    cpu_s: float
+    failure: str
+
+
+def work(options: Options, process: int, pipe: Connection) -> None:
+    """Run a load-generating process until the parent ends it."""
+    # Ctrl-C reaches all processes of the terminal; the parent decides.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        generator = Generator(options, process, pipe.send, pipe.fileno())
+        workload = generator.workload
+        pipe.send(Ready(time.monotonic_ns(), 0.0, ""))
+        while not generator.stopped and (phase := pipe.recv()) is not None:
+            assert isinstance(phase, Phase)
+            used = time.process_time()
+            generator.run(phase, workload.preload() if phase.name == PRELOAD else workload.draw)
+            ended = time.monotonic_ns()
+            pipe.send(Ready(ended, time.process_time() - used, generator.failure))
+        generator.close()
+    except (BenchError, ClientError, RequestError) as error:
+        pipe.send(BenchError(str(error)))
+    except (EOFError, BrokenPipeError):
+        os._exit(1)  # the parent is gone
 
 
 @dataclass

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import secrets
 import shutil
+import stat
 import sys
-from collections.abc import Generator, Iterable
-from contextlib import ExitStack, closing
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
@@ -16,15 +19,15 @@ import msgspec
 import xxhash
 from msgspec.structs import replace
 
+from ourodb.base.secret import sync_folder
 from ourodb.connectors.cluster import Access, Refused
-from ourodb.connectors.exporting.destination import is_stream, replacing
 from ourodb.connectors.exporting.lines import csv_lines, json_lines
-from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.scan import Nodes, scan
 from ourodb.connectors.exporting.selection import select, table_of_query, user_types
 from ourodb.connectors.importing.job import Display, Meter
 from ourodb.connectors.importing.manifest import Format, Manifest, path_beside
 from ourodb.connectors.importing.values import column_type
+from ourodb.connectors.problems import ExportProblem
 from ourodb.cql.types import CqlType, UserType
 from ourodb.cql.types.civil import timestamp_text
 from ourodb.cql.wire.client_messages import Page
@@ -184,3 +187,32 @@ class _Export:
             with closing(self._pages()) as again:
                 is_whole = parquet.write(again)
         self._outcome.bytes, self._outcome.notes = Path(path).stat().st_size, parquet.notes()
+
+
+def is_stream(path: Path) -> bool:
+    """Whether it is a pipe, a device or an inherited descriptor, which a rename would replace or miss."""
+    is_inherited = str(path).startswith(("/dev/std", "/dev/fd/", "/proc/self/fd/"))
+    return is_inherited or (path.exists() and not path.is_file())
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[IO[bytes]]:
+    """Write a file under a hidden name, and give it the final one once it is whole and on the disk.
+
+    After an exception an older file is as it was. Otherwise the new one has its permissions. Raises OSError.
+    """
+    path = Path(os.path.realpath(path))
+    hidden = path.with_name(f".{path.name[:50]}.{secrets.token_hex(4)}.part")
+    try:
+        with hidden.open("xb") as file:
+            with suppress(FileNotFoundError):
+                hidden.chmod(stat.S_IMODE(path.stat().st_mode))
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+        hidden.replace(path)
+    finally:
+        hidden.unlink(missing_ok=True)
+    # Some file systems can't sync a folder.
+    with suppress(OSError):
+        sync_folder(path.parent)

@@ -15,7 +15,7 @@ from ourodb.base import limits
 from ourodb.client.connection import Client, ClientError
 from ourodb.client.readers import Pages, interleaved
 from ourodb.connectors.cluster import Access, Cluster, Host
-from ourodb.connectors.exporting.problems import ExportProblem
+from ourodb.connectors.problems import ExportProblem
 from ourodb.cql.wire import codes
 from ourodb.errors import RequestError
 

@@ -11,11 +11,11 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.client.readers import token_ranges, within
 from ourodb.connectors.cluster import Refused, listed
-from ourodb.connectors.exporting.problems import ExportProblem
 from ourodb.connectors.exporting.scan import Nodes
 from ourodb.connectors.importing import layouts
 from ourodb.connectors.importing.names import unused
 from ourodb.connectors.importing.plan import Column, Table
+from ourodb.connectors.problems import ExportProblem
 from ourodb.cql.schema.names import is_system_keyspace, qualified
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.lexer import tokenize, unquote_name

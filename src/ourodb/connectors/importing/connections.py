@@ -11,8 +11,7 @@ from typing import TypeVar
 from ourodb.base import limits
 from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.importing.plan import Plan
-from ourodb.connectors.importing.source import Source
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import Source, open_source
 from ourodb.connectors.importing.state import Rejected
 from ourodb.connectors.importing.timestamps import Timestamps
 from ourodb.connectors.importing.writer import Writer

@@ -25,8 +25,7 @@ from ourodb.connectors.importing.destination import Destination
 from ourodb.connectors.importing.layouts import consistency_of, create_types, layout_of
 from ourodb.connectors.importing.plan import Plan
 from ourodb.connectors.importing.report import Report, comments_of, report_of
-from ourodb.connectors.importing.source import Description, Publisher, column_names
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import Description, Publisher, column_names, open_source
 from ourodb.connectors.importing.state import name_of
 from ourodb.connectors.problems import ImportProblem
 

@@ -7,10 +7,14 @@ into cells. Its methods raise ``SourceAway`` if they may succeed later, and else
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from importlib import import_module
 from typing import Any, Final, Protocol, runtime_checkable
 
+from ourodb.connectors.addresses import Kind, parse
 from ourodb.connectors.importing.plan import Table
+from ourodb.connectors.problems import ImportProblem
 
 Row = Sequence[Any]
 
@@ -206,7 +210,7 @@ class Log(Protocol):
 
 
 class Source(Protocol):
-    """Each process opens its own (``sources.open_source``)."""
+    """Each process opens its own (``open_source``)."""
 
     def describe(self) -> Description:
         """Changes nothing."""
@@ -276,3 +280,36 @@ def column_names(source: Source) -> dict[str, tuple[str, ...]]:
     for table, column in source.columns() if isinstance(source, Database) else ():
         found.setdefault(table, []).append(column)
     return {table: tuple(found[table]) for table in sorted(found)}
+
+
+_MODULES: Final[dict[Kind, str]] = {
+    "postgresql": "databases.postgresql",
+    "mysql": "databases.mysql",
+    "sqlite": "databases.sqlite",
+    "cassandra": "databases.cassandra",
+    "files": "files.source",
+}
+"""Each has a function ``open_source(address, options)``."""
+
+
+def open_source(address: str, password: str = "", options: Mapping[str, str] | None = None) -> Source:
+    """Load only this source's libraries. ``password`` counts if the address has none; ``options`` are a plan's."""
+    parsed = parse(address, password)
+    with needing_libraries():
+        module = import_module(f"ourodb.connectors.importing.{_MODULES[parsed.kind]}")
+        source: Source = module.open_source(parsed, options or {})
+    return source
+
+
+@contextmanager
+def needing_libraries() -> Iterator[None]:
+    """Turn a missing library into advice."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        if (error.name or "ourodb").startswith("ourodb"):
+            raise
+        raise ImportProblem(
+            f"the package {error.name} is missing; install what imports need: pip install '.[import]' in OuroDB's"
+            " folder"
+        ) from None

@@ -37,8 +37,8 @@ from ourodb.sql.translate.kinds import (
     scale,
     typed,
 )
-from ourodb.sql.translate.patterns import written
 from ourodb.sql.translate.rules import rule
+from ourodb.sql.translate.textual import written
 
 # Casts
 

@@ -10,9 +10,41 @@ from sqlglot import exp
 from ourodb.cql.types import ListType
 from ourodb.cql.types.civil import parse_date
 from ourodb.errors import InvalidRequest
-from ourodb.sql.translate.functions import KNOWN, NAMED
 from ourodb.sql.translate.kinds import BRACES, COMPARISONS
 from ourodb.sql.translate.needs import CQL
+
+# A statement may call the functions that compute something from their arguments, and do nothing else.
+
+AGGREGATES: Final = """
+    ANY_VALUE ARRAY_AGG AVG BITWISE_AND_AGG BITWISE_OR_AGG CORR COUNT COVAR_POP COVAR_SAMP GROUP_CONCAT LOGICAL_AND
+    LOGICAL_OR MAX MEDIAN MIN MODE PERCENTILE_CONT PERCENTILE_DISC REGR_AVGX REGR_AVGY REGR_INTERCEPT REGR_R2
+    REGR_SLOPE REGR_SXX REGR_SXY REGR_SYY STDDEV STDDEV_POP STDDEV_SAMP SUM VARIANCE VARIANCE_POP
+""".split()
+WINDOWS: Final = """
+    CUME_DIST DENSE_RANK FIRST_VALUE LAG LAST_VALUE LEAD NTH_VALUE NTILE PERCENT_RANK RANK ROW_NUMBER
+""".split()
+SCALARS: Final = """
+    EXPLODE EXPLODING_GENERATE_SERIES GROUPING REGEXP_I_LIKE REGEXP_LIKE REGEXP_REPLACE UNNEST
+    ABS ACOS ACOSH AND ANONYMOUS ARRAY ARRAY_SIZE ARRAY_TO_STRING ASCII ASIN ASINH ATAN ATAN2 ATANH CASE CAST CBRT
+    CEIL CHR COALESCE COLLATE CONCAT CONCAT_WS COS COSH COT CURRENT_DATE CURRENT_TIMESTAMP DATE DATE_FROM_PARTS
+    DATE_TRUNC DECODE DEGREES ENCODE EXISTS EXP EXTRACT FLOOR GREATEST HEX IF INITCAP LEAST LEFT LENGTH LN
+    LOCALTIMESTAMP LOG LOWER MD5 MOD NOT NULLIF OR OVERLAY PAD PI POWER RADIANS REPEAT REPLACE REVERSE RIGHT ROUND
+    SIGN SIN SINH SPLIT_PART SQRT STARTS_WITH STR_POSITION SUBSTRING TAN TANH TIMESTAMP_TRUNC TRANSLATE TRIM TRUNC
+    TRY_CAST UNICODE UNIX_TO_TIME UPPER XOR
+""".split()
+
+KNOWN: Final = frozenset(AGGREGATES + WINDOWS + SCALARS)
+"""As sqlglot names them."""
+
+NAMED_AGGREGATES: Final = frozenset(("bool_and", "bool_or", "every", "string_agg"))
+NAMED: Final = NAMED_AGGREGATES | frozenset(
+    """
+    age ascii bit_length btrim char_length character_length date_part div gcd lcm ltrim octet_length rtrim strpos
+    substr to_char to_hex
+    """.split()
+)
+"""Others, as they are written."""
+
 
 _REFUSED: Final = (
     exp.Into,

@@ -14,7 +14,7 @@ from typing import Final
 
 from sqlglot import exp
 
-from ourodb.sql.translate.functions import AGGREGATES, NAMED_AGGREGATES
+from ourodb.sql.translate.checks import AGGREGATES, NAMED_AGGREGATES
 from ourodb.sql.translate.kinds import MARKER
 from ourodb.sql.translate.needs import Found
 

@@ -23,7 +23,6 @@ from ourodb.sql.translate import (
     kinds,
     numeric,
     operators,
-    patterns,
     temporal,
     texts,
     textual,
@@ -52,7 +51,7 @@ from ourodb.sql.translate.rules import RULES, Rule
 # Names that DuckDB learns
 
 
-_MODULES: Final = (aggregates, calls, operators, patterns, temporal, textual)
+_MODULES: Final = (aggregates, calls, operators, temporal, textual)
 """Importing these modules registers their rules."""
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.harness import released
 
 from ourodb.connectors.importing import planner
-from ourodb.connectors.importing.sources import open_source
+from ourodb.connectors.importing.source import open_source
 
 FILES = {
     "lists.csv": 'id,groups,weight\n1,"3,7",1.250\n2,12,2.500\n',

@@ -2,13 +2,12 @@
 
 | module | its part |
 | --- | --- |
-| ``connectors.postgresql_session`` | the connection and its errors; ``connectors.postgresql_charset`` reads its text |
+| ``connectors.postgresql_session`` | the connection, its encoding and its errors |
 | ``postgresql_catalog`` | tables, keys and types |
 | ``postgresql_types`` | what each type becomes, and its values |
 | ``postgresql_description`` | what the report says |
 | ``postgresql_log`` | the slot and its stream; ``postgresql_publication`` says of which tables, ``pgoutput`` decodes |
 | ``postgresql_guard`` | the publication, which must not block the source's writes |
-| ``postgresql_migrations`` | changes that the log doesn't tell |
 """
 
 from __future__ import annotations

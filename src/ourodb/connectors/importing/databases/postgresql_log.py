@@ -32,7 +32,6 @@ from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases import pgoutput
 from ourodb.connectors.importing.databases.postgresql_catalog import Catalog, Relation
 from ourodb.connectors.importing.databases.postgresql_guard import Publication, watch
-from ourodb.connectors.importing.databases.postgresql_migrations import is_rewritten, repartitioned, versions
 from ourodb.connectors.importing.databases.postgresql_publication import (
     could_be_standby,
     followed,
@@ -502,3 +501,66 @@ def _number(position: str) -> int:
 
 def _text(position: int) -> str:
     return f"{position >> 32:X}/{position & 0xFFFF_FFFF:X}"
+
+
+# Migrations that change a table's values or rows without a trace in the log or in its columns' types
+
+Versions = dict[str, list[str]]
+"""For each thing that a table's values depend on, marks from the catalog. It has changed if all of its marks have."""
+
+
+def versions(session: Session, catalog: Catalog) -> dict[str, Versions]:
+    """By table. ALTER ... USING gives a table a new file and a column a new row; TRUNCATE and VACUUM only the first."""
+    tables = {leaf.oid: name for name, one in catalog.tables.items() for leaf in one.leaves}
+    found: dict[str, Versions] = {name: {} for name in catalog.tables}
+    for oid, thing, *marks in session.rows(
+        f"""WITH RECURSIVE columns AS (
+            SELECT attrelid AS leaf, attnum, attname, atttypid, attgenerated, xmin::text AS version FROM pg_attribute
+            WHERE attrelid = ANY (ARRAY{list(tables)}::oid[]) AND attnum > 0 AND NOT attisdropped
+        ), types (leaf, oid) AS (
+            SELECT leaf, atttypid FROM columns
+            UNION SELECT leaf, part FROM types JOIN pg_type t USING (oid), LATERAL (
+                VALUES (typbasetype), (typelem)
+                UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid
+                UNION ALL SELECT rngsubtype FROM pg_range WHERE rngtypid = t.oid) AS parts (part)
+        )
+        SELECT leaf, 'file ' || leaf, relfilenode::text, md5(string_agg(version, ' ' ORDER BY attnum))
+            FROM columns JOIN pg_class ON oid = leaf GROUP BY leaf, relfilenode
+        UNION ALL SELECT leaf, 'columns ' || leaf, NULL,
+                md5(string_agg(concat_ws(' ', attnum, attname, d.oid), ',' ORDER BY attnum))
+            FROM columns LEFT JOIN pg_attrdef d ON adrelid = leaf AND adnum = attnum AND attgenerated <> ''
+            GROUP BY leaf
+        UNION ALL SELECT leaf, 'label ' || e.oid, NULL, enumlabel::text
+            FROM types JOIN pg_enum e ON enumtypid = types.oid
+        UNION ALL SELECT leaf, 'fields ' || oid, NULL, string_agg(attnum::text, ' ' ORDER BY attnum)
+            FROM types JOIN pg_type USING (oid) JOIN pg_attribute ON attrelid = typrelid AND NOT attisdropped
+            GROUP BY leaf, oid"""
+    ):
+        found[tables[oid]][thing] = [mark for mark in marks if mark is not None]
+    return found
+
+
+def is_rewritten(before: Versions, now: Versions) -> bool:
+    return any(
+        all(old != new for old, new in zip(marks, now[thing], strict=True))
+        for thing, marks in before.items()
+        if thing in now
+    )
+
+
+def repartitioned(session: Session, catalog: Catalog, schema: Mapping[str, Any]) -> Iterator[str]:
+    """The tables that have gained or lost a partition whose rows the log lacks.
+
+    A partition that was created as one began empty, so the log has all its rows if the whole table is published.
+    """
+    for name, stored in schema.items():
+        now = {leaf.oid for leaf in catalog.table(name).leaves}
+        before = set(stored.get("leaves", now))
+        if before == now:
+            continue
+        if before - now or session.value(
+            f"""SELECT true FROM pg_inherits i JOIN pg_type t ON typrelid = inhrelid
+            JOIN pg_class c ON c.oid = inhrelid WHERE inhrelid = ANY (ARRAY{sorted(now - before)}::oid[])
+                AND NOT (i.xmin = t.xmin AND relpersistence = 'p' AND {bool(stored["is_whole"])})"""
+        ):
+            yield name

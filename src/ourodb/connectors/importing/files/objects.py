@@ -1,4 +1,4 @@
-"""Reads JSON: an object in each line, an array of objects, an object with such an array in it, or one of ``frames``.
+"""Reads JSON: an object in each line, an array of objects, an object with such an array in it, or pandas' frames.
 
 Each key of the objects is a column. Numbers keep their digits, and nested values their JSON.
 """
@@ -16,7 +16,6 @@ import msgspec
 
 from ourodb.base import limits
 from ourodb.connectors.importing.accounts import Account
-from ourodb.connectors.importing.files import frames
 from ourodb.connectors.importing.files.cells import MISSING, Exact, Nested, Record
 from ourodb.connectors.importing.files.contents import Contents
 from ourodb.connectors.importing.files.options import Options, shown
@@ -176,9 +175,9 @@ class Objects:
         self._is_surveying = False
         self._positions = {name: position for position, name in enumerate(wanted or ())}
         self._records = options.get("records") or options.found("records", self._find_records())
-        if self._records not in (_LINES, _VALUES, *frames.ORIENTS) and not self._records.startswith("."):
+        if self._records not in (_LINES, _VALUES, *ORIENTS) and not self._records.startswith("."):
             raise options.problem(
-                f"the option records has to be {_LINES}, {_VALUES}, {', '.join(frames.ORIENTS)},"
+                f"the option records has to be {_LINES}, {_VALUES}, {', '.join(ORIENTS)},"
                 " or a path such as .data"
             )
 
@@ -204,7 +203,7 @@ class Objects:
         options = self._options
         with open_lines(self._contents, options) as lines:
             document = _Document(lines, options)
-            orients = frames.orients_of(document.value()[0]) if document.peek() else []
+            orients = orients_of(document.value()[0]) if document.peek() else []
         as_one = f"{options.flag('records', _VALUES)} makes the whole file one row"
         if len(orients) > 1:
             raise options.problem(
@@ -257,7 +256,7 @@ class Objects:
                 yield from self._of_lines(self._lines)
                 return
             document = _Document(self._lines, self._options)
-            while self._records in frames.ORIENTS and document.peek():
+            while self._records in ORIENTS and document.peek():
                 yield from self._of_frame(document.line, *document.value())
             while document.peek():
                 for _ in [None] if self._records == _VALUES else self._at_arrays(document):
@@ -279,7 +278,7 @@ class Objects:
         return account
 
     def _of_frame(self, line: int, frame: Any, text: str) -> Iterator[Record | Unreadable]:
-        rows = frames.rows_of(frame, self._records)
+        rows = rows_of(frame, self._records)
         if rows is None:
             raise self._options.problem(
                 f"the value in line {line} isn't a table by {self._records}; change the option records"
@@ -394,3 +393,64 @@ def _seek(document: _Document, path: str) -> Iterator[None]:
             yield from _seek(document, path[len(key) + 1 :])
         else:
             document.skip()
+
+
+# The shapes in which pandas' ``to_json`` writes a table as one object
+
+ORIENTS: Final = ("columns", "index", "split")
+
+
+def orients_of(frame: Any) -> list[str]:
+    """The shapes that a value has. The labels of rows are whole numbers unless the table had an index of its own."""
+    if _is_split(frame):
+        return ["split"]
+    if not _is_nested(frame):
+        return []
+    first = next(iter(frame.values()))
+    if not first or any(inner.keys() != first.keys() for inner in frame.values()):
+        return []
+    if all(map(str.isdigit, first)):
+        return ["columns"]
+    if all(map(str.isdigit, frame)):
+        return ["index"]
+    return ["columns", "index"] if len(frame) > 1 and len(first) > 1 else []
+
+
+def rows_of(frame: Any, orient: str) -> Iterator[dict[str, Any]] | None:
+    """None if the value has another shape. Labels become a column unless they count the rows from 0."""
+    if not (_is_split(frame) if orient == "split" else _is_nested(frame)):
+        return None
+    if orient == "split":
+        names = list(map(str, frame["columns"]))
+        labels = frame.get("index", range(len(frame["data"])))
+        rows = (dict(zip(names, row, strict=True)) for row in frame["data"])
+    else:
+        inner = list(dict.fromkeys(key for members in frame.values() for key in members))
+        names, labels = (list(frame), inner) if orient == "columns" else (inner, list(frame))
+        rows = (
+            {name: frame[name].get(label) for name in names} if orient == "columns" else frame[label]
+            for label in labels
+        )
+    if all(str(label) == str(position) for position, label in enumerate(labels)):
+        return rows
+    index = "index"
+    while index in names:
+        index += "_"
+    return ({index: label, **row} for label, row in zip(labels, rows, strict=True))
+
+
+def _is_nested(frame: Any) -> bool:
+    return isinstance(frame, dict) and bool(frame) and all(isinstance(one, dict) for one in frame.values())
+
+
+def _is_split(frame: Any) -> bool:
+    if not isinstance(frame, dict) or frame.keys() - {"index"} != {"columns", "data"}:
+        return False
+    if not all(isinstance(one, list) for one in frame.values()):
+        return False
+    names, data = frame["columns"], frame["data"]
+    return (
+        len({str(name) for name in names if not isinstance(name, dict)}) == len(names)
+        and ("index" not in frame or len(frame["index"]) == len(data))
+        and all(isinstance(row, list) and len(row) == len(names) for row in data)
+    )

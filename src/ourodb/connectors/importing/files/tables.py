@@ -10,9 +10,9 @@ from typing import Any
 from ourodb.connectors.importing.accounts import Account
 from ourodb.connectors.importing.files import keys
 from ourodb.connectors.importing.files.cells import MISSING, Record, Rows, batches, size_of
-from ourodb.connectors.importing.files.column_readings import ColumnReading
 from ourodb.connectors.importing.files.layout import Layout
 from ourodb.connectors.importing.files.options import Options
+from ourodb.connectors.importing.files.readings import ColumnReading
 from ourodb.connectors.importing.files.survey import ColumnSurvey, conclude
 from ourodb.connectors.importing.files.text import START, Place
 from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceTable, Unreadable
