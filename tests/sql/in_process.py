@@ -21,7 +21,7 @@ Rows = Sequence[Sequence[str | bytes | None]]
 
 
 class Given:
-    """Stands for ``fetching.Fetching``: all rows of each table, as many as it has."""
+    """Stands for ``fetching.Fetcher``: all rows of each table, as many as it has."""
 
     rows: Mapping[str, Rows] = {}
     is_part = False
@@ -90,13 +90,13 @@ class InProcess:
 
     def ask(self, text: str, *values: bytes | None) -> tuple[list[str], list[list[bytes | None]]]:
         """The types of the result, and its cells. Raises RequestError."""
-        before = engines.Fetching
-        engines.Fetching = Given  # type: ignore[assignment,misc]
+        before = engines.Fetcher
+        engines.Fetcher = Given  # type: ignore[assignment,misc]
         Given.rows = self._rows
         try:
             answer = self._engine.run(Question(Ask.RUN, text, "ks", 1, values), Task(60))
         finally:
-            engines.Fetching = before  # type: ignore[misc]
+            engines.Fetcher = before  # type: ignore[misc]
         columns = self._engine._compiled(Question(Ask.RUN, text, "ks", 1))[1]
         return [type_.cql_name for _, type_ in columns], [_cells(row) for row in answer.rows]
 

@@ -426,8 +426,10 @@ def bench(
 ) -> int:
     """Put load on a CQL server, Cassandra included, and measure throughput and latency."""
     from ourodb.cli.bench.command import bench as run_bench
-    from ourodb.cli.bench.command import parse_replication, servers
+    from ourodb.cli.bench.command import parse_replication
     from ourodb.cli.bench.options import BenchError, Options
+    from ourodb.cli.shell.addresses import servers
+    from ourodb.client.connection import ClientError
 
     try:
         asked = servers(hosts, data)
@@ -448,7 +450,7 @@ def bench(
             timeout_s=timeout,
         )
         options.check()
-    except (BenchError, AdminError) as error:
+    except (BenchError, ClientError, AdminError) as error:
         return refuse(f"ouro bench: {error}")
     return run_bench(options, json, quiet)
 

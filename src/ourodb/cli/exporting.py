@@ -64,9 +64,8 @@ def export(
 
     The file gets its name once it is whole. With leaders, all its rows are of one moment.
     """
-    from ourodb.cli.bench.command import servers
-    from ourodb.cli.bench.options import BenchError
     from ourodb.cli.import_progress import Progress
+    from ourodb.cli.shell.addresses import servers
     from ourodb.cli.shell.output import harmless
     from ourodb.connectors.cluster import Access
     from ourodb.connectors.exporting.run import Target, run
@@ -87,7 +86,7 @@ def export(
         access = Access(nodes, current.user, current.password, current.trust_at(nodes[0]))
         with Progress(has_bar=path is not None or not sys.stdout.isatty()) as display:
             outcome = run(source, Target(path, form, not no_header, spreadsheet), access, display)
-    except (BenchError, OuroError) as problem:
+    except OuroError as problem:
         code = refuse(harmless(f"ouro export: {problem}"))
     except KeyboardInterrupt:
         code = refuse("ouro export: interrupted", 130)

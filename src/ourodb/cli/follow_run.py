@@ -25,7 +25,6 @@ from ourodb.config import expanded
 from ourodb.connectors import addresses
 from ourodb.connectors.following.follower import Follower, Progress, as_debezium_json
 from ourodb.connectors.following.lines import Lines, ReaderGone
-from ourodb.connectors.following.postgresql.omissions import omissions
 from ourodb.connectors.following.posts import Posts
 from ourodb.connectors.following.sink import FollowProblem, Say, Sink, SinkChanged, Table
 from ourodb.connectors.importing import plan_file
@@ -179,6 +178,8 @@ def _follow_tables(
 
 def _left_out(plan: Plan | None, asked: dict[Table, bool], followed: Collection[Table], say: Say) -> str:
     """Tell why tables don't go back to PostgreSQL, and return their names."""
+    from ourodb.connectors.following.postgresql.sink import omissions
+
     reasons = omissions(plan, asked, followed)
     for table, reason in reasons.items():
         say(f"{table} is left out: {reason}")

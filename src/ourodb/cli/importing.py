@@ -271,13 +271,13 @@ def _mention(path: Path, left_out: list[str], shown_max: int = 5) -> None:
 
 
 def _access(hosts: str | None, data: str | None) -> "Access":
-    from ourodb.cli.bench.command import servers
-    from ourodb.cli.bench.options import BenchError
+    from ourodb.cli.shell.addresses import servers
+    from ourodb.client.connection import ClientError
     from ourodb.connectors.cluster import Access
 
     try:
         nodes = servers(hosts, data)
-    except BenchError as error:
+    except ClientError as error:
         raise typer.BadParameter(str(error), param_hint="--hosts") from None
     return Access(nodes, current.user, current.password, current.trust_at(nodes[0]))
 

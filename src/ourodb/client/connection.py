@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 class ClientError(OuroError):
-    """The server is unreachable, refuses the connection, or the connection is lost."""
+    """The address is wrong, the server is unreachable or refuses the connection, or the connection is lost."""
 
 
 class LoginWanted(ClientError):

@@ -10,11 +10,12 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.ports import Address
 from ourodb.base.trust import NO_TLS, Trust
-from ourodb.client.connection import Client, ClientError, LoginRefused, LoginWanted, paged
+from ourodb.client.connection import Client, ClientError, LoginRefused, LoginWanted, T, paged
 from ourodb.client.routing import WITH_HINTS, host_id_of, peers_of
 from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.identifiers import quote_identifier
@@ -29,9 +30,6 @@ from ourodb.errors import (
     RequestError,
     Unauthorized,
 )
-
-T = TypeVar("T")
-Host = tuple[str, int]
 
 VERSION: Final = 4
 """Of the protocol. It has no checksums to compute, and every server since Cassandra 2.2 speaks it."""
@@ -48,12 +46,12 @@ _PAGE_ROWS_MAX: Final = 5_000
 class Access:
     """How to reach a cluster."""
 
-    hosts: tuple[Host, ...]
+    hosts: tuple[Address, ...]
     user: str = ""
     password: str = field(default="", repr=False)
     trust: Trust = NO_TLS
 
-    def connect(self, host: Host, name: str, startup: Mapping[str, str]) -> Client:
+    def connect(self, host: Address, name: str, startup: Mapping[str, str]) -> Client:
         login = (self.user, self.password)
         client = Client(host, VERSION, "", login, _HANDSHAKE_SECONDS, name, startup, trust=self.trust)
         client.socket.settimeout(limits.IMPORT_SILENCE_SECONDS_MAX)
@@ -111,10 +109,10 @@ class Cluster:
                 failures.append(str(error))
         raise ImportProblem(f"{self._name} can't be reached: {failures[0]}; {address}")
 
-    def open_client(self, host: Host) -> Client:
+    def open_client(self, host: Address) -> Client:
         return self.access.connect(host, "OuroDB import", WITH_HINTS)
 
-    def members(self) -> dict[bytes, Host]:
+    def members(self) -> dict[bytes, Address]:
         """Return the addresses of all nodes by their ids, and use all of them from now on."""
         members = self.attempt(
             lambda client: {host_id_of(client): client.address, **peers_of(client)}, "read its system tables"

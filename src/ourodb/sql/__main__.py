@@ -34,7 +34,7 @@ from ourodb.sql.engine.memory import Memory
 from ourodb.sql.engine.places import LONG_PLACES, SHORT_PLACES, Places
 
 THREADS: Final = SHORT_PLACES + LONG_PLACES
-LOOK_S: Final = 0.05
+CHECK_S: Final = 0.05
 """How often the running statements are checked for timeouts and cancellation."""
 NICE: Final = 5
 """On a busy machine the clients of the node go first."""
@@ -82,10 +82,10 @@ class Process:
         while True:
             # A statement may have taken all memory for a moment.
             with suppress(MemoryError):
-                self._look()
-            time.sleep(LOOK_S)
+                self._check_tasks()
+            time.sleep(CHECK_S)
 
-    def _look(self) -> None:
+    def _check_tasks(self) -> None:
         """End cancelled and timed-out statements, also queued ones, and preempt long ones."""
         with self._changed:
             self._changed.wait_for(lambda: self._tasks)
@@ -95,7 +95,7 @@ class Process:
             self._arrange()
             tasks = [task for _, task in self._tasks.values()]
         for task in tasks:
-            task.look()
+            task.interrupt_if_due()
 
     def _arrange(self) -> None:
         changes = self._places.arrange(time.monotonic())

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 from tests.cli.bench.servers import responder
 
-from ourodb.cli.bench.command import parse_hosts, parse_replication
-from ourodb.cli.bench.options import BenchError
+from ourodb.cli.bench.command import parse_replication
 from ourodb.cli.bench.workloads import BALANCE
+from ourodb.cli.shell.addresses import parse_hosts
+from ourodb.client.connection import ClientError
 from ourodb.testing import cluster
 
 pytestmark = pytest.mark.slow
@@ -126,7 +127,7 @@ def test_what_can_not_begin_says_so_in_one_line(arguments: list[str], said: str)
 def test_hosts_are_parsed() -> None:
     assert parse_hosts("a,b:1,[::1]:5,::1") == (("a", 9042), ("b", 1), ("::1", 5), ("::1", 9042))
     for wrong in ("", "a:b", "a:70000", "[::1"):
-        with pytest.raises(BenchError):
+        with pytest.raises(ClientError):
             parse_hosts(wrong)
     assert parse_replication("3") == "{'class': 'SimpleStrategy', 'replication_factor': 3}"
 

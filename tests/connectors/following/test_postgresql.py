@@ -19,8 +19,7 @@ from tests.harness.postgres import Postgres
 from ourodb.cli.application import run
 from ourodb.cli.follow_run import _planned
 from ourodb.connectors import addresses
-from ourodb.connectors.following.postgresql.omissions import omissions
-from ourodb.connectors.following.postgresql.sink import Postgresql
+from ourodb.connectors.following.postgresql.sink import Postgresql, omissions
 from ourodb.connectors.following.sink import Away, FollowProblem
 from ourodb.connectors.importing import plan_file
 from ourodb.connectors.importing.plan import Column, Plan, Table

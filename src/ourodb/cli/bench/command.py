@@ -13,16 +13,13 @@ from pathlib import Path
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
-from ourodb.base.addresses import host_and_port
-from ourodb.base.contact import is_running
-from ourodb.cli.admin import beside, meant
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.report import milliseconds, render, report
 from ourodb.cli.bench.run import MEASURE, PRELOAD, PhaseResult, Second, run
 from ourodb.cli.console import console
 from ourodb.cli.output import refuse
-from ourodb.cli.shell.addresses import DEFAULT_PORT, with_way_in
+from ourodb.cli.shell.addresses import with_way_in
 from ourodb.client.connection import ClientError
 
 
@@ -52,30 +49,6 @@ def bench(options: Options, json_file: str, quiet: bool) -> int:
         return 130
     errors = [name for phase in outcome.phases.values() for name in phase.errors]
     return 1 if outcome.failures or {"MissingRow", "WrongRow"} & set(errors) else 0
-
-
-def servers(hosts: str | None, data: str | None) -> tuple[tuple[str, int], ...]:
-    """Return the named hosts; otherwise the folder's first running node, or the default address.
-
-    Raises:
-        BenchError, AdminError: as ``parse_hosts`` and ``meant``.
-    """
-    if hosts is not None:
-        beside(data)
-        return parse_hosts(hosts)
-    running = [(node.host, node.cql_port) for node in meant(data) if is_running(node.data)]
-    return tuple(running[:1]) or parse_hosts("127.0.0.1")
-
-
-def parse_hosts(text: str) -> tuple[tuple[str, int], ...]:
-    """``host[:port],...``; IPv6 addresses with a port in brackets. Raises BenchError."""
-    hosts = []
-    for part in text.split(","):
-        try:
-            hosts.append(host_and_port(part.strip(), DEFAULT_PORT))
-        except ValueError:
-            raise BenchError(f"{part!r} isn't host or host:port") from None
-    return tuple(hosts)
 
 
 def parse_replication(text: str) -> str:

@@ -1,4 +1,4 @@
-"""Which nodes the shell may ask: the one that is named, those of the ring in a folder, or the default address."""
+"""Which CQL ports a command may ask: the one that is named, those of the ring in a folder, or the default address."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from ourodb.base.addresses import host_and_port
+from ourodb.base.contact import is_running
 from ourodb.cli.admin import beside, meant
 from ourodb.client.admin import split
+from ourodb.client.connection import ClientError
 
 DEFAULT_PORT: Final = 9042
 
@@ -38,3 +41,27 @@ def clients_ports(address: str | None, data: str | None) -> Sequence[tuple[str, 
         ports = (node.cql_port for node in beside(data) if node.host == address.strip("[]"))
         return [split(address, next(ports, DEFAULT_PORT))]
     return [(node.host, node.cql_port) for node in meant(data)] or [("127.0.0.1", DEFAULT_PORT)]
+
+
+def servers(hosts: str | None, data: str | None) -> tuple[tuple[str, int], ...]:
+    """Return the named hosts; otherwise the folder's first running node, or the default address.
+
+    Raises:
+        ClientError, AdminError: as ``parse_hosts`` and ``meant``.
+    """
+    if hosts is not None:
+        beside(data)
+        return parse_hosts(hosts)
+    running = [(node.host, node.cql_port) for node in meant(data) if is_running(node.data)]
+    return tuple(running[:1]) or parse_hosts("127.0.0.1")
+
+
+def parse_hosts(text: str) -> tuple[tuple[str, int], ...]:
+    """``host[:port],...``; IPv6 addresses with a port in brackets. Raises ClientError."""
+    hosts = []
+    for part in text.split(","):
+        try:
+            hosts.append(host_and_port(part.strip(), DEFAULT_PORT))
+        except ValueError:
+            raise ClientError(f"{part!r} isn't host or host:port") from None
+    return tuple(hosts)

@@ -12,9 +12,10 @@ from contextlib import closing, suppress
 from dataclasses import replace
 
 from ourodb.base import limits
+from ourodb.base.ports import Address
 from ourodb.client.connection import Client, ClientError
 from ourodb.client.readers import Pages, interleaved
-from ourodb.connectors.cluster import Access, Cluster, Host
+from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.problems import ExportProblem
 from ourodb.cql.wire import codes
 from ourodb.errors import RequestError
@@ -32,7 +33,7 @@ class Nodes(Cluster):
         self.moment_ms = moment_ms
         self._startup = {codes.IN_COLUMNS: ""} if in_columns else {}
 
-    def open_client(self, host: Host) -> Client:
+    def open_client(self, host: Address) -> Client:
         """A node can serve the moment only once its own clock has passed it."""
         client = self.access.connect(host, "OuroDB export", self._startup)
         try:
@@ -58,7 +59,7 @@ class Nodes(Cluster):
     def choose_moment(self) -> int:
         """Take the latest of the nodes' clocks, since any of them may have stamped an acknowledged write."""
 
-        def ask(host: Host) -> int:
+        def ask(host: Address) -> int:
             with suppress(ClientError, RequestError), closing(self.open_client(host)) as client:
                 return _clock_ms(client)
             return 0

@@ -22,7 +22,7 @@ from ourodb.base import limits
 from ourodb.connectors.following.sink import EVENT, Away, Batch, Say, Sink, Table
 from ourodb.connectors.following.streams import Ended, Nodes, Stream, pauses
 
-LOOK_SECONDS: Final = 0.25
+POLL_SECONDS: Final = 0.25
 """How soon an idle follower notices that it is asked to stop."""
 
 
@@ -111,12 +111,12 @@ class Follower:
             batch.lines = [self._rewrite(line) for line in batch.lines]
         while not self.stop.is_set():
             with suppress(queue.Full):
-                self._arrived.put(batch, timeout=LOOK_SECONDS)
+                self._arrived.put(batch, timeout=POLL_SECONDS)
                 return
 
     def _gather(self) -> Ended | None:
         """Take the batches that have arrived, up to the first of a connection or the end of a stream."""
-        size, wait_s = 0, LOOK_SECONDS
+        size, wait_s = 0, POLL_SECONDS
         while size < limits.FOLLOW_BATCH_BYTES:
             try:
                 batch = self._arrived.get(timeout=wait_s)
@@ -157,7 +157,7 @@ class Follower:
                 until_s = time.monotonic() + max(next(waits), away.pause_s)
                 while (left_s := until_s - time.monotonic()) > 0:
                     self._show(self.progress)
-                    if self.stop.wait(min(left_s, LOOK_SECONDS)):
+                    if self.stop.wait(min(left_s, POLL_SECONDS)):
                         return False
             else:
                 return True

@@ -23,9 +23,10 @@ from collections.abc import Callable
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.ports import Address
 from ourodb.client.connection import RECEIVE_BYTES, Client, ClientError
 from ourodb.client.routing import TokenMap, ring_of
-from ourodb.connectors.cluster import REFUSALS, VERSION, Cluster, Host, Refused
+from ourodb.connectors.cluster import REFUSALS, VERSION, Cluster, Refused
 from ourodb.cql.types.murmur3 import token
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import decode_response, encode_prepare
@@ -90,7 +91,7 @@ class _Node:
     next_try_s: when to connect again.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Address) -> None:
         self.host = host
         self.client: Client | None = None
         self.pending: dict[int, Write] = {}

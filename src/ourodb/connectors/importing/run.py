@@ -19,8 +19,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, Literal
 
+from ourodb.base.ports import Address
 from ourodb.connectors import addresses
-from ourodb.connectors.cluster import Access, Cluster, Host
+from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.importing import accounts, append, log_replay, switchover, tables
 from ourodb.connectors.importing.additions import additions, advice
 from ourodb.connectors.importing.bulk_copy import copy
@@ -146,7 +147,7 @@ def _account_for_lines(job: Job, outcome: Outcome) -> None:
         outcome.files += accounts.balanced(job.source, table, one.source_rows + one.rejected - twice)
 
 
-def _keep_to_cluster(job: Job, members: Mapping[bytes, Host]) -> None:
+def _keep_to_cluster(job: Job, members: Mapping[bytes, Address]) -> None:
     """Without this, a forgotten ``--hosts`` would switch to a ring on this machine, and drop the log."""
     nodes = {node.hex(): f"{host}:{port}" for node, (host, port) in members.items()}
     before: dict[str, str] = json.loads(job.state.get(_NODES) or "{}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from importlib import import_module
+from pkgutil import resolve_name
 from typing import Any, Final, Protocol, runtime_checkable
 
 from ourodb.connectors.addresses import Kind, parse
@@ -282,22 +282,23 @@ def column_names(source: Source) -> dict[str, tuple[str, ...]]:
     return {table: tuple(found[table]) for table in sorted(found)}
 
 
-_MODULES: Final[dict[Kind, str]] = {
-    "postgresql": "databases.postgresql",
-    "mysql": "databases.mysql",
-    "sqlite": "databases.sqlite",
-    "cassandra": "databases.cassandra",
-    "files": "files.source",
+_SOURCES: Final[dict[Kind, str]] = {
+    "postgresql": "databases.postgresql:PostgresqlSource",
+    "mysql": "databases.mysql:MysqlSource",
+    "sqlite": "databases.sqlite:SqliteSource",
+    "cassandra": "databases.cassandra:CassandraSource",
+    "files": "files.source:open_source",
 }
-"""Each has a function ``open_source(address, options)``."""
+"""Each takes the address and the options."""
 
 
 def open_source(address: str, password: str = "", options: Mapping[str, str] | None = None) -> Source:
     """Load only this source's libraries. ``password`` counts if the address has none; ``options`` are a plan's."""
     parsed = parse(address, password)
     with needing_libraries():
-        module = import_module(f"ourodb.connectors.importing.{_MODULES[parsed.kind]}")
-        source: Source = module.open_source(parsed, options or {})
+        source: Source = resolve_name(f"ourodb.connectors.importing.{_SOURCES[parsed.kind]}")(
+            parsed, options or {}
+        )
     return source
 
 

@@ -24,7 +24,7 @@ from ourodb.sql.fetch.arrow import Forms, Relation, form_of, has_form
 from ourodb.sql.fetch.catalog import Catalog, read_catalog
 from ourodb.sql.fetch.cells import STRINGS, Cells
 from ourodb.sql.fetch.connections import RingConnections
-from ourodb.sql.fetch.fetcher import Fetching
+from ourodb.sql.fetch.fetcher import Fetcher
 from ourodb.sql.translate.compiler import SOURCE, Statement, read
 from ourodb.sql.translate.conversions import interval_text
 from ourodb.sql.translate.kinds import VALUES
@@ -111,7 +111,7 @@ class Task:
         """Called by another thread."""
         self._is_cancelled = True
 
-    def look(self) -> None:
+    def interrupt_if_due(self) -> None:
         """Interrupt DuckDB if ``check`` would raise. Another thread repeats this, as an early interrupt is lost."""
         with self._lock:
             if self._connection is not None and (self.is_over or self.makes_way):
@@ -119,7 +119,8 @@ class Task:
 
     @contextmanager
     def interrupting(self, connection: Any) -> Iterator[None]:
-        """Let ``look`` interrupt this connection during the block. Raises as ``check``, and DuckDB's errors."""
+        """Let ``interrupt_if_due`` interrupt this connection during the block. Raises as ``check``, and DuckDB's
+        errors."""
         self._connection = connection
         try:
             yield
@@ -185,48 +186,48 @@ class Engine:
         bound = _in_order(statement, question)
         # Results that the disk didn't take are in the same memory.
         bytes_max = self._fetched_max - self._results.memory_bytes
-        fetching = Fetching(self._connections, statement, bound, question, bytes_max, task.check)
+        fetcher = Fetcher(self._connections, statement, bound, question, bytes_max, task.check)
         if statement.explains == 1:
-            with self._reading(fetching, question.role):
-                fetching.plan()
-            return self._answered(question, statement, columns, _explained(statement, fetching))
+            with self._reading(fetcher, question.role):
+                fetcher.plan()
+            return self._answered(question, statement, columns, _explained(statement, fetcher))
         while True:
-            with self._reading(fetching, question.role), self._room(READ_TIMES * bytes_max):
-                fetching.run()
-            rows, count = self._joined(statement, columns, bound, fetching, task)
-            if statement.limit is None or not fetching.is_part or count >= statement.limit.rows(bound):
+            with self._reading(fetcher, question.role), self._room(READ_TIMES * bytes_max):
+                fetcher.run()
+            rows, count = self._joined(statement, columns, bound, fetcher, task)
+            if statement.limit is None or not fetcher.is_part or count >= statement.limit.rows(bound):
                 break
-            fetching.want_more()
+            fetcher.want_more()
         if statement.explains:
-            rows = _explained(statement, fetching)
+            rows = _explained(statement, fetcher)
         return self._answered(question, statement, columns, rows)
 
     @contextmanager
-    def _reading(self, fetching: Fetching, role: str) -> Iterator[None]:
+    def _reading(self, fetcher: Fetcher, role: str) -> Iterator[None]:
         """Lend connections to a fetch. If it fails they still have responses in flight, so they are closed."""
         client = self._connections.own(role)
-        fetching.client, fetching.borrowed = client, []
+        fetcher.client, fetcher.borrowed = client, []
         try:
             yield
         except BaseException as error:
-            for each in (client, *fetching.borrowed):
+            for each in (client, *fetcher.borrowed):
                 each.close()
             if isinstance(error, ClientError):
                 raise Overloaded(f"The rows can't be read: {error}") from None
             raise
-        self._connections.give_back([client, *fetching.borrowed])
+        self._connections.give_back([client, *fetcher.borrowed])
 
     def _joined(
         self,
         statement: Statement,
         columns: Columns,
         bound: Sequence[bytes | None],
-        fetching: Fetching,
+        fetcher: Fetcher,
         task: Task,
     ) -> tuple[Rows, int]:
         """Compute the result from the fetched rows, and return it with its row count; for EXPLAIN only the count."""
-        relations = [fetching.fetched[number].relation for number in range(len(statement.sources))]
-        read = sum(fetched.bytes for fetched in fetching.fetched.values())
+        relations = [fetcher.fetched[number].relation for number in range(len(statement.sources))]
+        read = sum(fetched.bytes for fetched in fetcher.fetched.values())
         rows, count = Rows(), 0
         encoders = [encoder(type_) for _, type_ in columns]
         with self._room(READ_TIMES * read):
@@ -408,10 +409,10 @@ def _told(error: Exception) -> str:
 # EXPLAIN
 
 
-def _explained(statement: Statement, fetching: Fetching) -> Rows:
+def _explained(statement: Statement, fetcher: Fetcher) -> Rows:
     rows = Rows()
     encoders = [type_.encode for _, type_ in _EXPLAINED]
-    for number, fetched in fetching.fetched.items():
+    for number, fetched in fetcher.fetched.items():
         source = statement.sources[number]
         conditions = " AND ".join(
             [f"{each.column} {each.op} {_shown(each.values)}" for each in source.filters]

@@ -48,7 +48,7 @@ class NodeClient(Client):
             connection=connection,
         )
         self.role = role
-        self.is_own = is_own
+        self._is_own = is_own
         self._prepared: dict[str, Prepared] = {}
 
     def prepare(self, statement: str) -> Prepared:
@@ -64,7 +64,7 @@ class NodeClient(Client):
         """A page may come only after a long scan. The own node's silence is no failure; the statement's time limits
         it."""
         prepared = self.prepare(statement)
-        self.is_patient = self.is_own
+        self.is_patient = self._is_own
         yield from self.pages(prepared, parameters)
         self.is_patient = False
 

@@ -87,7 +87,7 @@ Key = tuple[bytes, ...]
 Seen = dict[str, set[bytes]]
 
 
-class Way(NamedTuple):
+class AccessPath(NamedTuple):
     """How a source is read.
 
     Attributes:
@@ -138,7 +138,7 @@ class Fetched:
 
 
 @dataclass(eq=False)
-class Kept:
+class CachedScan:
     """The rows of a scan, kept for the other sources of its table.
 
     Attributes:
@@ -163,7 +163,7 @@ class Kept:
         )
 
 
-class Fetching:
+class Fetcher:
     """Fetches the rows of one statement.
 
     Attributes:
@@ -198,7 +198,7 @@ class Fetching:
         self._bytes_max = bytes_max
         self._check = check
         self._bytes = 0
-        self._kept: list[Kept] = []
+        self._kept: list[CachedScan] = []
         self._limit = statement.limit
         self._parts = [] if statement.limit is None else statement.limit.parts(values)
         self._looked_for_by = {
@@ -244,7 +244,7 @@ class Fetching:
 
     # What comes next
 
-    def _next(self) -> tuple[int, Way]:
+    def _next(self) -> tuple[int, AccessPath]:
         left = [number for number in range(len(self._sources)) if number not in self.fetched]
         for find in (self._by_key, self._by_index):
             for number in left:
@@ -263,7 +263,7 @@ class Fetching:
         filters = [each.column for each in self._sources[number].filters if each.op == "="]
         indexed = next((column for column in filters if column in self._sources[number].table.indexed), None)
         how = "all partitions" if indexed is None else f"by the index on {indexed}"
-        return number, Way(how + AT_NODES * self._sources[number].is_totals)
+        return number, AccessPath(how + AT_NODES * self._sources[number].is_totals)
 
     def _unread(self, source: Source) -> list[Source]:
         """The other sources of its table that weren't read yet."""
@@ -280,7 +280,7 @@ class Fetching:
         others = {each.column for each in source.equalities if each.other in left and each.other != number}
         return set(source.table.partition_key) <= named | others or bool(source.table.indexed & others)
 
-    def _by_index(self, number: int) -> Way | None:
+    def _by_index(self, number: int) -> AccessPath | None:
         """Plan index lookups for values from other sources; None if no index serves."""
         source = self._sources[number]
         for each in source.equalities:
@@ -289,7 +289,7 @@ class Fetching:
             if found is not None and len(found) <= LOOKUPS_MAX:
                 other = f"{self._sources[each.other].alias}.{each.others_column}"
                 how = f"by the index on {each.column}, for the values in {other}"
-                return Way(how, [each.column], [(value,) for value in found])
+                return AccessPath(how, [each.column], [(value,) for value in found])
         return None
 
     def _learnt(self, equality: Equality, source: Source) -> list[bytes] | None:
@@ -301,7 +301,7 @@ class Fetching:
         other = self._sources[equality.other].table.columns.get(equality.others_column)
         return converted(fetched.seen[equality.others_column], other, type_)
 
-    def _by_key(self, number: int) -> Way | None:
+    def _by_key(self, number: int) -> AccessPath | None:
         """Plan a read by partition keys; None if they aren't known."""
         source = self._sources[number]
         choices: list[list[bytes]] = []
@@ -328,7 +328,7 @@ class Fetching:
         if math.prod(map(len, choices)) > KEYS_MAX:
             return None
         how = f"by the keys in {', '.join(sorted(learnt))}" if learnt else "by key"
-        return Way(how, source.table.partition_key, list(product(*choices)))
+        return AccessPath(how, source.table.partition_key, list(product(*choices)))
 
     def _values_of(self, condition: Filter, source: Source) -> list[bytes] | None:
         """Return the encoded values in a condition; None if their encoding isn't certain."""
@@ -352,7 +352,7 @@ class Fetching:
 
     # Reading
 
-    def _fetch(self, number: int, way: Way) -> None:
+    def _fetch(self, number: int, way: AccessPath) -> None:
         source, started, bytes_before = self._sources[number], time.perf_counter(), self._bytes
         fetched = Fetched(Relation(source.types), way.how, None if way.keys is None else len(way.keys))
         query = self._query(number, way)
@@ -386,7 +386,7 @@ class Fetching:
         fetched.ms = (time.perf_counter() - started) * 1000
         self.fetched[number] = fetched
 
-    def _query(self, number: int, way: Way) -> Query:
+    def _query(self, number: int, way: AccessPath) -> Query:
         """Build the CQL query for a source, with a limit where a part may suffice."""
         source, limit = self._sources[number], self._limit
         whole = Query(source, way.columns, self._conditions(source, way))
@@ -408,7 +408,7 @@ class Fetching:
     def _scan(self, query: Query) -> Iterator[Batch]:
         """Yield the rows from all partitions, and keep them if they serve other sources."""
         source = query.source
-        others = [Query(each, (), self._conditions(each, Way(""))) for each in self._unread(source)]
+        others = [Query(each, (), self._conditions(each, AccessPath(""))) for each in self._unread(source)]
         asked, whole = query if query.limit is not None else _widened(query, others), None
         if asked != query:
             untested = asked._replace(conditions=[])
@@ -417,7 +417,7 @@ class Fetching:
                 asked, whole = untested, [sample]
             elif len(sample.body) > SMALL_ROW_BYTES * sample.rows:
                 asked = query
-        kept = Kept(asked)
+        kept = CachedScan(asked)
         if query.limit is None and any(map(kept.serves, others)):
             self._kept.append(kept)
         with closing(self._all_pages(asked)) as pages:
@@ -428,7 +428,7 @@ class Fetching:
                     batch, source, [each for each in query.conditions if each not in asked.conditions]
                 )
 
-    def _kept_for(self, query: Query, keys: Sequence[Key]) -> Kept | None:
+    def _kept_for(self, query: Query, keys: Sequence[Key]) -> CachedScan | None:
         """Return a scan that has the query's rows: an earlier one, or a new one that costs less than these keys."""
         if keys and self._question.consistency in (SERIAL, LOCAL_SERIAL):
             # Only a read by key goes through Paxos.
@@ -440,7 +440,7 @@ class Fetching:
         if rows_left < TRIED_ROWS_MIN:
             return None
         bytes_max = min(rows_left * SMALL_ROW_BYTES, self._spare())
-        kept, state = Kept(Query(query.source, (), ())), None
+        kept, state = CachedScan(Query(query.source, (), ())), None
         # The keys may have all their replicas while others don't, and few tombstones while others have too many.
         with suppress(Overloaded, ReadFailure, ReadTimeout, Unavailable):
             while rows_left > 0 and kept.bytes < bytes_max:
@@ -452,7 +452,7 @@ class Fetching:
                     return kept
         return None
 
-    def _among(self, kept: Kept, query: Query, keys: Sequence[Key] | None) -> Iterator[Batch]:
+    def _among(self, kept: CachedScan, query: Query, keys: Sequence[Key] | None) -> Iterator[Batch]:
         """Yield the rows of a kept scan that the nodes would return for this query and these keys."""
         conditions = list(query.conditions)
         for place, column in enumerate(query.named):
@@ -504,7 +504,7 @@ class Fetching:
             with closing(self._connections.own(self._question.role)) as own:
                 yield from own.scan(text, parameters)
 
-    def _conditions(self, source: Source, way: Way) -> list[Condition]:
+    def _conditions(self, source: Source, way: AccessPath) -> list[Condition]:
         """Return the further conditions that CQL can apply; it takes one bound on each side of a column."""
         table = source.table
         wanted = [(each.column, each.op, self._values_of(each, source)) for each in source.filters]

@@ -26,9 +26,9 @@ from ourodb.sql.translate.kinds import (
     is_number,
     is_numeric,
     kind,
+    rule,
     typed,
 )
-from ourodb.sql.translate.rules import rule
 
 _SPREADS: Final[dict[type[exp.Expr], str]] = {
     exp.Stddev: "stddev_samp",

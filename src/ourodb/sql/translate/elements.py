@@ -13,9 +13,8 @@ from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, Use
 from ourodb.sql.fetch.arrow import field_names
 from ourodb.sql.translate import kinds
 from ourodb.sql.translate.conversions import bare, converted
-from ourodb.sql.translate.kinds import OTHER, Kind, typed
+from ourodb.sql.translate.kinds import OTHER, Kind, rule, typed
 from ourodb.sql.translate.needs import CQL
-from ourodb.sql.translate.rules import rule
 
 SPELLED: Final = (kinds.INET, kinds.BYTES, kinds.BOOLEAN, kinds.INTERVAL, kinds.TIMESTAMP, kinds.UUID)
 """The kinds whose literals DuckDB mustn't read by itself."""

@@ -6,7 +6,7 @@ products are PostgreSQL's. Else it is a VARIANT: these compare by value, whateve
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
 from sqlglot import exp
@@ -207,3 +207,20 @@ def cast(node: exp.Expr, to: Kind) -> exp.Expr:
     """DuckDB's own conversion."""
     type_ = exp.DataType.build(duckdb_name(to), dialect="duckdb")
     return typed(exp.Cast(this=node, to=type_), to)
+
+
+# The registry of translation rules: one for each class of expression
+
+Rule = Callable[[Any], exp.Expr]
+RULES: Final[dict[type[exp.Expr], Rule]] = {}
+
+
+def rule(*classes: type[exp.Expr]) -> Callable[[Rule], Rule]:
+    """Register a function that translates expressions of these classes; their operands are translated first."""
+
+    def noted(function: Rule) -> Rule:
+        for each in classes:
+            RULES[each] = function
+        return function
+
+    return noted

@@ -54,10 +54,10 @@ from ourodb.sql.translate.kinds import (
     is_number,
     is_numeric,
     kind,
+    rule,
     scale,
     typed,
 )
-from ourodb.sql.translate.rules import rule
 
 # Values
 

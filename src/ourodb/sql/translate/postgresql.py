@@ -1,7 +1,7 @@
 """Rewrites a query so that DuckDB computes the values that PostgreSQL would.
 
 Each scope is translated from the inside out, so that an expression knows its operands' types (``kinds``), by a rule for
-its class (``operators``, ``calls``, ``aggregates``, ``textual``, ``temporal``). Computations that DuckDB can't express
+its class (``operators``, ``calls``, ``aggregates``, ``textual``). Computations that DuckDB can't express
 are Python functions (``numeric``, ``texts``), which ``install`` registers.
 """
 
@@ -16,17 +16,7 @@ from sqlglot.optimizer.scope import Scope, traverse_scope, walk_in_scope
 
 from ourodb.cql.types import CqlType
 from ourodb.sql.fetch.arrow import SCALE, VALUE, Forms, Scales
-from ourodb.sql.translate import (
-    aggregates,
-    calls,
-    formats,
-    kinds,
-    numeric,
-    operators,
-    temporal,
-    texts,
-    textual,
-)
+from ourodb.sql.translate import aggregates, calls, formats, kinds, numeric, operators, texts, textual
 from ourodb.sql.translate.conversions import converted, text
 from ourodb.sql.translate.decimals import assembled, numeric_of, without_parts
 from ourodb.sql.translate.elements import element_kind
@@ -34,11 +24,13 @@ from ourodb.sql.translate.kinds import (
     DOUBLE,
     INT,
     OTHER,
+    RULES,
     TEXT,
     TIMESTAMP,
     VARIED,
     WHOLE,
     Kind,
+    Rule,
     call,
     cast,
     common,
@@ -46,12 +38,11 @@ from ourodb.sql.translate.kinds import (
     kind,
     typed,
 )
-from ourodb.sql.translate.rules import RULES, Rule
 
 # Names that DuckDB learns
 
 
-_MODULES: Final = (aggregates, calls, operators, temporal, textual)
+_MODULES: Final = (aggregates, calls, operators, textual)
 """Importing these modules registers their rules."""
 
 
@@ -66,22 +57,16 @@ def install(connection: Any) -> None:
         f"WHEN {digits} THEN x::DECIMAL({kinds.DIGITS_MAX}, {digits})::VARIANT"
         for digits in range(1, kinds.DIGITS_MAX + 1)
     )
-    connection.execute(
-        "CREATE MACRO numeric_scale(x) AS length(x) - coalesce(nullif(instr(x, '.'), 0), length(x))"
-    )
-    connection.execute(
-        "CREATE MACRO numeric_shown(x, digits, shown) AS"
-        " left(x, length(x) - digits + shown - (shown = 0 AND digits > 0)::INTEGER)"
-    )
-    connection.execute(
-        "CREATE MACRO whole_read(x) AS CASE"
-        f" WHEN length(x) < {kinds.DIGITS_MAX} THEN x::DECIMAL({kinds.DIGITS_MAX}, 0)::VARIANT"
-        " ELSE x::BIGNUM::VARIANT END"
-    )
     read = f"""CASE WHEN instr(x, '.') > 0 AND length(ltrim(x, '-0.')) > {kinds.DIGITS_MAX + 1}
         THEN error('{kinds.TOO_LONG}')
         ELSE CASE numeric_scale(x) WHEN 0 THEN whole_read(x) {scales} END END"""
     for macro in (
+        "numeric_scale(x) AS length(x) - coalesce(nullif(instr(x, '.'), 0), length(x))",
+        """numeric_shown(x, digits, shown) AS
+            left(x, length(x) - digits + shown - (shown = 0 AND digits > 0)::INTEGER)""",
+        f"""whole_read(x) AS CASE
+            WHEN length(x) < {kinds.DIGITS_MAX} THEN x::DECIMAL({kinds.DIGITS_MAX}, 0)::VARIANT
+            ELSE x::BIGNUM::VARIANT END""",
         f"numeric_made(value) AS list_transform([value], lambda x: {read})[1]",
         "interval_made(p) AS to_months(p[1]::INTEGER) + to_days(p[2]::INTEGER) + to_microseconds(p[3])",
         "interval_months(i) AS (date_part('year', i) * 12 + date_part('month', i))::INTEGER",
@@ -127,8 +112,8 @@ class Meaning:
             markers: their types.
         """
         self._tree = tree
-        self._tables = tables
-        self._markers = markers
+        self.tables = tables
+        self.markers = markers
         self._written: dict[Any, str] = {}
 
     def sql(self, forms: Forms, *, is_exact: bool = False, as_texts: bool = True) -> str:
@@ -140,7 +125,7 @@ class Meaning:
         """
         key = is_exact, as_texts, frozenset(forms.items())
         if key not in self._written:
-            translation = _Translation(self._tables, self._markers, forms, is_exact=is_exact)
+            translation = _Translation(self, forms, is_exact=is_exact)
             if len(self._written) > 20:
                 self._written.clear()
             tree = translation.run(self._tree.copy())
@@ -156,20 +141,13 @@ class Meaning:
 class _Translation:
     """Translates one tree, and remembers the kinds of each subquery's columns."""
 
-    def __init__(
-        self,
-        tables: Mapping[str, Mapping[str, CqlType]],
-        markers: Sequence[CqlType],
-        forms: Forms,
-        *,
-        is_exact: bool,
-    ) -> None:
-        self._tables = tables
+    def __init__(self, meaning: Meaning, forms: Forms, *, is_exact: bool) -> None:
+        self._tables = meaning.tables
         self._forms = forms
         self._rules: dict[type[exp.Expr], Rule] = {
             **RULES,
             exp.Column: self._column,
-            exp.Placeholder: partial(operators.marker, markers, forms),
+            exp.Placeholder: partial(operators.marker, meaning.markers, forms),
         }
         self._is_exact = is_exact
         self._selected: dict[int, dict[str, Kind]] = {}

@@ -26,9 +26,9 @@ from ourodb.sql.translate.kinds import (
     cast,
     is_number,
     kind,
+    rule,
     typed,
 )
-from ourodb.sql.translate.rules import rule
 
 
 @rule(exp.DPipe)
@@ -234,7 +234,7 @@ def _replaced(node: exp.RegexpReplace) -> exp.Expr:
     )
 
 
-def written(node: exp.Anonymous) -> exp.Expr:
+def to_char(node: exp.Anonymous) -> exp.Expr:
     """Translate ``to_char``. Raises InvalidRequest without a template, or for a type that it can't format."""
     if len(node.expressions) != 2:
         raise InvalidRequest("to_char takes a value and a template")

@@ -54,10 +54,6 @@ _OF_KEYSPACE: Final = "WHERE keyspace_name = ?"
 _decode_options: Final = parse_type("map<text, text>").decode
 
 
-def open_source(address: Address, options: Mapping[str, str]) -> CassandraSource:
-    return CassandraSource(address, {**address.parameters, **options})
-
-
 class _SourceCluster(Cluster):
     def wait(self, since_s: float, cause: str) -> None:
         if time.monotonic() - since_s > _FAILING_SECONDS_MAX:
@@ -66,6 +62,7 @@ class _SourceCluster(Cluster):
 
 class CassandraSource:
     def __init__(self, address: Address, options: Mapping[str, str]) -> None:
+        options = {**address.parameters, **options}
         if unknown := sorted(options.keys() - set(_OPTIONS)):
             raise ImportProblem(f"cassandra:// has no option {unknown[0]}; there are {', '.join(_OPTIONS)}")
         level = options.get("consistency", "LOCAL_QUORUM").strip().upper()

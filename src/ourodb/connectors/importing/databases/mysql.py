@@ -43,6 +43,9 @@ _LEFTOVERS: Final = """
     UNION ALL SELECT 'history', '', TABLE_NAME FROM information_schema.TABLES
     WHERE TABLE_SCHEMA = DATABASE() AND TABLE_TYPE = 'SYSTEM VERSIONED'
 """
+_COLUMNS: Final = """
+    SELECT TABLE_NAME, COLUMN_NAME, COLUMN_DEFAULT FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()
+"""
 _DISTINCT: Final = """
     SELECT COLUMN_NAME, CARDINALITY FROM information_schema.STATISTICS
     WHERE TABLE_SCHEMA = DATABASE() AND SEQ_IN_INDEX = 1
@@ -53,10 +56,6 @@ _QUERIES: Final = f"""
     AND DIGEST_TEXT NOT REGEXP '(information|performance)_schema'
     ORDER BY COUNT_STAR DESC LIMIT {limits.IMPORT_QUERIES_MAX}
 """
-
-
-def open_source(address: Address, options: Mapping[str, str]) -> MysqlSource:
-    return MysqlSource(address, options)
 
 
 class MysqlSource:
@@ -82,10 +81,7 @@ class MysqlSource:
         server = self._server
         fields = fields_of(server)
         reflected = reflect(
-            "mysql+pymysql",
-            partial(server.connect, sql_mode=""),
-            lambda _, column: SourceColumn(column["name"], "", ""),
-            name=server.address.database,
+            "mysql+pymysql", partial(server.connect, sql_mode=""), name=server.address.database
         )
         rows = dict(self._ask_tables("TABLE_NAME, TABLE_ROWS"))
         tables = tuple(
@@ -276,7 +272,32 @@ class MysqlSource:
         return mysql_writers.open_writes(self._server, sorted({table.source for table in tables}))
 
     def next_values(self) -> Mapping[str, int]:
-        return next_values(self._server)
+        server = self._server
+        if not server.is_mariadb:
+            # MySQL 8 would answer from a cache that is up to a day old.
+            with suppress(Refused):
+                server.ask("SET SESSION information_schema_stats_expiry = 0")
+        counted = {
+            table: column for table, column, _ in server.ask(f"{_COLUMNS} AND EXTRA LIKE '%auto_increment%'")
+        }
+        filled = server.ask(
+            f"{_COLUMNS} AND COLUMN_DEFAULT LIKE 'nextval(%' AND NUMERIC_PRECISION IS NOT NULL"
+        )
+        tables = self._ask_tables("TABLE_NAME, TABLE_TYPE, AUTO_INCREMENT, TABLE_SCHEMA")
+        values = {}
+        for name, kind, counter, database in sorted(tables):
+            if kind == "SEQUENCE":
+                value, step = map(
+                    int, server.ask(f"SELECT next_not_cached_value, increment FROM {quoted(name)}")[0]
+                )
+                calls = (f"nextval({quoted(database)}.{quoted(name)})", f"nextval({quoted(name)})")
+                columns = [(table, column) for table, column, default in filled if default in calls]
+                values[name] = _beyond(server, columns, value, step or 1)
+            elif name in counted:
+                values[f"{name}.{counted[name]}"] = _beyond(
+                    server, [(name, counted[name])], int(counter or 1), 1
+                )
+        return values
 
     def _ask_tables(self, columns: str, table: str = "") -> list[Any]:
         only = f" AND TABLE_NAME = {literal(table)}" if table else ""
@@ -356,38 +377,6 @@ def _compared(key: Sequence[Field], operator: str, values: Sequence[str]) -> str
         name = quoted(field.name)
         condition = f"({name} {operator[0]} {value} OR {name} = {value} AND {condition})"
     return condition
-
-
-_COLUMNS: Final = """
-    SELECT TABLE_NAME, COLUMN_NAME, COLUMN_DEFAULT FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE()
-"""
-_TABLES: Final = """
-    SELECT TABLE_NAME, TABLE_TYPE, AUTO_INCREMENT, TABLE_SCHEMA FROM information_schema.TABLES
-    WHERE TABLE_SCHEMA = DATABASE()
-"""
-
-
-def next_values(server: Server) -> dict[str, int]:
-    if not server.is_mariadb:
-        # MySQL 8 would answer from a cache that is up to a day old.
-        with suppress(Refused):
-            server.ask("SET SESSION information_schema_stats_expiry = 0")
-    counted = {
-        table: column for table, column, _ in server.ask(f"{_COLUMNS} AND EXTRA LIKE '%auto_increment%'")
-    }
-    filled = server.ask(f"{_COLUMNS} AND COLUMN_DEFAULT LIKE 'nextval(%' AND NUMERIC_PRECISION IS NOT NULL")
-    values = {}
-    for name, kind, counter, database in sorted(server.ask(_TABLES)):
-        if kind == "SEQUENCE":
-            value, step = map(
-                int, server.ask(f"SELECT next_not_cached_value, increment FROM {quoted(name)}")[0]
-            )
-            calls = (f"nextval({quoted(database)}.{quoted(name)})", f"nextval({quoted(name)})")
-            columns = [(table, column) for table, column, default in filled if default in calls]
-            values[name] = _beyond(server, columns, value, step or 1)
-        elif name in counted:
-            values[f"{name}.{counted[name]}"] = _beyond(server, [(name, counted[name])], int(counter or 1), 1)
-    return values
 
 
 def _beyond(server: Server, columns: list[tuple[str, str]], value: int, step: int) -> int:

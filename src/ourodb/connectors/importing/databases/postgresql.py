@@ -23,23 +23,19 @@ from ourodb.connectors.importing.databases.postgresql_guard import Publication
 from ourodb.connectors.importing.databases.postgresql_log import PostgresqlLog, slot_name
 from ourodb.connectors.importing.databases.postgresql_types import parsers
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.source import ROW_NUMBER, Description, Log, Part, Row, Source
+from ourodb.connectors.importing.source import ROW_NUMBER, Description, Log, Part, Row
 from ourodb.connectors.postgresql_session import Session, identifier, selected
 from ourodb.connectors.problems import ImportProblem, Withheld
 from ourodb.cql.types.base import quote_string
 
 
-def open_source(address: Address, options: Mapping[str, str]) -> Source:
-    if options:
-        raise ImportProblem(
-            f"PostgreSQL has no option {next(iter(options))}; libpq's parameters go into the address,"
-            " as in ?sslmode=require"
-        )
-    return PostgresqlSource(address)
-
-
 class PostgresqlSource:
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, options: Mapping[str, str]) -> None:
+        if options:
+            raise ImportProblem(
+                f"PostgreSQL has no option {next(iter(options))}; libpq's parameters go into the address,"
+                " as in ?sslmode=require"
+            )
         self._session = Session(address)
 
     def describe(self) -> Description:

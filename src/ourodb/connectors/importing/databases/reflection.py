@@ -48,7 +48,7 @@ def table_name(schema: str | None, name: str) -> str:
 def reflect(
     dialect: str,
     connect: Callable[[], Any],
-    column_of: ColumnOf,
+    column_of: ColumnOf = lambda _, column: SourceColumn(column["name"], "", ""),
     *,
     name: str,
     schemas: Sequence[str | None] = (None,),

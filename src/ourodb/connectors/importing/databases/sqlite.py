@@ -39,17 +39,13 @@ _UNLESS: Final = {"content": r"\bcontent\s*=", "docsize": r"\b(columnsize\s*=\W*
 """With such an argument the module makes no such table, and one of that name is the application's."""
 
 
-def open_source(address: Address, options: Mapping[str, str]) -> SqliteSource:
-    return SqliteSource(address.paths[0], options)
-
-
 class SqliteSource:
     """Its options are ``TABLE.COLUMN = UNIT``, for times that are stored as numbers, and ``ouro_row = rowid``.
 
     Without that one, the rows of a table without a key are counted.
     """
 
-    def __init__(self, path: str, options: Mapping[str, str]) -> None:
+    def __init__(self, address: Address, options: Mapping[str, str]) -> None:
         self._keeps_rowids = options.get(ROW_NUMBER) == _ROWID
         self._units = {
             name: " ".join(unit.lower().replace("_", " ").split())
@@ -62,7 +58,7 @@ class SqliteSource:
                     f"SQLite has no option {name}={unit}. It has {ROW_NUMBER}={_ROWID}, and TABLE.COLUMN=UNIT for"
                     f" times that are stored as numbers; the units are {', '.join(UNITS)}"
                 )
-        self._file = SqliteFile(path)
+        self._file = SqliteFile(address.paths[0])
 
     def close(self) -> None:
         self._file.close()
@@ -75,11 +71,7 @@ class SqliteSource:
             "SELECT name, tbl_name FROM sqlite_master WHERE type = 'trigger' ORDER BY name"
         )
         reflected = reflect(
-            "sqlite",
-            self._file.connect,
-            lambda _, column: SourceColumn(column["name"], "", ""),
-            name=Path(self._file.path).stem,
-            skip={*virtual, *shadows},
+            "sqlite", self._file.connect, name=Path(self._file.path).stem, skip={*virtual, *shadows}
         )
         units: dict[str, str] = {}
         notes: list[str] = []

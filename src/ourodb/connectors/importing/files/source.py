@@ -17,11 +17,11 @@ from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.accounts import Account
 from ourodb.connectors.importing.files import contents as file_contents
 from ourodb.connectors.importing.files import partitions, union
-from ourodb.connectors.importing.files.ambiguity import Ambiguity, Question
 from ourodb.connectors.importing.files.contents import Contents
 from ourodb.connectors.importing.files.entries import Entry
 from ourodb.connectors.importing.files.options import Options, TypeLookup, checked, refuse_strays
 from ourodb.connectors.importing.files.sheets import sheet_names
+from ourodb.connectors.importing.files.survey import Ambiguity, Question
 from ourodb.connectors.importing.files.union import Union
 from ourodb.connectors.importing.names import unused
 from ourodb.connectors.importing.plan import Table

@@ -18,9 +18,9 @@ import xxhash
 from msgspec import structs
 
 from ourodb.connectors.importing.files import keys, partitions
-from ourodb.connectors.importing.files.ambiguity import Ambiguity, Question
 from ourodb.connectors.importing.files.entries import Entry
 from ourodb.connectors.importing.files.options import Options, TypeLookup
+from ourodb.connectors.importing.files.survey import Ambiguity, Question
 from ourodb.connectors.importing.files.tables import Span
 from ourodb.connectors.importing.files.text import START
 from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
