@@ -12,8 +12,7 @@ from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing.encoded_rows import encode_rows
 from ourodb.connectors.importing.plan import Column, Plan, Table
 from ourodb.connectors.importing.state import State
-from ourodb.connectors.importing.timestamps import Timestamps
-from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.importing.writer import Timestamps, Writer
 from ourodb.connectors.problems import ImportProblem
 
 pytestmark = pytest.mark.slow

@@ -19,8 +19,7 @@ from ourodb.base import limits
 from ourodb.base.trust import NO_TLS
 from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing import plan_file
-from ourodb.connectors.importing.timestamps import Timestamps
-from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.importing.writer import Timestamps, Writer
 from ourodb.connectors.problems import ImportProblem
 from ourodb.testing import cluster
 

@@ -7,7 +7,7 @@ import secrets
 import shutil
 import stat
 import sys
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import chain
@@ -21,18 +21,21 @@ from msgspec.structs import replace
 
 from ourodb.base.secret import sync_folder
 from ourodb.connectors.cluster import Access, Refused
-from ourodb.connectors.exporting.lines import csv_lines, json_lines
+from ourodb.connectors.exporting import csv_fields
 from ourodb.connectors.exporting.scan import Nodes, scan
 from ourodb.connectors.exporting.selection import select, table_of_query, user_types
 from ourodb.connectors.importing.job import Display, Meter
 from ourodb.connectors.importing.manifest import Format, Manifest, path_beside
+from ourodb.connectors.importing.spelled import text_writer
 from ourodb.connectors.importing.values import column_type
 from ourodb.connectors.problems import ExportProblem
 from ourodb.cql.types import CqlType, UserType
 from ourodb.cql.types.civil import timestamp_text
+from ourodb.cql.wire.cells import gathered, listed
 from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.column_types import type_of
 from ourodb.cql.wire.columns import ColumnSpec
+from ourodb.query.feed.json_values import object_template, spelling_of
 
 
 @dataclass(frozen=True)
@@ -216,3 +219,35 @@ def replacing(path: Path) -> Iterator[IO[bytes]]:
     # Some file systems can't sync a folder.
     with suppress(OSError):
         sync_folder(path.parent)
+
+
+# CSV and JSON lines, in UTF-8 and with the change feed's spelling of values
+
+
+def json_lines(columns: Mapping[str, CqlType], pages: Iterable[Page]) -> Iterator[bytes]:
+    template = object_template(list(columns)) + b"\n"
+    spells = [spelling_of(type_) for type_ in columns.values()]
+    for page in pages:
+        spelled = [map(spell, cells) for spell, cells in zip(spells, _columns(page), strict=True)]
+        yield b"".join([template % row for row in zip(*spelled, strict=True)])
+
+
+def csv_lines(
+    columns: Mapping[str, CqlType], pages: Iterable[Page], *, has_header: bool, is_for_spreadsheet: bool
+) -> Iterator[bytes]:
+    field = csv_fields.spreadsheet_field if is_for_spreadsheet else csv_fields.exported_field
+    if has_header:
+        yield (
+            ",".join(map(csv_fields.spreadsheet_name if is_for_spreadsheet else field, columns)) + "\n"
+        ).encode()
+    writers = [text_writer(type_) for type_ in columns.values()]
+    for page in pages:
+        fields = [
+            ["" if cell is None else field(write(cell)) for cell in cells]
+            for write, cells in zip(writers, _columns(page), strict=True)
+        ]
+        yield "".join([",".join(row) + "\n" for row in zip(*fields, strict=True)]).encode()
+
+
+def _columns(page: Page) -> list[list[bytes | None]]:
+    return [listed(*buffers) for buffers in gathered([(page.rows, page.body)], page.width)]

@@ -13,8 +13,7 @@ from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.importing.plan import Plan
 from ourodb.connectors.importing.source import Source, open_source
 from ourodb.connectors.importing.state import Rejected
-from ourodb.connectors.importing.timestamps import Timestamps
-from ourodb.connectors.importing.writer import Writer
+from ourodb.connectors.importing.writer import Timestamps, Writer
 from ourodb.connectors.problems import ImportProblem, SourceAway
 
 T = TypeVar("T")

@@ -15,8 +15,8 @@ from ourodb.connectors.importing.connections import Connections, Setup
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.source import ROW_NUMBER, Log, Source
 from ourodb.connectors.importing.state import State
-from ourodb.connectors.importing.timestamps import RESERVED_US, Timestamps
 from ourodb.connectors.importing.workers import Step, T, Workers
+from ourodb.connectors.importing.writer import RESERVED_US, Timestamps
 
 _BOUND: Final = "timestamps"
 _UNSETTLED: Final = "unsettled"

@@ -20,7 +20,7 @@ from ourodb.base.machine import usable_cores
 from ourodb.connectors.importing.connections import Connections
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.importing.state import Rejected
-from ourodb.connectors.importing.timestamps import Timestamps
+from ourodb.connectors.importing.writer import Timestamps
 from ourodb.connectors.problems import ImportProblem
 
 _COLLECTED_AFTER: Final = 50_000

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from sqlglot import exp
 
-from ourodb.cql.types import CqlType
+from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType
 from ourodb.errors import InvalidRequest
-from ourodb.sql.fetch.arrow import Forms
+from ourodb.sql.fetch.arrow import Forms, field_names
 from ourodb.sql.translate import kinds, texts
 from ourodb.sql.translate.conversions import (
     aligned,
@@ -28,7 +28,6 @@ from ourodb.sql.translate.conversions import (
     text,
 )
 from ourodb.sql.translate.decimals import SCALE_MAX, all_parts, assembled, in_values, numeric_of, parts
-from ourodb.sql.translate.elements import SPELLED, element_kind
 from ourodb.sql.translate.kinds import (
     BIGINT,
     BOOLEAN,
@@ -58,6 +57,7 @@ from ourodb.sql.translate.kinds import (
     scale,
     typed,
 )
+from ourodb.sql.translate.needs import CQL
 
 # Values
 
@@ -419,3 +419,48 @@ def _with_values(node: exp.Case, values: Sequence[exp.Expr]) -> exp.Expr:
     for place, value in zip(places, values, strict=True):
         place.replace(value)
     return made
+
+
+# Elements of collections and fields of user types get a kind, so that literals beside them are read by it.
+# DuckDB reads '\xCAFE', 'yes' or a timestamp with a zone in another way than PostgreSQL, and has no addresses.
+
+SPELLED: Final = (kinds.INET, kinds.BYTES, kinds.BOOLEAN, kinds.INTERVAL, kinds.TIMESTAMP, kinds.UUID)
+"""The kinds whose literals DuckDB mustn't read by itself."""
+
+
+def element_kind(collection: exp.Expr) -> Kind:
+    """The kind of the elements of a list or set, if it is one of ``SPELLED``."""
+    type_ = bare(collection).meta.get(CQL)
+    return _kind_of(type_.element) if isinstance(type_, ListType | SetType) else OTHER
+
+
+def _kind_of(type_: CqlType) -> Kind:
+    found = kinds.of_cql(type_, 0)
+    return found if found in SPELLED else OTHER
+
+
+def _of_type(node: exp.Expr, type_: CqlType) -> exp.Expr:
+    node.meta[CQL] = type_
+    return typed(node, _kind_of(type_))
+
+
+@rule(exp.Bracket)
+def _element(node: exp.Bracket) -> exp.Expr:
+    type_, places = bare(node.this).meta.get(CQL), node.expressions
+    if (
+        not isinstance(type_, ListType | SetType | MapType)
+        or len(places) != 1
+        or isinstance(places[0], exp.Slice)
+    ):
+        return node
+    if isinstance(type_, MapType):
+        node.set("expressions", [converted(places[0].copy(), _kind_of(type_.key))])
+    return _of_type(node, type_.element)
+
+
+@rule(exp.Dot)
+def _field(node: exp.Dot) -> exp.Expr:
+    type_ = bare(node.this).meta.get(CQL)
+    if not isinstance(type_, UserType | TupleType) or node.name not in field_names(type_):
+        return node
+    return _of_type(node, type_.components[field_names(type_).index(node.name)])

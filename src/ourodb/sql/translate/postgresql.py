@@ -19,7 +19,6 @@ from ourodb.sql.fetch.arrow import SCALE, VALUE, Forms, Scales
 from ourodb.sql.translate import aggregates, calls, formats, kinds, numeric, operators, texts, textual
 from ourodb.sql.translate.conversions import converted, text
 from ourodb.sql.translate.decimals import assembled, numeric_of, without_parts
-from ourodb.sql.translate.elements import element_kind
 from ourodb.sql.translate.kinds import (
     DOUBLE,
     INT,
@@ -38,6 +37,7 @@ from ourodb.sql.translate.kinds import (
     kind,
     typed,
 )
+from ourodb.sql.translate.operators import element_kind
 
 # Names that DuckDB learns
 
@@ -101,10 +101,7 @@ class Meaning:
     """Generates and caches DuckDB's SQL for one statement, whose tables already have their DuckDB names."""
 
     def __init__(
-        self,
-        tree: exp.Expr,
-        tables: Mapping[str, Mapping[str, CqlType]],
-        markers: Sequence[CqlType],
+        self, tree: exp.Expr, tables: Mapping[str, Mapping[str, CqlType]], markers: Sequence[CqlType]
     ) -> None:
         """
         Args:

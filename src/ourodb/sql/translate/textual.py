@@ -8,7 +8,6 @@ from sqlglot import exp
 
 from ourodb.errors import InvalidRequest
 from ourodb.sql.translate.conversions import bare, converted, refused, text
-from ourodb.sql.translate.elements import element_kind
 from ourodb.sql.translate.kinds import (
     BIGINT,
     BOOLEAN,
@@ -29,6 +28,7 @@ from ourodb.sql.translate.kinds import (
     rule,
     typed,
 )
+from ourodb.sql.translate.operators import element_kind
 
 
 @rule(exp.DPipe)

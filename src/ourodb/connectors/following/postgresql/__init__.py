@@ -2,7 +2,7 @@
 
 ``sink`` has the connection, the positions and the order of the work. ``catalog`` finds the tables and their columns,
 ``literals`` writes the feed's values as PostgreSQL reads them, and ``rows`` has the statements for one table.
-``claims`` keeps keys apart that PostgreSQL stores as one, and ``sequences`` moves its sequences.
+``claims`` keeps keys apart that PostgreSQL stores as one.
 
 The feed has rows, not transactions, and PostgreSQL has constraints that the cluster lacks. Three rules bridge that:
 

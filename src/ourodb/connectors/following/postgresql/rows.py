@@ -8,13 +8,16 @@ the row that spells it alike.
 A statement takes all its rows as one JSON text. If PostgreSQL refuses it, its halves are tried, down to single rows.
 Columns that the cluster lacks keep their values, and have their defaults in a new row. PostgreSQL computes the
 generated ones. A row that is already equal isn't written, so a scan of a table that was just imported only reads.
+
+The table's sequences move too, so that an application that comes back draws no key that a row has. A sequence only
+moves in its own direction. It never gives a value beyond its bounds, so such values don't count.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
@@ -24,8 +27,8 @@ import psycopg2
 from psycopg2.extensions import encodings
 
 from ourodb.base import limits
-from ourodb.connectors.following.postgresql import catalog, claims, literals, sequences
-from ourodb.connectors.following.postgresql.catalog import Attribute, Relation
+from ourodb.connectors.following.postgresql import catalog, claims, literals
+from ourodb.connectors.following.postgresql.catalog import Attribute, Relation, Serial
 from ourodb.connectors.following.sink import FollowProblem, Table
 from ourodb.connectors.importing.plan import Column
 from ourodb.connectors.importing.values import zone_of
@@ -156,7 +159,7 @@ class Rows:
             for number in self._swapped(conflicts):
                 del refused[number]
         for name, serial in self._sequences:
-            sequences.move_past(self._cursor, serial, (one["after"][name] for one in events if one["after"]))
+            move_past(self._cursor, serial, (one["after"][name] for one in events if one["after"]))
         return refused
 
     def create_seen(self, seen: str) -> None:
@@ -405,3 +408,31 @@ def _recordset(fields: Sequence[_Field]) -> str:
         declared.append(f"c{n} {'text' if is_json else field.attribute.declared}")
         selected.append(f"c{n}::{field.attribute.declared} AS c{n}" if is_json else f"c{n}")
     return f"(SELECT {', '.join(selected)} FROM json_to_recordset({_ROWS}) AS r({', '.join(declared)}))"
+
+
+_WHOLE: Final = re.compile(r"^(-?[0-9]{1,19})(?:\.0*)?$")
+"""Python and PostgreSQL read it alike."""
+
+
+def move_past(cursor: Any, serial: Serial, values: Iterable[object]) -> None:
+    wholes = (int(found[1]) for value in values if (found := _WHOLE.match(str(value))))
+    if within := [one for one in wholes if serial.least <= one <= serial.greatest]:
+        value, behind = (max(within), "<") if serial.ascends else (min(within), ">")
+        cursor.execute(
+            f"SELECT setval(tableoid, {value}) FROM {serial.sequence}"
+            f" WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called"
+        )
+
+
+def move_past_rows(cursor: Any, relation: Relation) -> None:
+    """Past all rows of the table, also those that no event has named."""
+    type_oids = {one.name: one.type_oid for one in catalog.attributes(cursor, relation.oid)}
+    for serial in catalog.sequences(cursor, relation.oid):
+        value = identifier(serial.column)
+        if catalog.type_of(cursor, type_oids[serial.column]).name not in ("int2", "int4", "int8"):
+            value = f"""substring({value}::text COLLATE "C" FROM '{_WHOLE.pattern}')::numeric"""
+        cursor.execute(
+            f"SELECT {'max' if serial.ascends else 'min'}({value}) FROM {relation.own_rows}"
+            f" WHERE {value} BETWEEN {serial.least} AND {serial.greatest}"
+        )
+        move_past(cursor, serial, cursor.fetchone())

@@ -24,9 +24,9 @@ from psycopg2.extras import execute_values
 
 from ourodb.base import limits
 from ourodb.connectors.addresses import Address
-from ourodb.connectors.following.postgresql import catalog, claims, sequences
+from ourodb.connectors.following.postgresql import catalog, claims
 from ourodb.connectors.following.postgresql.catalog import SCHEMA, Attribute, Relation
-from ourodb.connectors.following.postgresql.rows import Event, Rows, id_of, may_pass
+from ourodb.connectors.following.postgresql.rows import Event, Rows, id_of, may_pass, move_past_rows
 from ourodb.connectors.following.sink import Away, Batch, Events, FollowProblem, Say, Table
 from ourodb.connectors.importing.plan import Column, Plan
 from ourodb.connectors.importing.source import ROW_NUMBER
@@ -154,7 +154,7 @@ class Postgresql:
         with self._transaction() as cursor:
             for target in self._targets.values():
                 self._reflect(target)
-                sequences.move_past_rows(cursor, target.relation)
+                move_past_rows(cursor, target.relation)
             cursor.execute(
                 f"SELECT target, count(*) FROM {SCHEMA}.removed WHERE target = ANY(%s) GROUP BY 1 ORDER BY 1",
                 ([target.relation.name for target in self._targets.values()],),
