@@ -18,6 +18,7 @@ from ourodb.cli.bench.run import prepare_schema
 from ourodb.cli.bench.workload import Payloads
 from ourodb.cli.bench.workloads import statements_of
 from ourodb.client.connection import Client
+from ourodb.cql.wire.client_messages import Page
 from ourodb.testing import cluster
 
 pytestmark = pytest.mark.slow
@@ -78,9 +79,15 @@ def test_appends_lie_behind_all_earlier_rows(options: Options) -> None:
 def test_a_scan_counts_each_row_once_and_starts_again(
     options: Options, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        partitions, "decode_response", lambda *_: pytest.fail("the rows of a page were decoded")
-    )
+    decode_page = partitions.decode_page
+
+    def only_the_head(flags: int, body: bytes) -> Page:
+        page = decode_page(flags, body)
+        assert not page.specs, "each page would describe its columns"
+        assert page.body is body
+        return page
+
+    monkeypatch.setattr(partitions, "decode_page", only_the_head)
     options = replace(options, workload="scan", page_rows=80, connections=1)
     sums = measured(options, 4 + 1)
     assert (sum(interval.scanned for interval in sums.intervals), missing(sums)) == (300 + 80, 0)
