@@ -11,20 +11,18 @@ or the ``BenchError`` that ends it.
 from __future__ import annotations
 
 import math
-import multiprocessing
 import os
 import platform
-import signal
 import sys
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from multiprocessing.connection import Connection, wait
-from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from ourodb.base.children import Child, parent_connection
 from ourodb.base.machine import memory_bytes
 from ourodb.cli.bench.generator import SECOND_NS, Counts, Generator, Interval, Phase, connect
 from ourodb.cli.bench.options import BenchError, Options
@@ -56,10 +54,10 @@ class Ready(NamedTuple):
     failure: str
 
 
-def work(options: Options, process: int, pipe: Connection) -> None:
+def work() -> None:
     """Run a load-generating process until the parent ends it."""
-    # Ctrl-C reaches all processes of the terminal; the parent decides.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    pipe = parent_connection()
+    options, process = pipe.recv()
     try:
         generator = Generator(options, process, pipe.send, pipe.fileno())
         workload = generator.workload
@@ -219,18 +217,16 @@ class Crew:
     def __init__(self, options: Options) -> None:
         self._options = options
         self._pipes: list[Connection] = []
-        self._processes: list[BaseProcess] = []
+        self._children: list[Child] = []
 
     def start(self) -> None:
         """Start all processes and wait until they are connected. Raises ``BenchError`` if one fails."""
-        context = multiprocessing.get_context("spawn")
         for number in range(self._options.processes):
-            ours, theirs = context.Pipe()
-            process = context.Process(target=work, args=(self._options, number, theirs), daemon=True)
-            process.start()
-            theirs.close()
-            self._pipes.append(ours)
-            self._processes.append(process)
+            child = Child(f"{__name__}:work")
+            self._children.append(child)
+            self._pipes.append(child.connection)
+            with suppress(OSError):
+                child.connection.send((self._options, number))
         _gather(self._pipes, lambda message: isinstance(message, Ready), _CONNECT_SECONDS_MAX)
 
     def phase(self, outcome: Outcome, phase: Phase, watch: Watch) -> None:
@@ -272,17 +268,8 @@ class Crew:
             result.ended_ns = max(result.ended_ns, start_ns + 1)
 
     def leave(self) -> None:
-        """Tell all processes to exit, and kill those that don't."""
-        for pipe in self._pipes:
-            with suppress(OSError):
-                pipe.send(None)
-        for process in self._processes:
-            process.join(2)
-            if process.is_alive():
-                process.kill()
-                process.join()
-        for pipe in self._pipes:
-            pipe.close()
+        for child in self._children:
+            child.close()
 
 
 def _gather(pipes: list[Connection], take: Callable[[object], bool], seconds_max: float | None) -> None:
