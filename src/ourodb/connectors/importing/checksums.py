@@ -29,7 +29,7 @@ _length_at: Final = struct.Struct(">i").unpack_from
 
 
 def source_entries(rows: EncodedRows) -> Iterator[Entry]:
-    return _entries(rows.keys, rows.stored)
+    return _entries(rows.keys, rows.stored())
 
 
 def page_entries(converter: Converter, page: Page) -> Iterator[Entry]:

@@ -10,7 +10,6 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from functools import cached_property
 from types import NoneType
 from typing import Any, Final
 
@@ -20,6 +19,7 @@ from ourodb.connectors.importing.values import FAILURES, UNCHECKED_BYTES_MAX, Ce
 from ourodb.connectors.problems import Unfit
 from ourodb.cql.wire.primitives import NOT_SET, NULL, pack_int, pack_long
 
+_LENGTHS: Final = [pack_int(length) for length in range(1024)]
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
 
@@ -29,6 +29,7 @@ class EncodedRows:
 
     Attributes:
         columns: the cells, in the order of ``Converter.columns``.
+        keys: the ``Converter.identity`` of each row.
     """
 
     def __init__(
@@ -36,10 +37,10 @@ class EncodedRows:
     ) -> None:
         self.rows = rows
         self.columns = columns
-        self._converter = converter
-        self._framed = [
-            [NULL if cell is None else pack_int(len(cell)) + cell for cell in column] for column in columns
-        ]
+        self._pieces = [piece for column in columns for piece in _lengths_and_values(column)]
+        self._key_pieces = 2 * converter.key_length
+        keys = _joined(self._pieces[: self._key_pieces])
+        self.keys = list(map(converter.identity, keys)) if converter.has_spellings else keys
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -47,30 +48,36 @@ class EncodedRows:
     def __iter__(self) -> Iterator[tuple[Row, Cells]]:
         return zip(self.rows, map(list, zip(*self.columns, strict=True)), strict=True)
 
-    @cached_property
-    def keys(self) -> list[bytes]:
-        """The ``Converter.identity`` of each row."""
-        keys = _joined(self._framed[: self._converter.key_length])
-        return list(map(self._converter.identity, keys)) if self._converter.has_spellings else keys
-
-    @cached_property
     def stored(self) -> list[bytes]:
         """Each row as a SELECT gives it, but with the identity of its key."""
-        return _joined([self.keys, *self._framed[self._converter.key_length :]])
+        return _joined([self.keys, *self._pieces[self._key_pieces :]])
 
     def bodies(self, timestamps_us: Sequence[int], *, is_new: bool) -> list[bytes]:
         """The values and the timestamp of each row's INSERT. A new row needs no tombstones for its nulls."""
-        framed = self._framed
-        if is_new:
-            framed = [
-                [NOT_SET if one is NULL else one for one in column] if NULL in column else column
-                for column in framed
-            ]
-        return _joined([*framed, list(map(pack_long, timestamps_us))])
+        pieces = [*self._pieces, list(map(pack_long, timestamps_us))]
+        for at, column in enumerate(self.columns):
+            if is_new and pieces[2 * at + 1] is not column:
+                pieces[2 * at] = [NOT_SET if length is NULL else length for length in pieces[2 * at]]
+        return _joined(pieces)
+
+    @property
+    def longest(self) -> int:
+        """No row has more bytes in its cells."""
+        return sum(int.from_bytes(max({*lengths, b""} - {NULL})) for lengths in self._pieces[::2])
 
 
-def _joined(columns: Sequence[list[bytes]]) -> list[bytes]:
-    return columns[0] if len(columns) == 1 else list(map(b"".join, zip(*columns, strict=True)))
+def _lengths_and_values(cells: Sequence[Any]) -> tuple[Sequence[bytes], Sequence[bytes]]:
+    """The values are ``cells`` itself unless one is null or long."""
+    try:
+        return [_LENGTHS[len(cell)] for cell in cells], cells
+    except (IndexError, TypeError):
+        return [NULL if cell is None else pack_int(len(cell)) for cell in cells], [
+            cell or b"" for cell in cells
+        ]
+
+
+def _joined(columns: Sequence[Sequence[bytes]]) -> list[bytes]:
+    return list(map(b"".join, zip(*columns, strict=True)))
 
 
 def encode_rows(converter: Converter, rows: Sequence[Row]) -> tuple[EncodedRows, dict[int, str]]:
@@ -99,8 +106,8 @@ def _by_columns(converter: Converter, rows: Sequence[Row]) -> EncodedRows | None
         return None
     if not all(map(all, columns[: converter.key_length])):
         return None
-    longest = sum(max(map(len, filter(None, cells)), default=0) for cells in columns)
-    return EncodedRows(converter, rows, columns) if longest <= UNCHECKED_BYTES_MAX else None
+    encoded = EncodedRows(converter, rows, columns)
+    return encoded if encoded.longest <= UNCHECKED_BYTES_MAX else None
 
 
 def _column_cells(
