@@ -57,7 +57,7 @@ class Commands(TyperGroup):
         return super().parse_args(ctx, _arranged(self, args))
 
     def list_commands(self, ctx: Any) -> list[str]:
-        return [name for name in _GROUP_OF | self.commands if name in self.commands]
+        return [name for name in dict.fromkeys([*_GROUP_OF, *self.commands]) if name in self.commands]
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         commands: Mapping[str, Any] = self.commands
