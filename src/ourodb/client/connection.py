@@ -173,8 +173,8 @@ class Client:
     def _request(self, statement: str | Prepared, parameters: QueryParameters) -> tuple[int, bytes]:
         if isinstance(statement, str):
             return codes.QUERY, messages.encode_query(self.wire.version, statement, parameters)
-        ids = statement.statement_id, statement.result_metadata_id
-        return codes.EXECUTE, messages.encode_execute(self.wire.version, *ids, parameters)
+        own_id, result_id = statement.statement_id, statement.result_metadata_id
+        return codes.EXECUTE, messages.encode_execute(self.wire.version, own_id, result_id, parameters)
 
     def _decode_page(self, opcode: int, flags: int, body: bytes) -> Page:
         if opcode != codes.RESULT:

@@ -338,7 +338,7 @@ def _read_result(version: int, reader: Reader) -> Rows | Prepared | SetKeyspace 
     if kind == RESULT_VOID:
         return None
     if kind == RESULT_ROWS:
-        metadata = _read_metadata(reader, reader.int32())
+        metadata = ResultMetadata(*_read_metadata(reader, reader.int32()))
         row_count = reader.int32()
         if row_count < 0 or row_count * max(metadata.column_count, 1) * 4 > reader.remaining():
             raise ProtocolError(f"Invalid number of rows {row_count}")
@@ -371,16 +371,16 @@ def _read_specs(reader: Reader, flags: int, count: int) -> tuple[ColumnSpec, ...
     return tuple(columns)
 
 
-def _read_metadata(reader: Reader, flags: int) -> ResultMetadata:
+def _read_metadata(
+    reader: Reader, flags: int
+) -> tuple[int, tuple[ColumnSpec, ...] | None, bytes | None, bytes]:
     column_count = reader.int32()
     if not 0 <= column_count <= _LISTED_MAX:
         raise ProtocolError(f"Invalid number of columns {column_count}")
     paging_state = reader.nullable_bytes() if flags & ROWS_MORE_PAGES else None
     new_id = reader.short_bytes() if flags & ROWS_METADATA_CHANGED else b""
-    columns = None
-    if not flags & ROWS_NO_METADATA:
-        columns = _read_specs(reader, flags, column_count)
-    return ResultMetadata(column_count, columns, paging_state, new_id)
+    columns = None if flags & ROWS_NO_METADATA else _read_specs(reader, flags, column_count)
+    return column_count, columns, paging_state, new_id
 
 
 def _read_prepared(version: int, reader: Reader) -> Prepared:
@@ -393,7 +393,8 @@ def _read_prepared(version: int, reader: Reader) -> Prepared:
         key_count = _read_count(reader, 2, "partition key indexes")
         key_indexes = tuple(reader.short() for _ in range(key_count))
     markers = _read_specs(reader, flags, marker_count)
-    return Prepared(statement_id, metadata_id, markers, key_indexes, _read_metadata(reader, reader.int32()))
+    result = ResultMetadata(*_read_metadata(reader, reader.int32()))
+    return Prepared(statement_id, metadata_id, markers, key_indexes, result)
 
 
 def _read_schema_change(reader: Reader) -> SchemaChange:

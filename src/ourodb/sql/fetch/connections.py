@@ -69,7 +69,7 @@ class NodeClient(Client):
         self.is_patient = False
 
     def _decode_page(self, opcode: int, flags: int, body: bytes) -> Page:
-        page = super()._decode_page(opcode, flags, body)
+        page = Client._decode_page(self, opcode, flags, body)
         if page.specs:
             raise ClientError("a table's columns have changed during the query; run it again")
         return page
