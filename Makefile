@@ -202,6 +202,7 @@ build/unoptimized/.stamp: $(VENV)/.stamp-dev $(SOURCES)
 # --- environments -----------------------------------------------------------------------------------------------
 
 $(VENV)/.stamp-venv $(SCYLLA)/.stamp-venv $(LOCK)/.stamp-venv $(ZIG)/.stamp-venv:
+	@PYTHONPATH=src $(PYTHON) -B -c 'import ourodb; ourodb.require_linux()'
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 	  { echo "OuroDB needs Python 3.11 or newer; name it with: make PYTHON=python3.12"; exit 1; }
 	$(PYTHON) -m venv $(@D)
@@ -241,7 +242,7 @@ $(LOCK)/.stamp: $(LOCK)/.stamp-venv requirements/lock.txt
 
 # --- locks ------------------------------------------------------------------------------------------------------
 
-# One resolution for all of CPython 3.11 to 3.13; the smaller sets take their versions from the largest.
+# One resolution for all of CPython 3.11 to 3.14; the smaller sets take their versions from the largest.
 RESOLVE := $(LOCK)/bin/uv pip compile --quiet --system-certs --upgrade --universal --python-version 3.11 --generate-hashes \
 	--no-header --no-annotate
 

@@ -6,6 +6,7 @@ file with another compiler.
 """
 
 import os
+import runpy
 import sys
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +16,8 @@ from typing import Any
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+
+runpy.run_path(str(Path(__file__).parent / "src" / "ourodb" / "__init__.py"))["require_linux"]()
 
 SETTINGS = tomllib.loads((Path(__file__).parent / "pyproject.toml").read_text())
 COMPILED = os.environ.get("OURO_COMPILE")

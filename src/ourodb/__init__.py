@@ -1,5 +1,6 @@
 """OuroDB: a distributed database that speaks CQL. ``node/node.py`` composes a node; read that first."""
 
+import sys
 from importlib.util import find_spec
 
 __version__ = "0.3.0"
@@ -10,6 +11,15 @@ NOT_COMPILED = (
     " `make wheels WHEELS=here`, and install it with pip"
 )
 """A node logs this at the first start of its data folder, and ``ouro up`` prints it for a new ring."""
+
+
+def require_linux() -> None:
+    """Exit with advice on any other system. setup.py and ``ouro`` call this first."""
+    if sys.platform != "linux":
+        sys.exit(
+            "OuroDB needs Linux. On macOS or Windows, run it in a Linux container (Docker, Podman) or"
+            " a virtual machine; on Windows also in WSL 2. See docs/start/installing.md."
+        )
 
 
 def is_compiled() -> bool:

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import importlib
 import shutil
+import subprocess
 import sys
 import tomllib
 from contextlib import closing
 from pathlib import Path
 
 from ourodb import NOT_COMPILED
+from ourodb.cli.demo.shop import TOUR
 from ourodb.client.connection import Client
 from ourodb.testing import cluster
 
@@ -37,7 +39,11 @@ def main() -> None:
             assert client.query("SELECT v FROM ks.t WHERE k = 1") == [[b"from a wheel"]]
         assert node.stop() == 0
         assert NOT_COMPILED not in node.log
-    print(f"the wheel has {len(modules)} compiled modules, and its node answers")
+    ouro = Path(sys.executable).with_name("ouro")
+    tour = "\n".join(statements for _, statements in TOUR)
+    printed = subprocess.check_output([ouro, "demo"], input=tour, text=True, cwd="/", timeout=600)
+    assert "7500" in printed, printed
+    print(f"the wheel has {len(modules)} compiled modules, its node answers, and its demo runs")
 
 
 if __name__ == "__main__":

@@ -144,6 +144,9 @@ SOME_SALES_HAVE_GONE_BACK = Shows(
 )
 
 INSTALLS = NotTyped("it takes a package registry", "make tests-compiled")
+NEWCOMER = NotTyped(
+    "it takes a package registry", "tests/deploy/test_newcomer.py::test_the_demo_and_the_readme_run"
+)
 WHEEL = NotTyped("it takes a package registry, and minutes", "make wheel-tried")
 AS_ROOT = NotTyped("it changes the machine", "tests/deploy/test_deploy.py::test_systemd_unit")
 DOCKER = NotTyped("it takes Docker and a registry of images", "tests/deploy/test_deploy.py::test_container")
@@ -157,7 +160,11 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     "README.md": {
         "make demo": NotTyped("it takes a package registry, and minutes", "make tests-demo"),
         "make test": NotTyped("it runs this test", "make test"),
-        "pip install .": INSTALLS,
+        "sudo apt": NotTyped("it changes the machine", "make setup"),
+        "python3 -m venv": NEWCOMER,
+        "pip install": NEWCOMER,
+        "ouro demo": Does("http://127.0.0.1:7070/", after=(NO_NODE,)),
+        "BEGIN TRANSACTION": Does("'Amy': 750", after=(PAID,)),
         "three nodes in the background": Does("3 nodes are up", after=(up(3, 3),)),
         "CREATE KEYSPACE shop": Does(r" 7 \| .* \| 12\.50"),
         "ouro status shop": Does("3 up"),
@@ -173,10 +180,27 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
                 ),
             )
         ),
-        "ouro down": Does(after=(NO_NODE,)),
+        "ouro down": Does(
+            before=(
+                Shows("(mkdir -p other; cd other; ouro down)", [r"ouro down --data /\S+/fresh/ouro-ring$"]),
+            ),
+            after=(NO_NODE,),
+        ),
         "ouro up": Does(after=(ORDER, ELECTED)),
     },
-    "docs/start/installing.md": {"pip install .": INSTALLS, "make wheels": WHEEL, "--force-reinstall": WHEEL},
+    "docs/start/installing.md": {
+        "python3 -m venv": NEWCOMER,
+        "pip install .": INSTALLS,
+        "ouro demo": Does("http://127.0.0.1:7170/", after=(ORDER,)),
+        "make wheels": WHEEL,
+        "--force-reinstall": WHEEL,
+    },
+    "docs/applications/first-application.md": {
+        "def buy": Does(
+            "Max lacks the money and keeps 5.00.Amy has the seat and keeps 11.50.Zoe is too late and keeps 20.00"
+        ),
+        "overwrites Bob": Does(r"false.*false.* 2 \| +1\.5$"),
+    },
     "docs/start/cassandra.md": {
         "DESCRIBE KEYSPACE": Does(before=A_NODE_STANDS_IN_FOR_CASSANDRA),
         "ouro import": Does("All rows are in the cluster: 1,", after=(cql("TRUNCATE store.items"),)),

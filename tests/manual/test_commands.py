@@ -58,9 +58,10 @@ class Reader:
             self._step(step, f"after {command}")
 
     def begin(self) -> None:
-        """The README, up to where it has its table."""
+        """The README, up to where it has its table; no page needs its demo or its Python."""
         for command in typed(commands(README)):
-            self.follow(command)
+            if command.language != "python" and not command.text.startswith("ouro demo"):
+                self.follow(command)
             if command.language == "cql":
                 return
 

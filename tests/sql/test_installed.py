@@ -1,4 +1,4 @@
-"""If this fails, a node needs a package that the tests have, and that ``pip install 'ourodb[sql]'`` doesn't bring."""
+"""If this fails, a node needs a package that the tests have, and that ``pip install '.[sql]'`` doesn't bring."""
 
 from __future__ import annotations
 

@@ -13,11 +13,13 @@ from __future__ import annotations
 import gc
 import sys
 
+from ourodb import require_linux
 from ourodb.cli.huge_pages import use_huge_pages
 
 
 def main() -> None:
     """Entry point of ``ouro``."""
+    require_linux()
     # Imported modules stay alive, so the garbage collector needn't scan them a hundred times.
     gc.set_threshold(500_000)
     arguments = sys.argv[1:]

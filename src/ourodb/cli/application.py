@@ -148,6 +148,14 @@ def serve(context: typer.Context) -> int:
     return run_node(context.args)
 
 
+@application.command()
+def demo() -> int:
+    """Try OuroDB: a throwaway cluster with a small shop, and a tour at its prompt."""
+    from ourodb.cli.demo.run import demo as run_demo
+
+    return run_demo()
+
+
 Folder = Annotated[str, typer.Option(metavar="DIR", help="Folder of the ring.")]
 
 

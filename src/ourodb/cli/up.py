@@ -38,8 +38,8 @@ from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.client.local.numbers import chosen, numbers_of
 from ourodb.client.local.process import WAS_REMOVED, how_it_ended
-from ourodb.client.local.residents import residents
-from ourodb.client.local.ring import LocalRing, data_option, how_to_start, shown
+from ourodb.client.local.residents import USUAL, residents
+from ourodb.client.local.ring import LocalRing, data_option, how_to_start, ring_that_listens, shown
 from ourodb.config import Config, expanded, load
 from ourodb.errors import ConfigurationProblem
 
@@ -492,6 +492,9 @@ def down(folder: Path, *, kill: bool, node: str | None, as_json: bool = False) -
         node: as ``chosen`` takes it.
     """
     try:
+        is_missing = not data_option(folder) and not layout.is_there(folder)
+        if is_missing and (other := ring_that_listens(USUAL.listen, USUAL.cql_port)):
+            raise LayoutError(f"there is no ring in {folder}, but port {USUAL.cql_port} belongs to {other}")
         ring = LocalRing.load(folder)
         numbers = (
             numbers_of(ring) if node is not None else {one.name: ring.number(one) for one in ring.plan.nodes}

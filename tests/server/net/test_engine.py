@@ -34,7 +34,7 @@ def test_packages_that_are_missing_are_named(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(engine, "PACKAGES", ("nobody_has_this",))
     found = asyncio.run(answer([]))
     assert isinstance(found, InvalidRequest)
-    assert "pip install 'ourodb[sql]'" in str(found)
+    assert "pip install '.[sql]'" in str(found)
 
 
 def test_who_waits_for_a_process_that_ends_is_told_so() -> None:

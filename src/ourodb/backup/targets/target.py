@@ -386,7 +386,7 @@ class _Remote:
                     f"{self._scheme}:// is no known kind of address; name a folder, file:///PATH or s3://BUCKET/PREFIX"
                 ) from None
             except ImportError as error:
-                advice = "pip install 'ourodb[s3]'" if self._scheme in _S3 else error
+                advice = "pip install '.[s3]' in OuroDB's folder" if self._scheme in _S3 else error
                 raise TargetError(
                     f"{self._scheme}:// needs a package that isn't installed: {advice}"
                 ) from None

@@ -6,7 +6,7 @@ have cqlsh's names, so that habits and scripts keep working.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -40,6 +40,9 @@ _MISSING: Final = {
     "COPY": "ouro import reads a file into a table, and ouro export writes one",
     "CAPTURE": "send the output to a file: ouro shell -e '...' > file",
     "LOGIN": "leave, and come back with ouro shell --user NAME",
+    "KILL": "it is one of ouro demo; in a terminal, type ouro down --node N --kill",
+    "RESTART": "it is one of ouro demo; in a terminal, type ouro up",
+    "STATUS": "it is one of ouro demo; in a terminal, type ouro status",
     "HISTORY": "use the arrow keys, or Ctrl-R to search",
 }
 _SERIAL_LEVELS: Final = (Consistency.SERIAL, Consistency.LOCAL_SERIAL)
@@ -59,6 +62,7 @@ class Controls:
 
     Attributes:
         screen_rows: rows shown before the shell asks whether to go on; 0: never ask.
+        commands: further commands by name, as ``ouro demo`` has them.
         is_expanded: print one line per value; None: only if the rows are too wide.
     """
 
@@ -67,7 +71,11 @@ class Controls:
     run_file: Callable[[str], None]
     is_interactive: bool
     screen_rows: int
+    commands: Mapping[str, Command]
     is_expanded: bool | None = None
+
+
+Command = Callable[[Controls, Sequence[str]], str]
 
 
 def run(controls: Controls, text: str) -> str:
@@ -79,13 +87,15 @@ def run(controls: Controls, text: str) -> str:
     """
     name, *words = text.split()
     name = name.upper()
+    if name in controls.commands:
+        return controls.commands[name](controls, words)
     if name in _MISSING:
         raise CommandError(f"{name} isn't a command here: {_MISSING[name]}")
     return _COMMANDS[name](controls, words)
 
 
 def _help(controls: Controls, words: Sequence[str]) -> str:
-    return HELP
+    return HELP + (f"\n\nHere also: {', '.join(controls.commands)}" if controls.commands else "")
 
 
 def _exit(controls: Controls, words: Sequence[str]) -> str:
@@ -177,7 +187,7 @@ def _source(controls: Controls, words: Sequence[str]) -> str:
     return ""
 
 
-_COMMANDS: Final[dict[str, Callable[[Controls, Sequence[str]], str]]] = {
+_COMMANDS: Final[dict[str, Command]] = {
     "HELP": _help,
     "EXIT": _exit,
     "QUIT": _exit,

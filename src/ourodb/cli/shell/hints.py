@@ -12,6 +12,7 @@ from ourodb.cli.shell.session import Session
 from ourodb.cli.shell.words import Words, stored_name
 from ourodb.cql.types.base import quote_string
 from ourodb.cql.types.identifiers import quote_identifier
+from ourodb.errors import InvalidRequest
 
 _CHARACTERS_MAX: Final = 20_000
 _SERIALS: Final = "SERIAL BIGSERIAL SMALLSERIAL"
@@ -50,6 +51,10 @@ def hint(statement: str, session: Session) -> str:
     if len(statement) > _CHARACTERS_MAX:
         return ""
     words = Words(statement)
+    if words.upper[:1] == ["SELECT"] and words.find(["ORDER", "GROUP", "LIKE", "IS", "DISTINCT"]) < len(
+        words
+    ):
+        return _missing_extra(session)
     translation = _Translation(words, session)
     statements = translation.statements() if len(words) > 2 else []
     if not statements or _bare(" ".join(statements)) == _bare(words.text()):
@@ -58,6 +63,16 @@ def hint(statement: str, session: Session) -> str:
         names = ", ".join(dict.fromkeys(translation.unchecked))
         translation.notes.append(f"CQL has no {names}: the application has to see to that.")
     return "\n".join(["In CQL:", *(f"    {one};" for one in statements), *dict.fromkeys(translation.notes)])
+
+
+def _missing_extra(session: Session) -> str:
+    """A node without the extra ``sql`` refuses such a query as Cassandra does, and names the extra only for plain SQL."""
+    try:
+        session.rows("SELECT 1 + 1")
+    except InvalidRequest as error:
+        if "[sql]" in error.message:
+            return error.message
+    return ""
 
 
 def _bare(text: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from prompt_toolkit import PromptSession
@@ -38,11 +39,17 @@ def history_file() -> Path:
     return Path(state).expanduser() / "ourodb" / "shell_history"
 
 
-def converse(shell: Shell) -> None:
-    """Ask for statements and run them until the user leaves."""
+def converse(shell: Shell, tour: Sequence[tuple[str, str]] = (), *, keeps_history: bool = True) -> None:
+    """Ask for statements and run them until the user leaves.
+
+    Args:
+        tour: descriptions with their statements. The empty prompt shows the next one, and Enter runs it.
+        keeps_history: in the history file.
+    """
+    steps = list(tour)
     completer = CqlCompleter(shell.session)
     prompt: PromptSession[str] = PromptSession(
-        history=_history(),
+        history=_history() if keeps_history else InMemoryHistory(),
         completer=completer,
         complete_while_typing=False,
         lexer=PygmentsLexer(SqlLexer),
@@ -56,8 +63,11 @@ def converse(shell: Shell) -> None:
             completer.refresh()
             shell.is_schema_new = False
         keyspace = shell.session.keyspace
+        prompt.placeholder = [("italic", f"(press Enter to {steps[0][0]})")] if steps else None
         try:
             text = prompt.prompt(f"ouro{':' + visible(keyspace) if keyspace else ''}> ")
+            if steps and not text:
+                text = prompt.prompt(default=steps.pop(0)[1], accept_default=True)
         except KeyboardInterrupt:
             continue
         except EOFError:

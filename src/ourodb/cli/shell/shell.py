@@ -8,14 +8,14 @@ is lost during a file, the rest isn't run.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from io import BufferedIOBase
 from typing import Final, cast
 
 from ourodb import __version__
 from ourodb.cli.output import say, width
-from ourodb.cli.shell.commands import SCREEN_ROWS, CommandError, Controls
+from ourodb.cli.shell.commands import SCREEN_ROWS, Command, CommandError, Controls
 from ourodb.cli.shell.commands import run as run_command
 from ourodb.cli.shell.hints import hint
 from ourodb.cli.shell.output import Csv, CsvOfTexts, JsonLines, Output, Table, folded_cql, harmless
@@ -42,17 +42,28 @@ class Shell:
         has_failed: a statement was refused.
     """
 
-    def __init__(self, session: Session, form: str, encoding: str, *, is_interactive: bool) -> None:
+    def __init__(
+        self,
+        session: Session,
+        form: str,
+        encoding: str,
+        *,
+        is_interactive: bool,
+        commands: Mapping[str, Command] | None = None,
+    ) -> None:
         """
         Args:
             form: "table", "json", "csv", or "spreadsheet" for CSV that has only texts.
             is_interactive: the shell prompts a user for statements, and before each further screen of rows.
+            commands: further commands by name; each name is one of ``statements.OWN_WORDS``.
         """
         self.session = session
         self.is_schema_new = True
         self.has_failed = False
         screen_rows = SCREEN_ROWS if is_interactive else 0
-        self._controls = Controls(session, self.greeting, self.run_file, is_interactive, screen_rows)
+        self._controls = Controls(
+            session, self.greeting, self.run_file, is_interactive, screen_rows, commands or {}
+        )
         self._form = form
         self._encoding = encoding
         self._open_files: list[str] = []
@@ -115,7 +126,7 @@ class Shell:
             self.tell(f"{place}{type(error).__name__}: {error.message}")
             if isinstance(error, CqlSyntaxError | InvalidRequest):
                 with suppress(RequestError):
-                    if found := hint(statement.text, self.session):
+                    if (found := hint(statement.text, self.session)) and found != error.message:
                         self.tell(found)
         except CommandError as error:
             self.has_failed = True

@@ -16,8 +16,8 @@ from ourodb.cql.syntax.lexer import pieces
 
 OWN_WORDS: Final = frozenset(
     """
-    capture clear cls consistency copy desc describe exit expand help history login paging quit serial show source
-    tracing
+    capture clear cls consistency copy desc describe exit expand help history kill login paging quit restart serial
+    show source status tracing
     """.split()
 )
 """First words of what ends with its line; DESCRIBE is the server's, but people write it without a semicolon."""

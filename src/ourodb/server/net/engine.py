@@ -57,7 +57,10 @@ PACKAGES: Final = ("duckdb", "nanoarrow", "numpy", "sqlglot")
 NODE_MB: Final = 256
 """Left to a node beside its memtables and its caches, where memory is limited."""
 
-MISSING: Final = "Joins and other SQL need some more packages where this node runs: pip install 'ourodb[sql]'"
+MISSING: Final = (
+    "Joins and other SQL need some more packages where this node runs:"
+    " pip install '.[sql]' in OuroDB's folder"
+)
 
 
 def own_address(listen: str) -> str:

@@ -1,0 +1,118 @@
+"""OuroDB as a newcomer gets it: in a new environment, outside the checkout, and not as root.
+
+If these fail, the package lacks a file or a dependency that the checkout has, or its advice leads a newcomer astray.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import runpy
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.harness.namespaces import need_namespaces
+from tests.harness.native import load
+from tests.manual.pages import README, ROOT, commands, text_of
+from tests.manual.terminal import Terminal
+
+from ourodb.cli import main
+
+USER = 65534
+UV = "./uv --quiet --system-certs"
+
+
+def as_user(home: Path, script: str) -> list[str]:
+    return [
+        *("setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"),
+        *("env", f"--chdir={home}", "--unset=PYTHONPATH", f"HOME={home}", f"TMPDIR={home}"),
+        *(f"UV_CACHE_DIR={home}/cache", "bash", "-ec", script),
+    ]
+
+
+@pytest.fixture(scope="module")
+def home() -> Iterator[Path]:
+    """The user's folder, with uv, the locked versions, and the sources as a repository and as a wheel."""
+    need_namespaces()
+    # Only root may enter pytest's folders.
+    with tempfile.TemporaryDirectory(prefix="ouro-newcomer-") as name:
+        home = Path(name)
+        built = shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__")
+        shutil.copytree(ROOT / "src", home / "repository" / "src", ignore=built)
+        for file in load("wheels", ROOT / "deploy" / "wheels.py").SOURCES:
+            shutil.copy(ROOT / file, home / "repository")
+        shutil.copy(ROOT / "requirements" / "dev.txt", home)
+        shutil.copy(Path(sys.executable).with_name("uv"), home)
+        for path in (home, *home.rglob("*")):
+            os.chown(path, USER, USER)
+        script = f"""
+            git init --quiet repository
+            git -C repository add .
+            git -C repository -c user.name=Ann -c user.email=ann@example.com commit --quiet --message Sources
+            {UV} build --python {Path(sys.executable).resolve()} --wheel --out-dir . repository
+        """
+        subprocess.run(as_user(home, script), check=True)
+        yield home
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_the_demo_and_the_readme_run(home: Path, source: str, tmp_path: Path) -> None:
+    url = next(home.glob("*.whl")).as_uri() if source == "wheel" else f"git+{home.as_uri()}/repository"
+    (python,) = (command.text for command in commands(README) if command.language == "python")
+
+    def install(name: str) -> None:
+        script = f"{UV} pip install --python ./{source} --constraint dev.txt '{name} @ {url}'"
+        subprocess.run(as_user(home, script), check=True)
+
+    def run(script: str) -> str:
+        result = terminal.type(shlex.join(as_user(home, f". {source}/bin/activate; {script}")))
+        assert result.code == 0, result.output
+        return result.output
+
+    subprocess.run(
+        as_user(home, f"{Path(sys.executable).resolve()} -m venv --without-pip {source}"), check=True
+    )
+    with closing(Terminal(tmp_path)) as terminal:
+        install("ourodb")
+        assert "10000" in run("echo 'SELECT * FROM bank.accounts;' | ouro demo")
+        assert not list(home.glob("ouro-demo-*"))
+        install("ourodb[start]")
+        printed = run(f"cd {source}; ouro up; python -c {shlex.quote(python)}; ouro down --kill")
+        assert "'Amy': 750" in printed
+        assert "'Zoe': 250" in printed
+
+
+def test_one_extra_has_the_driver_joins_and_imports() -> None:
+    extras = tomllib.loads(text_of("pyproject.toml"))["project"]["optional-dependencies"]
+    (driver,) = set(extras["start"]) ^ {*extras["sql"], *extras["import"]}
+    assert driver.startswith("cassandra-driver")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("system", ["darwin", "win32"])
+def test_other_systems_are_told_of_linux(system: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    setup = str(ROOT / "setup.py")
+    # setuptools asks for the platform as it is imported.
+    import setuptools.command.build_ext  # noqa: F401
+
+    for start in (main, lambda: runpy.run_path(setup)):
+        with monkeypatch.context() as patch, pytest.raises(SystemExit, match=r"needs Linux.*container.*WSL"):
+            patch.setattr(sys, "platform", system)
+            start()
+
+
+def test_nothing_advises_installing_from_an_index() -> None:
+    """The project publishes no package, so the name there could be a stranger's."""
+    by_name = re.compile(rb"""pip install\s+['"]?ourodb(?!\S* @)""")
+    files = [ROOT / README, *ROOT.glob("docs/**/*.md"), *ROOT.glob("src/**/*.py")]
+    assert [file for file in files if by_name.search(file.read_bytes())] == []
