@@ -149,8 +149,10 @@ def test_the_last_write_of_a_key_wins_whatever_is_in_flight(node, tmp_path, cons
     shop = Shop(tmp_path, [node], 1, consistency)
     shop.run()
     cluster, rejected = Cluster(shop.access), []
-    with Writer(
-        cluster, shop.plan.keyspace, Timestamps(), rejected.append, has_leaders=consistency == "global"
+    with closing(
+        Writer(
+            cluster, shop.plan.keyspace, Timestamps(), rejected.append, has_leaders=consistency == "global"
+        )
     ) as writer:
         for turn in range(300):
             writer.put(ITEMS, [1, "first", turn])
@@ -189,8 +191,10 @@ def test_the_backlog_keeps_the_order_of_a_keys_writes(
     table = replace(ITEMS, columns=tuple(one for one in ITEMS.columns if one.name in ("id", "stock")))
     with (
         closing(Cluster(shop.access)) as cluster,
-        Writer(
-            cluster, shop.plan.keyspace, Timestamps(), pytest.fail, has_leaders=consistency == "global"
+        closing(
+            Writer(
+                cluster, shop.plan.keyspace, Timestamps(), pytest.fail, has_leaders=consistency == "global"
+            )
         ) as writer,
     ):
         for first in range(0, 400, 100):

@@ -96,7 +96,9 @@ def test_fewer_writes_are_in_flight_while_the_cluster_answers_late(frail_ring, t
     rejected = []
     with (
         closing(Cluster(shop.access)) as nodes,
-        Writer(nodes, shop.plan.keyspace, Timestamps(), rejected.append, has_leaders=False) as writer,
+        closing(
+            Writer(nodes, shop.plan.keyspace, Timestamps(), rejected.append, has_leaders=False)
+        ) as writer,
     ):
 
         def write():

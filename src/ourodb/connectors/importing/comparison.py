@@ -188,7 +188,8 @@ class _Comparison:
         path = job.state.folder / "keys.sqlite"
         path.unlink(missing_ok=True)
         try:
-            with closing(sqlite3.connect(path)) as keys, job.connections.writer(job.state.reject) as writer:
+            writer = job.connections.writer(job.state.reject)
+            with closing(writer), closing(sqlite3.connect(path)) as keys:
                 keys.executescript(
                     "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -16384;"
                     " CREATE TABLE keys (key BLOB PRIMARY KEY, hash INT, is_seen INT) WITHOUT ROWID"

@@ -155,7 +155,7 @@ class Replay:
         events = cast(
             Generator[Event, None, None], self._log.changes(job.state.position, until_now=until_now)
         )
-        with closing(events), job.connections.writer(self._reject) as writer:
+        with closing(events), closing(job.connections.writer(self._reject)) as writer:
             try:
                 return self._take(events, writer, until_now=until_now)
             except (SourceAway, LogLost, SchemaChanged):

@@ -104,7 +104,7 @@ class _Target:
 
 
 class Writer:
-    """A context manager. It doesn't flush by itself. Its methods raise as ``Cluster.attempt``."""
+    """It doesn't flush by itself. Its methods raise as ``Cluster.attempt``."""
 
     def __init__(
         self,
@@ -123,12 +123,6 @@ class Writer:
         self._pipeline = Pipeline(cluster, has_leaders=has_leaders)
         self._targets: dict[str, _Target] = {}
         self._statements: dict[str, Statement] = {}
-
-    def __enter__(self) -> Writer:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self.close()
 
     def close(self) -> None:
         self._pipeline.close()
