@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import count, pairwise
+from itertools import chain, count, pairwise
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,6 +15,7 @@ from tests.storage.tables import UDT
 from xxhash import xxh3_128_hexdigest
 
 from ourodb.backup.contents.files import describe, needed
+from ourodb.backup.contents.reader import BackupReader
 from ourodb.backup.load.pieces import Piece, decode_piece, encode_piece, writing
 from ourodb.backup.manifest import Backup, Copy, Cut, Span
 from ourodb.backup.targets.target import Target
@@ -108,3 +109,15 @@ def ingest(store: Store, pairs: list[tuple[bytes, bytes]]) -> bool:
 def write_piece(store: Store, piece: Piece, now_s: int) -> None:
     """As it arrives at a node."""
     assert finish(writing(ports_of(store, now_s), decode_piece(encode_piece(piece)), lambda: True))
+
+
+def scan(
+    reader: BackupReader,
+    keyspace: str,
+    table: Table,
+    start: bytes = b"",
+    end: bytes | None = None,
+    at_us: int = 0,
+) -> Iterator[tuple[bytes, bytes]]:
+    """The records of the positions [start, end)."""
+    return chain.from_iterable(reader.chunks(keyspace, table, [(start, end)], at_us))

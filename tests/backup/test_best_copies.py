@@ -5,15 +5,18 @@ If this fails, a restore lacks what was acknowledged, or brings back what was de
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any, cast
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
-import pytest
+from tests.storage.tables import WIDE
 
-from ourodb.backup.snapshot import Manifest, SnapshotStore
-from ourodb.cli.restore.best_copies import Stretch, missing, scan, stretches
+from ourodb.backup.contents.snapshots import Snapshot, best_copies, gaps, scans
+from ourodb.backup.snapshot import Manifest
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
 
-pytestmark = pytest.mark.slow
+KEYSPACE: Any = SimpleNamespace(name="k", has_leaders=True)
 
 
 def made(created: int, *ranges: tuple[int, bytes, bytes | None, int | None], keyspace: str = "k") -> Manifest:
@@ -31,14 +34,11 @@ def made(created: int, *ranges: tuple[int, bytes, bytes | None, int | None], key
     return Manifest(1, "s", created, {"ranges": told}, [])
 
 
-class Rows:
-    """Stands for the store of a snapshot: keys that say whose they are."""
-
-    def __init__(self, owner: bytes) -> None:
-        self.owner = owner
-
-    def scan(self, incarnation: int, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return ((key, self.owner) for key in (b"a", b"f", b"m", b"t") if key >= start)
+def opened(number: int, manifest: Manifest) -> Snapshot:
+    """A snapshot whose records are its number."""
+    store, prefix = MemoryStore(), WIDE.incarnation.to_bytes(4, "big")
+    store.apply([(DATA, prefix + key, b"%d" % number) for key in (b"a", b"f", b"m", b"t")])
+    return Snapshot(Path(), manifest, SimpleNamespace(table=lambda *names: WIDE), store)
 
 
 def test_the_copy_that_has_applied_most_counts_alone() -> None:
@@ -47,18 +47,18 @@ def test_the_copy_that_has_applied_most_counts_alone() -> None:
         made(2, (1, b"", b"m", 7), (2, b"m", None, None)),
         made(3, (1, b"", b"m", 6), (2, b"m", None, 9)),
     ]
-    parts = stretches("k", manifests)
-    assert parts == [Stretch(b"", b"m", 1), Stretch(b"m", None, 0)]
-    sources = [(cast(SnapshotStore, Rows(owner)), 1) for owner in (b"0", b"1", b"2")]
-    assert list(scan(parts, sources, b"b")) == [(b"f", b"1"), (b"m", b"0"), (b"t", b"0")]
-    assert missing("k", manifests) == (0, 2)
+    parts = best_copies("k", manifests)
+    assert parts == {(b"", b"m"): 1, (b"m", None): 0}
+    (scan,) = scans([opened(*one) for one in enumerate(manifests)], KEYSPACE, [], WIDE, b"b")
+    assert [pair for chunk in scan for pair in chunk] == [(b"f", b"1"), (b"m", b"0"), (b"t", b"0")]
+    assert not list(gaps(KEYSPACE, manifests))
 
 
 def test_ranges_that_were_merged_meanwhile() -> None:
     before, after = made(1, (1, b"", b"g", 9), (2, b"g", None, 70)), made(2, (1, b"", None, 8))
     for one, grown in zip([*before.facts["ranges"], *after.facts["ranges"]], (0, 20, 30), strict=True):
         one["grown"] = grown
-    assert stretches("k", [before, after]) == [Stretch(b"", b"g", 0), Stretch(b"g", None, 1)]
+    assert best_copies("k", [before, after]) == {(b"", b"g"): 0, (b"g", None): 1}
 
 
 def test_a_range_that_was_cut_meanwhile() -> None:
@@ -67,9 +67,9 @@ def test_a_range_that_was_cut_meanwhile() -> None:
         made(2, (1, b"", b"g", 51), (2, b"g", None, 1)),
         made(3, (1, b"", b"g", 52), (2, b"g", None, None)),
     ]
-    assert stretches("k", manifests) == [Stretch(b"", b"g", 2), Stretch(b"g", None, 1)]
+    assert best_copies("k", manifests) == {(b"", b"g"): 2, (b"g", None): 1}
     # Where nobody has the new one yet, the old one has its rows.
-    assert missing("k", [manifests[0], manifests[2]]) == (0, 2)
+    assert not list(gaps(KEYSPACE, [manifests[0], manifests[2]]))
 
 
 def test_ranges_that_nobody_has() -> None:
@@ -77,6 +77,6 @@ def test_ranges_that_nobody_has() -> None:
         made(1, (1, b"", b"m", 5), (2, b"m", None, None)),
         made(2, (7, b"", None, 1), keyspace="other"),
     ]
-    assert stretches("k", manifests) == [Stretch(b"", b"m", 0), Stretch(b"m", None, None)]
-    assert missing("k", manifests[:1]) == (1, 2)
-    assert stretches("k", [*manifests, Manifest(1, "s", 3, {}, [])]) is None
+    assert best_copies("k", manifests) == {(b"", b"m"): 0}
+    assert next(gaps(KEYSPACE, manifests[:1])).startswith("1 of the 2 ranges")
+    assert best_copies("k", [*manifests, Manifest(1, "s", 3, {}, [])]) is None

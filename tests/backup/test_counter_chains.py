@@ -16,6 +16,8 @@ import pytest
 from tests.backup.restores import Backup
 from tests.backup.test_restoring import Cluster
 
+from ourodb.backup.contents.files import run_of
+from ourodb.backup.contents.merging import Chunk, chunks_of
 from ourodb.backup.merge.receiver import MergeReceiver, encode_rows
 from ourodb.backup.merge.sender import TableWork, batches
 from ourodb.base import limits
@@ -23,7 +25,6 @@ from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Table
 from ourodb.cql.wire.codes import Consistency
 from ourodb.node.compat.release_3 import local_shards
 from ourodb.node.compat.release_3.local_shards import SAME_TABLE, as_stored
-from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.counter import merge_shards, surviving, total, with_lasting_names
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.mutation import MutationBuilder
@@ -127,13 +128,12 @@ class Counting(Cluster):
     def merge(self, backup: Backup, keyspace: str) -> None:
         table, into = backup.keyspace.tables["hits"], self.table(keyspace).incarnation
 
-        def scans(start: bytes) -> list[Iterator[tuple[bytes, bytes]]]:
-            bounds = [struct.pack(">I", table.incarnation + more) for more in (0, 1)]
-            return [((key[4:], record) for key, record in backup._store.scan(DATA, *bounds))]
+        def scans(start: bytes) -> list[Iterator[Chunk]]:
+            return [chunks_of(backup._store, run_of(table.incarnation, start, None))]
 
         counted_in = SAME_TABLE if into == table.incarnation else table.incarnation
         for batch in batches(
-            [TableWork(keyspace, table, scans, 0, into, counted_in=counted_in)], Consistency.QUORUM
+            [TableWork(keyspace, table, scans, 0, into, counted_in=counted_in)], Consistency.QUORUM, list
         ):
             self.send(batch.body)
 

@@ -13,8 +13,10 @@ from cassandra.cluster import NoHostAvailable, Session
 from tests.backup.everything import run
 
 from ourodb.backup import snapshot
-from ourodb.backup.snapshot import SnapshotStore
+from ourodb.backup.contents.files import run_of
+from ourodb.backup.snapshot import open_snapshot
 from ourodb.client.admin import call
+from ourodb.storage.engine.families import DATA
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring, RingNode
 
@@ -78,6 +80,6 @@ def agree(ring: Ring, name: str, to: Path) -> None:
         made = snapshot_of(node, name, to)
         table = snapshot.read_schema(made).table("bank", "paid")
         assert table is not None
-        with SnapshotStore(made) as store:
-            found.append(list(store.scan(table.incarnation)))
+        with open_snapshot(made) as store:
+            found.append(list(store.scan(DATA, *run_of(table.incarnation, b"", None))))
     assert found[0] == found[1] == found[2]

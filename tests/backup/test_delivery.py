@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 
 import pytest
@@ -10,15 +9,14 @@ from tests.backup.between import Between
 
 from ourodb.backup.merge import sender
 from ourodb.backup.merge.delivery import Batch, Delivery
-from ourodb.backup.plan.options import Asked, RestoreError
-from ourodb.cli.restore.bar import progress
-from ourodb.client.admin import AdminError
+from ourodb.backup.plan.options import RestoreError, RestoreOptions
+from ourodb.client.admin import AdminClient, AdminError
 from ourodb.errors import StoreDamaged
 
 pytestmark = pytest.mark.slow
 
 SECONDS_MAX = 60
-BATCH = Batch(b"", "app.t:7", 1, 1, 1)
+BATCH = Batch(b"", "app.t:7", 1)
 
 
 @pytest.fixture
@@ -28,14 +26,15 @@ def taker() -> Iterator[str]:
         yield between.admin
 
 
-def test_a_bug_in_a_sender_is_told(taker: str) -> None:
+def test_a_bug_in_a_sender_is_told(taker: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Broken, a restore whose senders have ended waits for them for ever."""
 
-    def fail(batch: Batch) -> None:
-        raise RuntimeError("the bar is broken")
+    def fail(*arguments: object) -> None:
+        raise RuntimeError("the client is broken")
 
-    delivery = Delivery([taker], "/restore/rows", fail, patience_s=SECONDS_MAX)
-    with pytest.raises(AdminError, match="RuntimeError: the bar is broken"):
+    monkeypatch.setattr(AdminClient, "call", fail)
+    delivery = Delivery([taker], patience_s=SECONDS_MAX)
+    with pytest.raises(AdminError, match="RuntimeError: the client is broken"):
         while True:
             delivery.put(BATCH)
 
@@ -45,15 +44,14 @@ def test_a_reader_that_ends_says_where_to_go_on(
     taker: str, monkeypatch: pytest.MonkeyPatch, end: BaseException
 ) -> None:
     """Broken, an hour's work is to be done again, since all that was put in had arrived just then."""
-    arrived = threading.Event()
+    put = Delivery.put
 
-    def one_then_end(work: object, level: int) -> Iterator[Batch]:
+    def one_then_end(*arguments: object) -> Iterator[Batch]:
         yield BATCH
-        assert arrived.wait(SECONDS_MAX)
         raise end
 
     monkeypatch.setattr(sender, "batches", one_then_end)
-    monkeypatch.setattr(sender._Figures, "add", lambda self, batch: arrived.set())
-    run = sender.Sender(Asked([], [taker]))
-    with progress() as bar, pytest.raises(RestoreError, match=r"--resume-at app.t:7$"):
-        run._send(bar, [taker], [])
+    monkeypatch.setattr(Delivery, "put", lambda self, batch: put(self, batch) or self.finish())
+    run = sender.Sender(RestoreOptions([]), [taker], print)
+    with pytest.raises(RestoreError, match=r"--resume-at app.t:7$"):
+        run._send([taker], [])

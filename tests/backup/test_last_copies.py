@@ -17,7 +17,7 @@ from tests.cluster.metadata.changes import keyspace, table
 from tests.cluster.metadata.test_history import begun, changed
 
 from ourodb.backup.manifest import Backup, Copy, File, encode_backup
-from ourodb.backup.plan.options import Asked
+from ourodb.backup.plan.options import RestoreOptions
 from ourodb.backup.plan.search import find, parse_moment
 from ourodb.backup.targets.retention import prune
 from ourodb.backup.targets.target import Target, manifest_path
@@ -82,7 +82,7 @@ def test_a_damaged_backup_replaces_no_other(kept: Target) -> None:
 
 def warnings_of(target: Target, at_s: int | None, *keyspaces: str) -> str:
     warnings: list[str] = []
-    find(Asked([], [], keyspaces, at=at_s and f"1970-01-01 00:00:{at_s}"), target, warnings)
+    find(RestoreOptions([], keyspaces, at=at_s and f"1970-01-01 00:00:{at_s}"), target, warnings)
     return "; ".join(warnings)
 
 

@@ -14,8 +14,8 @@ from ourodb.backup import jobs
 from ourodb.backup.contents.reader import SCRATCH
 from ourodb.backup.load.loader import _sending
 from ourodb.backup.load.pieces import Piece, decode_piece
-from ourodb.backup.merge.delivery import RetryError
 from ourodb.base import limits
+from ourodb.client.admin import AdminError
 from ourodb.server.admin.restore_routes import clear
 
 SPANS = [(b"", None)]
@@ -36,7 +36,7 @@ class Port:
         self._second = threading.Event()
         self._refused = refused
 
-    def send(self, path: str, body: bytes) -> dict[str, Any]:
+    def call(self, path: str, body: bytes) -> dict[str, Any]:
         number = decode_piece(body).incarnation
         self.events.append(number)
         if number == 1:
@@ -57,7 +57,7 @@ def test_a_partition_goes_on_only_after_its_start_is_on_disk() -> None:
 
 def test_nothing_follows_a_start_that_was_refused() -> None:
     port = Port(refused=2)
-    with pytest.raises(RetryError):
+    with pytest.raises(AdminError, match="another loader"):
         list(_sending([port, port], iter([piece(1), piece(2, is_open=True), piece(3)])))
     assert 3 not in port.events
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from rocksdict import Options, Rdict
 
-from ourodb.backup.snapshot import STORE, SnapshotStore
+from ourodb.backup.contents.files import run_of
+from ourodb.backup.snapshot import STORE, open_snapshot
 from ourodb.errors import StoreDamaged, StoreError
 from ourodb.storage.engine.families import DATA, METADATA, NAMES
 from ourodb.storage.engine.rocks import FORMAT, FORMAT_KEY
@@ -55,8 +56,8 @@ def files_open() -> list[int]:
 def test_a_few_are_open_at_a_time(many: Path) -> None:
     """Broken, a large snapshot, or a few beside each other, can't be read where the system lets a process open few."""
     before = len(files_open())
-    with SnapshotStore(many, KEPT_OPEN) as store:
-        opened = [len(files_open()) - before for _ in store.scan(1)]
+    with open_snapshot(many, KEPT_OPEN) as store:
+        opened = [len(files_open()) - before for _ in store.scan(DATA, *run_of(1, b"", None))]
     assert len(opened) == ROWS
     assert max(opened) < 2 * KEPT_OPEN
 
@@ -78,6 +79,6 @@ def test_too_few_are_no_damage(many: Path, tmp_path: Path, monkeypatch: pytest.M
     """Broken, a good backup is thrown away since the machine is short of something."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     refused = pytest.raises(StoreError, match="Too many open files")
-    with only(TOO_FEW), refused as info, SnapshotStore(many) as store:
-        list(store.scan(1))
+    with only(TOO_FEW), refused as info, open_snapshot(many) as store:
+        list(store.scan(DATA, *run_of(1, b"", None)))
     assert not isinstance(info.value, StoreDamaged)

@@ -10,11 +10,11 @@ from tests.backup.commands import home, ouro_here
 from tests.backup.test_schedule import Scheduled
 from tests.backup.test_target import CLUSTER, back_up
 
+from ourodb.backup.runner.probes import Probe, take_step
 from ourodb.backup.snapshot import restore
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import Target, TargetError
 from ourodb.base import limits
-from ourodb.cli.backup.schedule import Probe, take_step
 from ourodb.testing import cluster
 
 

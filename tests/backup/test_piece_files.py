@@ -28,8 +28,8 @@ from ourodb.backup.load import loader, supervisor
 from ourodb.backup.load.piece_builder import pieces
 from ourodb.backup.load.piece_files import FileWriter, append, parts_of
 from ourodb.backup.load.pieces import Piece, decode_piece, encode_piece, writing
-from ourodb.backup.merge.delivery import Courier
 from ourodb.base import limits
+from ourodb.client.admin import AdminClient
 from ourodb.errors import InvalidRequest, Overloaded
 from ourodb.replication.ranges.replica.intents import LEDGERS
 from ourodb.storage.engine.families import DATA, EXPIRY, METADATA
@@ -196,7 +196,9 @@ def test_real_nodes_ingest(
         raise KilledError
 
     def follow(self: supervisor._Loaders, nodes: list) -> None:
-        monkeypatch.setattr(loader, "Courier", partial(Courier, who=self._who))
+        monkeypatch.setattr(
+            loader, "upload_client", partial(AdminClient, is_guarded=True, timeout_s=60, who=self._who)
+        )
         for node in (node for node in nodes if node.admin and not node.is_done):
             with suppress(KilledError):
                 loader.load_node(node.admin, tmp_path, die)
@@ -235,7 +237,9 @@ def test_two_loaders_share_a_table(
     run(session, f"DROP TABLE {name}.rows")
 
     def follow(self: supervisor._Loaders, nodes: list) -> None:
-        monkeypatch.setattr(loader, "Courier", partial(Courier, who=self._who))
+        monkeypatch.setattr(
+            loader, "upload_client", partial(AdminClient, is_guarded=True, timeout_s=60, who=self._who)
+        )
         for node in (node for node in nodes if node.admin and not node.is_done):
             loader._load_halves(loader.Request(node.admin, data=str(target.folder)), tmp_path)
 

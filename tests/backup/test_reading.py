@@ -14,7 +14,7 @@ from unittest.mock import Mock
 import fsspec
 import msgspec
 import pytest
-from tests.backup.by_hand import KEYSPACE, PAST_NUMBER, backup_of, flush, view_of
+from tests.backup.by_hand import KEYSPACE, PAST_NUMBER, backup_of, flush, scan, view_of
 from tests.durability.folders import open_store
 from tests.harness.mutations import START_S
 from tests.storage.tables import KEY_VALUE, PLAIN, WIDE
@@ -145,7 +145,7 @@ def compare(source: Source, folder: Path, draw: Random) -> int:
     with BackupReader(target, backup) as reader:
         for table in TABLES:
             at_us = draw.choice(moments)
-            found = list(reader.scan(KEYSPACE, table, *spans[0], at_us))
+            found = list(scan(reader, KEYSPACE, table, *spans[0], at_us))
             assert found == source.records(table, *spans[0], at_us)
     return sum(file.family == "data" and not file.object for file in backup.cut.copies[0].files)
 
@@ -199,7 +199,7 @@ def test_a_flipped_bit_is_refused(source: Source, tmp_path: Path, kind: str) -> 
     content[len(content) // 2] ^= 4
     (tmp_path / damaged.object).write_bytes(content)
     with BackupReader(target, backup) as reader, pytest.raises(StoreDamaged, match=damaged.object):
-        next(reader.scan(KEYSPACE, KEY_VALUE))
+        next(scan(reader, KEYSPACE, KEY_VALUE))
 
 
 def test_a_former_keyspace_is_rebuilt_once_for_all_its_tables(
@@ -223,16 +223,16 @@ def test_what_is_absent_is_never_no_rows(source: Source, tmp_path: Path) -> None
     with BackupReader(target, backup) as reader:
         for end, at_us in ((None, 0), (b"\x20", since_us - 1), (b"\x20", source.moment_us + 1)):
             with pytest.raises(InvalidRequest, match=r"ks\.t"):
-                next(reader.scan(KEYSPACE, PLAIN, b"", end, at_us))
+                next(scan(reader, KEYSPACE, PLAIN, b"", end, at_us))
     (copy,) = backup.cut.copies
     claiming = msgspec.structs.replace(copy, spans=(Span(KEYSPACE),))
     cut = msgspec.structs.replace(backup.cut, copies=(claiming,))
     reader = BackupReader(target, msgspec.structs.replace(backup, cut=cut))
     with reader, pytest.raises(StoreDamaged, match="lacks its file"):
-        [list(reader.scan(KEYSPACE, table)) for table in TABLES]
+        [list(scan(reader, KEYSPACE, table)) for table in TABLES]
     shutil.rmtree(tmp_path / "objects")
     with BackupReader(target, backup) as reader, pytest.raises(StoreDamaged, match="lacks objects/"):
-        list(reader.scan(KEYSPACE, PLAIN, b"", b"\x20"))
+        list(scan(reader, KEYSPACE, PLAIN, b"", b"\x20"))
 
 
 def test_files_are_left_out_wherever_the_manifest_ends(source: Source, tmp_path: Path) -> None:
@@ -275,5 +275,5 @@ def test_copies_of_the_ring_are_merged_where_they_overlap(tmp_path: Path) -> Non
         copies.append((tmp_path / f"copy{node}", [Span(KEYSPACE, *span)]))
     target = Target(str(tmp_path / "target"))
     with BackupReader(target, backup_of(target, view, START_US, copies)) as reader:
-        writers = b"".join(record[-1:] for _, record in reader.scan(KEYSPACE, KEY_VALUE))
+        writers = b"".join(record[-1:] for _, record in scan(reader, KEYSPACE, KEY_VALUE))
     assert writers == b"0" * 10 + b"10" * 5 + b"1" * 10

@@ -11,15 +11,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.backup.by_hand import scan
 from tests.backup.commands import answer, ouro_here
 from tests.backup.conftest import Source
 from tests.harness.ring import eventually
 
+from ourodb.backup.clients import connect
 from ourodb.backup.contents.reader import BackupReader
 from ourodb.backup.manifest import Backup
 from ourodb.backup.runner import uploads
-from ourodb.backup.runner.cluster import Cluster
-from ourodb.backup.runner.runner import run_backup
+from ourodb.backup.runner.runner import Runner
 from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets.target import Target
 from ourodb.cli.admin import candidates
@@ -96,7 +97,7 @@ def guarded() -> Iterator[Ring]:
 def rows_in(target: Target, backup: Backup, cache: Path) -> int:
     table = decode_view(backup.cut.view).schema.keyspaces["shop"].tables["pictures"]
     with BackupReader(target, backup, cache) as reader:
-        return sum(1 for _ in reader.scan("shop", table, b"", None, backup.cut.moment_us))
+        return sum(1 for _ in scan(reader, "shop", table, b"", None, backup.cut.moment_us))
 
 
 def has_copies(ring: Ring) -> bool:
@@ -148,19 +149,19 @@ def test_a_node_dies_while_its_files_travel(
 ) -> None:
     """The command knows the folder of only one node. It also loses a connection in the middle of each file."""
     monkeypatch.setattr(uploads, "BACKUP_SILENCE_SECONDS_MAX", 2.0)
-    download, dead = Cluster.download, []
+    download, dead = uploads.Uploads._download, []
 
-    def breaking(self: Cluster, address: str, run: int, name: str, start: int) -> Iterator[bytes]:
+    def breaking(self: uploads.Uploads, address: str, name: str, start: int) -> Iterator[bytes]:
         if not dead and name.endswith(".sst") and (is_asked or address != asked.admin):
             dead.append(asked if is_asked else next(one for one in guarded.nodes if one.admin == address))
             dead[0].kill()
-        chunks = download(self, address, run, name, start)
+        chunks = download(self, address, name, start)
         yield from chunks if start else [next(chunks)[:1000]]
 
-    monkeypatch.setattr(Cluster, "download", breaking)
+    monkeypatch.setattr(uploads.Uploads, "_download", breaking)
     asked, target, stages = guarded.nodes[0], Target(str(tmp_path / "backups")), list[Progress]()
     try:
-        outcome = run_backup(candidates(None, str(asked.data)), target.address, on_progress=stages.append)
+        outcome = Runner(connect(candidates(None, str(asked.data))), target, on_progress=stages.append).take()
     finally:
         guarded.make_whole()
     assert "took a new cut" in outcome.warnings[0]

@@ -15,9 +15,9 @@ import pytest
 from tests.backup.commands import answer, ouro_here
 from tests.harness.ring import eventually
 
+from ourodb.backup.runner.probes import Probe, take_step
 from ourodb.backup.targets.target import Target, TargetError
 from ourodb.base.trust import Trust
-from ourodb.cli.backup.schedule import Probe, take_step
 from ourodb.client.admin import AdminError, call
 from ourodb.client.credentials import CA, Credentials
 from ourodb.client.local.authority import NODE

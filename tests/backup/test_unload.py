@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import reduce
+from itertools import chain
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given, settings
@@ -13,6 +15,8 @@ from tests.storage.machine import NODE, TABLES, RowsMachine
 from tests.storage.records import header_records, rows
 from tests.storage.tables import COUNTERS, GC_GRACE_S, WIDE
 
+from ourodb.backup.contents.merging import Chunk, merged
+from ourodb.backup.merge import mutations as merge_mutations
 from ourodb.backup.merge.arrival import arriving
 from ourodb.base.ports import Store
 from ourodb.cql.schema.model import Table, TableOptions
@@ -20,7 +24,7 @@ from ourodb.cql.types.native import INT
 from ourodb.storage.engine.families import DATA, EXPIRY, METADATA
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.purge.purge import purge
-from ourodb.storage.read.unload import merged, parts, pieces, renamed_shards, unshadowed
+from ourodb.storage.read.unload import parts, renamed_shards
 from ourodb.storage.records.counter import SHARD_BYTES, increment, total
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.merge import merge
@@ -42,9 +46,32 @@ FORGETFUL = {
 
 
 def records_of(store: Store, incarnation: int) -> list[tuple[bytes, bytes]]:
-    """What ``SnapshotStore.scan`` gives."""
+    """A table's records, without the incarnation."""
     prefix = incarnation.to_bytes(4, "big")
     return [(key[4:], record) for key, record in store.scan(DATA, prefix, prefix + END)]
+
+
+def mutations_of(
+    scans: list[Chunk],
+    table: Table,
+    records_max: int = 100,
+    record_bytes_max: int = 1 << 20,
+    counted_in: int | None = None,
+) -> list[Mutation]:
+    """What a merge sends of these replicas, which it reads in short chunks."""
+    keys = TableKeys(table)
+    replicas = [iter([scan[at : at + 3] for at in range(0, len(scan), 3)]) for scan in scans]
+    records = chain.from_iterable(merged([replicas], keys))
+    with patch.object(merge_mutations, "RESTORE_MUTATION_RECORDS", records_max):
+        return list(
+            merge_mutations.mutations(
+                records,
+                table.incarnation,
+                counted_in=counted_in,
+                keys=keys,
+                record_bytes_max=record_bytes_max,
+            )
+        )
 
 
 def moved(stores: list[Store], target: Rows, now: int, records_max: int) -> list[Mutation]:
@@ -52,24 +79,12 @@ def moved(stores: list[Store], target: Rows, now: int, records_max: int) -> list
     sent = []
     for incarnation, table in FORGETFUL.items():
         scans = [records_of(store, incarnation) for store in stores]
-        records = unshadowed(merged(scans), TableKeys(table))
-        counted = 0
-        for piece in pieces(
-            records,
-            incarnation,
-            counted_in=incarnation if table.is_counter else None,
-            keys=TableKeys(table),
-            records_max=records_max,
-            record_bytes_max=1,
-        ):
-            counted += piece.records
-            if piece.mutation.writes:
-                mutation, _ = decode_mutation(piece.mutation.encode())
-                assert len(mutation.writes) <= records_max + 1, "more than so many, and a header"
-                mutation = arriving(mutation, target.known(incarnation), now)
-                assert target.apply(mutation, now) is None
-                sent.append(mutation)
-        assert counted == sum(map(len, scans)), "what was read isn't what was counted"
+        for made in mutations_of(scans, table, records_max, 1, incarnation if table.is_counter else None):
+            mutation, _ = decode_mutation(made.encode())
+            assert len(mutation.writes) <= records_max + 1, "more than so many, and a header"
+            mutation = arriving(mutation, target.known(incarnation), now)
+            assert target.apply(mutation, now) is None
+            sent.append(mutation)
     return sent
 
 
@@ -171,9 +186,8 @@ class Partition:
 
 def travelling(*partitions: Partition) -> list[bytes]:
     """The suffixes of what is sent."""
-    records = unshadowed(merged([one.records() for one in partitions]), TableKeys(WIDE))
-    sent = pieces(records, WIDE.incarnation, counted_in=None, keys=TableKeys(WIDE))
-    return [suffix for piece in sent for suffix, _ in piece.mutation.writes]
+    sent = mutations_of([one.records() for one in partitions], WIDE)
+    return [suffix for mutation in sent for suffix, _ in mutation.writes]
 
 
 def add(row: int, path: bytes = b"k") -> Callable[[MutationBuilder], None]:
@@ -236,7 +250,7 @@ def test_ranges_that_begin_alike_are_all_sent() -> None:
         for row in (1, 9):
             partition.write(4, add(row))
     target = blank()
-    assert travelling(short, long).count(b"\x30" + start) == 2
+    assert {b"\x30" + start, b"\x30" + middle} <= set(travelling(short, long))
     moved([short.rows.store, long.rows.store], target, 1, records_max=10)
     assert not list(target.register(WIDE).read(short.position, 1))
     assert list(short.rows.register(WIDE).read(short.position, 1)), (
@@ -249,12 +263,10 @@ def test_ranges_that_came_to_each_node_at_another_time_are_one() -> None:
     keys = Partition().keys
     start, _ = keys.slice([ONE])
     _, end = keys.slice([INT.encode(9)])
-    key = b"position" + start
+    key = Partition().position + b"\x30" + start
     early, late, other = (encode_range(end, deletion) for deletion in ((6, 100), (6, 101), (7, 100)))
-    found = [
-        (record, copies) for _, record, copies, _ in merged([[(key, one)] for one in (late, early, other)])
-    ]
-    assert found == [(late, 3), (other, 0)]
+    for records, winner in (((late, early), late), ((early, late), late), ((late, early, other), other)):
+        assert list(merged([[iter([[(key, one)]]) for one in records]], keys)) == [[(key, winner)]]
 
 
 def test_ranges_delete_whatever_was_purged_between_two_mutations() -> None:
@@ -263,11 +275,10 @@ def test_ranges_delete_whatever_was_purged_between_two_mutations() -> None:
     target.write(4, add(1))
     deleted.write(2, lambda builder: builder.delete_partition())
     deleted.write(9, lambda builder: builder.delete_range(*builder.keys.slice([ONE])))
-    records = unshadowed(merged([deleted.records()]), TableKeys(WIDE))
-    sent = list(pieces(records, WIDE.incarnation, counted_in=None, keys=TableKeys(WIDE), records_max=1))
+    sent = mutations_of([deleted.records()], WIDE, records_max=1)
     assert len(sent) == 2
-    for piece in sent:
-        assert target.rows.apply(piece.mutation, 1) is None
+    for mutation in sent:
+        assert target.rows.apply(mutation, 1) is None
         purge_at_once(target.rows, 1 + GC_GRACE_S)
     assert not list(target.rows.register(WIDE).read(target.position, 1 + GC_GRACE_S))
 
@@ -343,8 +354,8 @@ def test_what_was_restored_and_what_was_counted_then_are_two() -> None:
     """
     first = counted(increment(None, NODE, 1, 10, 100), 10)
     again = merge(renamed_shards(first, 7), counted(increment(None, NODE, 1, 20, 3), 20))
-    records = [(TableKeys(COUNTERS).position([ONE]) + row_suffix(b""), again, 1, 1)]
-    (piece,) = pieces(records, 7, counted_in=8, keys=TableKeys(COUNTERS))
-    ((_, arrived),) = piece.mutation.writes
+    records = [(TableKeys(COUNTERS).position([ONE]) + row_suffix(b""), again)]
+    (mutation,) = mutations_of([records], COUNTERS, counted_in=8)
+    ((_, arrived),) = mutation.writes
     assert total(value(arrived)) == (103).to_bytes(8, "big")
     assert len(value(arrived)) == 2 * SHARD_BYTES

@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterator, Mapping
-from contextlib import closing
 from typing import Any
 
 import pytest
 
-from ourodb.backup.merge.delivery import Courier
+from ourodb.backup.clients import upload_client
 from ourodb.client.admin import call
 from ourodb.client.credentials import current
 from ourodb.config import load
@@ -118,7 +117,7 @@ def test_the_command_may_know_a_node_by_any_name(
     before = admin.done
     for body in (None, {"a": 1}):
         runner.run(asyncio.to_thread(call, address, "/do", body))
-    runner.run(asyncio.to_thread(Courier([address]).send, "/bytes", b"rows"))
+    runner.run(asyncio.to_thread(upload_client([address]).call, "/bytes", b"rows"))
     assert admin.done == before + 3
 
 
@@ -133,8 +132,8 @@ def test_rows_are_sent_with_each_secret_in_turn(
     monkeypatch.setattr(admin.server, "gate", gate)
     monkeypatch.setattr(current, "authorizations", lambda address: iter(["Bearer wrong", "Bearer right"]))
     before = admin.done
-    with closing(Courier([f"127.0.0.1:{admin.port}"])) as courier:
-        runner.run(asyncio.to_thread(courier.send, "/bytes", bytes(1 << 20)))
+    with upload_client([f"127.0.0.1:{admin.port}"]) as client:
+        runner.run(asyncio.to_thread(client.call, "/bytes", bytes(1 << 20)))
     assert admin.done == before + 1
 
 

@@ -11,8 +11,6 @@ It is built under a temporary name, and renamed once it is complete and on disk.
 the manifest before it copies any. It copies ``CURRENT``, without which no store opens, after all others are on disk, so
 a node refuses to start on an interrupted restore. The restored store is the node that was copied: same host id, same
 tokens.
-
-``SnapshotStore`` reads a snapshot's rows in place, for a cluster of another shape. It never writes to the snapshot.
 """
 
 from __future__ import annotations
@@ -21,21 +19,21 @@ import hashlib
 import os
 import re
 import shutil
-import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
-from ourodb.backup.stores import ReadOnlyStore, files_in
+from ourodb.backup.stores import DATA_FILES, ReadOnlyStore, files_in
+from ourodb.backup.targets.checksums import chunks_of
 from ourodb.base import limits
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.snapshot import decode_schema
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
-from ourodb.storage.engine.families import DATA, FORMAT_KEY, METADATA
 from ourodb.storage.engine.families import FORMAT as STORE_FORMAT
+from ourodb.storage.engine.families import FORMAT_KEY, METADATA, NAMES
 
 FORMAT: Final = 1
 MANIFEST: Final = "snapshot.json"
@@ -47,9 +45,6 @@ LAST_FILE: Final = "CURRENT"
 PARTIAL: Final = ".{}.partial"
 """A snapshot's name until it is complete; no real name begins with a dot."""
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
-CHUNK_BYTES: Final = 1 << 20
-
-_INCARNATION = struct.Struct(">I")
 
 Progress = Callable[[str, int], None]
 """(what is being done, bytes of it since the last call)."""
@@ -106,6 +101,16 @@ def check_name(name: object) -> str:
             f" has at most {limits.SNAPSHOT_NAME_LENGTH_MAX} characters"
         )
     return name
+
+
+def finish_store(folder: Path) -> None:
+    """Read every block of a new copy. Unlink the data files that it doesn't use: the node may still be writing them."""
+    with ReadOnlyStore(files_in(folder), "the node's store", scratch=folder.parent) as store:
+        for family in range(len(NAMES)):
+            store.read_through(family)
+        used = {folder / file.name for file in store.data_files()}
+    for path in set(folder.glob(f"*{DATA_FILES}")) - used:
+        path.unlink()
 
 
 def seal(partial: Path, final: Path, name: str, created_us: int, facts: Mapping[str, Any]) -> Manifest:
@@ -269,66 +274,26 @@ def read_schema(snapshot: Path) -> Schema:
         raise StoreDamaged(f"the snapshot {snapshot} is damaged: {SCHEMA}: {error.strerror}") from error
 
 
-class SnapshotStore:
-    """The store of a snapshot, open for reading."""
-
-    def __init__(self, snapshot: Path, files_open_max: int = limits.OPEN_DATA_FILES_MAX) -> None:
-        """
-        Args:
-            files_open_max: data files that the engine keeps open.
-        Raises:
-            StoreDamaged, StoreError: it can't be opened.
-        """
-        self.snapshot = snapshot
-        try:
-            files = files_in(snapshot / STORE)
-        except OSError as error:
-            raise StoreError(f"the snapshot {snapshot} can't be read: {error}") from error
-        self._store = ReadOnlyStore(files, f"the snapshot {snapshot}", files_open_max=files_open_max)
-        try:
-            self._check_format()
-        except BaseException:
-            self.close()
-            raise
-
-    def __enter__(self) -> SnapshotStore:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self.close()
-
-    def close(self) -> None:
-        """Release the files."""
-        self._store.close()
-
-    def scan(self, incarnation: int, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """The records of a table in order of key, keys without the incarnation.
-
-        Args:
-            start: a bound of positions, from which on.
-        Raises:
-            StoreDamaged, StoreError: while iterating, a record can't be read.
-        """
-        pairs = self._store.scan(
-            DATA, _INCARNATION.pack(incarnation) + start, _INCARNATION.pack(incarnation + 1)
-        )
-        return ((key[_INCARNATION.size :], record) for key, record in pairs)
-
-    def _check_format(self) -> None:
-        found = dict(self._store.scan(METADATA, FORMAT_KEY, FORMAT_KEY + b"\x00")).get(FORMAT_KEY)
-        if found is None or not found.isdigit() or int(found) > STORE_FORMAT:
-            text = "none" if found is None else found.decode("ascii", "replace")
+@contextmanager
+def open_snapshot(
+    snapshot: Path, files_open_max: int = limits.OPEN_DATA_FILES_MAX
+) -> Iterator[ReadOnlyStore]:
+    """Open a snapshot's store for reading, in place. Raises StoreDamaged, StoreError or OSError."""
+    what = f"the snapshot {snapshot}"
+    with ReadOnlyStore(files_in(snapshot / STORE), what, files_open_max=files_open_max) as store:
+        found = dict(store.scan(METADATA, FORMAT_KEY, FORMAT_KEY + b"\x00")).get(FORMAT_KEY, b"none")
+        if not found.isdigit() or int(found) > STORE_FORMAT:
             raise StoreError(
-                f"the store in the snapshot {self.snapshot} has the format {text}, this version of OuroDB reads up to"
-                f" {STORE_FORMAT}"
+                f"the store in {what} has the format {found.decode('ascii', 'replace')}, this version of OuroDB reads"
+                f" up to {STORE_FORMAT}"
             )
+        yield store
 
 
 def digest(path: Path, progress: Progress = lambda what, count: None) -> str:
     """SHA-256 of a file, in hexadecimal."""
     running = hashlib.sha256()
-    with path.open("rb") as file:
-        while chunk := file.read(CHUNK_BYTES):
-            running.update(chunk)
-            progress("checking", len(chunk))
+    for chunk in chunks_of(path):
+        running.update(chunk)
+        progress("checking", len(chunk))
     return running.hexdigest()

@@ -22,12 +22,12 @@ from ourodb import __version__
 from ourodb.base import limits
 from ourodb.base.addresses import with_port
 from ourodb.cli.arguments import HERE, AsJson, Commands, Data
-from ourodb.cli.backup.commands import backup_job, backup_probe, backup_scheduled
 from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.exporting import export
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
 from ourodb.cli.importing import import_
+from ourodb.cli.jobs import JOBS
 from ourodb.cli.metadata import metadata, recover
 from ourodb.cli.operations import operations, rebalance
 from ourodb.cli.output import folding, refuse, set_encoding_errors
@@ -37,7 +37,6 @@ from ourodb.cli.repair import repair, verify
 from ourodb.cli.restore.command import restore
 from ourodb.cli.ring import ring
 from ourodb.cli.snapshot import snapshot, snapshots
-from ourodb.cli.snapshot_check import snapshot_check
 from ourodb.cli.status import status
 from ourodb.cli.tables import tables
 from ourodb.cli.upgrade import upgrade
@@ -463,22 +462,12 @@ def bench(
     return run_bench(options, json, quiet)
 
 
-@application.command("restore-job", hidden=True)
-def restore_job() -> int:
-    """Load the rows that a node misses of a restore; standard input names the node."""
-    from ourodb.backup.load.loader import run_job
-
-    return run_job()
-
-
 application.command()(follow)
 application.command()(snapshot)
 application.command()(snapshots)
 application.add_typer(backup_commands, name="backup")
-application.command(hidden=True)(backup_job)
-application.command(hidden=True)(snapshot_check)
-application.command(hidden=True)(backup_probe)
-application.command(hidden=True)(backup_scheduled)
+for job in JOBS:
+    application.command(hidden=True)(job)
 application.command()(restore)
 application.command("import")(import_)
 application.command()(export)

@@ -293,25 +293,6 @@ def connection_to(host: str, port: int, timeout_s: float, who: Credentials) -> H
     return HTTPSConnection(host, port, timeout=timeout_s, context=context)
 
 
-def exchange(
-    connection: HTTPConnection,
-    path: str,
-    body: bytes | None,
-    headers: Mapping[str, str],
-    authorizations: Iterable[str],
-) -> tuple[HTTPResponse, bytes]:
-    """Send a request with one authorization after the other until the node accepts one; return the last response.
-
-    Args:
-        authorizations: at least one; an empty one sends no such header.
-
-    Raises:
-        OSError, HTTPException: the connection fails.
-    """
-    reply = response_to(connection, path, body, headers, authorizations)
-    return reply, reply.read()
-
-
 def response_to(
     connection: HTTPConnection,
     path: str,
@@ -364,9 +345,3 @@ def call_all(
 
     with ThreadPoolExecutor(len(addresses)) as pool:
         return dict(zip(addresses, pool.map(call_one, addresses), strict=True))
-
-
-def first_up(addresses: Sequence[str]) -> str:
-    client = AdminClient(addresses)
-    client.ask("/metadata")
-    return client.address

@@ -25,7 +25,7 @@ from ourodb.errors import InvalidRequest
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class SavedKeyspace:
     """Where one keyspace is restored from.
 
     Attributes:
@@ -80,14 +80,16 @@ class _Opened:
     def has_leaders(self, name: str) -> bool:
         return name in self.keyspaces and self.keyspaces[name].has_leaders
 
-    def choice(self, name: str, at_us: int) -> Choice:
+    def choice(self, name: str, at_us: int) -> SavedKeyspace:
         """A keyspace as of one of its moments."""
         known_us = max(at_us, known_since_us(self.view, name) or 0)
         keyspace = keyspace_at(self.view, name, known_us) or self.keyspaces[name]
-        return Choice(self.backup, at_us, keyspace, self.view)
+        return SavedKeyspace(self.backup, at_us, keyspace, self.view)
 
 
-def choose(backups: Iterable[Backup], keyspaces: Collection[str], at_us: int | None) -> dict[str, Choice]:
+def choose(
+    backups: Iterable[Backup], keyspaces: Collection[str], at_us: int | None
+) -> dict[str, SavedKeyspace]:
     """Return where to restore each keyspace from, by name.
 
     Args:
@@ -186,7 +188,7 @@ def _names_at(opened: Sequence[_Opened], at_us: int) -> list[str]:
     return list(names)
 
 
-def _at(opened: Sequence[_Opened], name: str, at_us: int) -> Choice:
+def _at(opened: Sequence[_Opened], name: str, at_us: int) -> SavedKeyspace:
     before = next((one for one in reversed(opened) if one.moment_us <= at_us and name in one.keyspaces), None)
     for one in opened:
         if one.moment_us >= at_us and one.has_leaders(name) and one.since_us[name] <= at_us:

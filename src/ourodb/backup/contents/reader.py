@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache, partial
-from itertools import accumulate, chain, pairwise
+from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final, Self
 
@@ -30,14 +30,15 @@ from ourodb.backup.contents.files import holding, keys_in, past_of, run_of
 from ourodb.backup.contents.merging import Chunk, chunks_of, merged
 from ourodb.backup.manifest import Backup, Copy, File
 from ourodb.backup.stores import ReadOnlyStore
+from ourodb.backup.taking.replica_selection import holders
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
-from ourodb.base.ports import Pairs
 from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.model import Table
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
 from ourodb.storage.records.keys import Slice, TableKeys, intersect, union
+from ourodb.storage.spans import without
 
 SCRATCH: Final = "ouro-reading-"
 """What the name of a reader's folder begins with."""
@@ -101,12 +102,6 @@ class BackupReader:
             )
         return found.tables[name]
 
-    def scan(
-        self, keyspace: str, table: Table, start: bytes = b"", end: bytes | None = None, at_us: int = 0
-    ) -> Pairs:
-        """The (key without the incarnation, record) of the positions [start, end), in order. As ``chunks``."""
-        return chain.from_iterable(self.chunks(keyspace, table, [(start, end)], at_us))
-
     def chunks(self, keyspace: str, table: Table, spans: Spans, at_us: int = 0) -> Iterator[Chunk]:
         """The records of some spans of a table, in order.
 
@@ -156,22 +151,16 @@ class BackupReader:
         if at_us is not None and at_us > self.backup.cut.moment_us:
             raise InvalidRequest(f"the backup {self.backup.name} is older than that moment of {name}")
         wanted = union([run_of(table.incarnation, start, end) for start, end in spans])
-        changes: dict[bytes, list[_Copy | None]] = {}
-        held = {copy: copy.runs(keyspace, table, at_us, self.backup.cut.moment_us) for copy in self._copies}
-        for holder, runs in [(None, wanted), *((copy, intersect(held[copy], wanted)) for copy in held)]:
-            for bound in chain.from_iterable(runs):
-                changes.setdefault(bound, []).append(holder)
-        inside: set[_Copy | None] = set()
-        stretches = []
-        for start, end in pairwise(sorted(changes)):
-            inside.symmetric_difference_update(changes[start])
-            copies = [copy for copy in self._copies if copy in inside]
-            if copies:
-                stretches.append(((start, end), copies if at_us is None else copies[:1]))
-            elif inside:
-                when = "" if at_us is None else " at that moment"
-                raise InvalidRequest(f"the backup {self.backup.name} lacks rows of {name}{when}")
-        return stretches
+        held = [
+            (*run, copy)
+            for copy in self._copies
+            for run in intersect(copy.runs(keyspace, table, at_us, self.backup.cut.moment_us), wanted)
+        ]
+        found = {(start, end): copies for start, end, copies in holders(held) if copies and end}
+        if without(wanted, list(found)):
+            when = "" if at_us is None else " at that moment"
+            raise InvalidRequest(f"the backup {self.backup.name} lacks rows of {name}{when}")
+        return [(run, copies if at_us is None else copies[:1]) for run, copies in found.items()]
 
     def _open(self, files: dict[_Copy, list[File]]) -> list[ReadOnlyStore]:
         """Open copies, each with at least these data files."""
@@ -235,12 +224,12 @@ class _Copy:
             present = {
                 one.name: one.object for one in self._small_files + self.data_files if one.object in paths
             }
-            without = [file for file in self.data_files if file.name not in present]
+            absent = [file for file in self.data_files if file.name not in present]
             located = {name: paths[path] for name, path in present.items()}
             self._store = ReadOnlyStore(
                 located,
                 self._what,
-                without=without,
+                without=absent,
                 scratch=self._folder,
                 files_open_max=limits.READ_FILES_OPEN_MAX,
             )

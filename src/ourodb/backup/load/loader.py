@@ -19,7 +19,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 import uuid
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -32,20 +31,17 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from ourodb.backup.clients import Backoff, upload_client
 from ourodb.backup.contents.reader import SCRATCH, BackupReader
 from ourodb.backup.load.messages import Work
 from ourodb.backup.load.piece_builder import NewFile, pieces
 from ourodb.backup.load.piece_files import FOLDER, FileWriter, parts_of, warm
 from ourodb.backup.load.pieces import Piece, Span, encode_piece
-from ourodb.backup.merge.delivery import PAUSE_SECONDS_MAX, PAUSE_SECONDS_MIN, Courier, RetryError
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.base.children import child_command
 from ourodb.base.machine import usable_cores
-from ourodb.cli.admin import beside
-from ourodb.client.admin import AdminError
-from ourodb.client.credentials import current as credentials
-from ourodb.errors import OuroError, StoreDamaged
+from ourodb.client.admin import AdminClient, AdminError
 from ourodb.storage.spans import without
 
 PATIENCE_SECONDS: Final = 60.0
@@ -53,7 +49,7 @@ PATIENCE_SECONDS: Final = 60.0
 SWITCH_SECONDS: Final = 0.0002
 """The thread that sends needs the interpreter many times for a piece, and would wait 5 ms for it each time."""
 
-Deliver = Callable[[Courier, str], int]
+Deliver = Callable[[AdminClient, str], int]
 """Brings the file of this name to the node, and returns its size."""
 
 Share = dict[int, list[Span]]
@@ -78,47 +74,24 @@ class Request(msgspec.Struct, frozen=True):
     share: Share | None = None
 
 
-def run_job() -> int:
-    """Load the node that standard input names, and return the exit code. Each line printed is a JSON object."""
+def run_job(request: Request, on_progress: Callable[[int], None]) -> None:
+    """Be a loader's process; as ``load_node``."""
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.freeze()
-    try:
-        request = msgspec.json.decode(sys.stdin.buffer.read(), type=Request)
-        cache = None if request.cache is None else Path(request.cache)
-        credentials.key = request.key
-        if not request.key:
-            beside(request.data)
-        elif cache is not None and request.share is None:
-            # A node has one job at a time, and the last may have been killed.
-            _sweep(cache)
-            if usable_cores() > 1:
-                _load_halves(request, cache)
-        load_node(
-            request.admin,
-            cache,
-            lambda sent: _tell({"bytes": sent}),
-            is_beside=bool(request.key),
-            share=request.share,
-        )
-    except (OuroError, AdminError, OSError, msgspec.MsgspecError) as error:
-        _tell({"error": str(error), "is_damage": isinstance(error, StoreDamaged)})
-        return 1
-    return 0
-
-
-def _tell(line: dict[str, int | str]) -> None:
-    print(msgspec.json.encode(line).decode(), flush=True)
+    cache = None if request.cache is None else Path(request.cache)
+    if request.key and cache is not None and request.share is None:
+        # A node has one job at a time, and the last may have been killed.
+        _sweep(cache)
+        if usable_cores() > 1:
+            _load_halves(request, cache)
+    load_node(request.admin, cache, on_progress, is_beside=bool(request.key), share=request.share)
 
 
 def _load_halves(request: Request, cache: Path) -> None:
     """Load the earlier halves of the large tables, while a second loader takes the later ones."""
     middles = {}
-    with (
-        suppress(RetryError),
-        closing(Courier([request.admin])) as courier,
-        closing(_Backups(cache)) as backups,
-    ):
-        middles = backups.middles(_work_of(courier))
+    with suppress(AdminError), closing(_Backups(cache)) as backups:
+        middles = backups.middles(_work_of(upload_client([request.admin])))
     if not middles:
         return
     earlier: Share = {incarnation: [(b"", middle)] for incarnation, middle in middles.items()}
@@ -159,14 +132,14 @@ def load_node(
         AdminError: the node refuses, or takes nothing for a minute.
         OuroError: the backup can't be read.
     """
-    sent, pause_s, failed_s = 0, PAUSE_SECONDS_MIN, 0.0
-    courier, other = Courier([admin]), Courier([admin])
+    sent, backoff = 0, Backoff(PATIENCE_SECONDS)
+    client, other = upload_client([admin]), upload_client([admin])
     files = _Files(cache, is_beside=is_beside)
     refused: Piece | None = None
-    with closing(courier), closing(other), closing(files), closing(_Backups(cache)) as backups:
+    with client, other, closing(files), closing(_Backups(cache)) as backups:
         while True:
             try:
-                work = _work_of(courier) if share is None else _only(_work_of(courier), share)
+                work = _work_of(client) if share is None else _only(_work_of(client), share)
                 if not work.tables:
                     return
                 files.clear()
@@ -176,25 +149,19 @@ def load_node(
                     else backups.pieces(_only(work, {refused.incarnation: refused.spans}))
                 )
                 refused = None
-                for size in _sending([courier, other], made, files.deliver):
-                    sent, pause_s, failed_s = sent + size, PAUSE_SECONDS_MIN, 0.0
+                for size in _sending([client, other], made, files.deliver):
+                    sent, backoff = sent + size, Backoff(PATIENCE_SECONDS)
                     on_progress(sent)
             except _RefusedError as error:
                 refused = error.piece
-            except RetryError as error:
-                failed_s = failed_s or time.monotonic()
-                if time.monotonic() - failed_s > PATIENCE_SECONDS:
-                    raise AdminError(f"nothing has arrived for {PATIENCE_SECONDS:.0f} s: {error}") from error
-                time.sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_SECONDS_MAX)
-            except AdminError:
-                # The restore may have ended, or been cancelled.
-                if _has_work(courier):
-                    raise
+            except AdminError as error:
+                # After a refusal, the restore may have ended, or been cancelled.
+                if error.is_temporary or _has_work(client):
+                    backoff.pause(error)
 
 
-def _work_of(courier: Courier) -> Work:
-    return msgspec.convert(courier.send("/restore/work", b"{}"), Work)
+def _work_of(client: AdminClient) -> Work:
+    return msgspec.convert(client.call("/restore/work", b"{}"), Work)
 
 
 def _only(work: Work, share: Share) -> Work:
@@ -206,41 +173,41 @@ def _only(work: Work, share: Share) -> Work:
     return replace(work, tables=tuple(tables))
 
 
-def _has_work(courier: Courier) -> bool:
+def _has_work(client: AdminClient) -> bool:
     try:
-        return bool(_work_of(courier).tables)
-    except RetryError:
+        return bool(_work_of(client).tables)
+    except AdminError:
         return True
 
 
 def _sending(
-    couriers: Sequence[Courier], made: Iterator[Piece], deliver: Deliver = lambda courier, name: 0
+    clients: Sequence[AdminClient], made: Iterator[Piece], deliver: Deliver = lambda client, name: 0
 ) -> Iterator[int]:
-    """Send pieces while the next are made, one for each courier; yield the size of each that the node has written.
+    """Send pieces while the next are made, one for each client; yield the size of each that the node has written.
 
     Raises:
-        RetryError: the node may lack a piece, or had its rows already.
+        AdminError: the node may lack a piece, or had its rows already.
         _RefusedError: it hasn't taken a file.
     """
     under_way: deque[Future[int]] = deque()
     is_open = False
-    with ThreadPoolExecutor(len(couriers), "ouro-sender") as senders:
-        for courier, piece in zip(cycle(couriers), made):
-            while len(under_way) >= (1 if is_open else len(couriers)):
+    with ThreadPoolExecutor(len(clients), "ouro-sender") as senders:
+        for client, piece in zip(cycle(clients), made):
+            while len(under_way) >= (1 if is_open else len(clients)):
                 yield under_way.popleft().result()
-            under_way.append(senders.submit(_send, courier, piece, deliver))
+            under_way.append(senders.submit(_send, client, piece, deliver))
             is_open = piece.completes != piece.spans
         while under_way:
             yield under_way.popleft().result()
 
 
-def _send(courier: Courier, piece: Piece, deliver: Deliver) -> int:
-    body, file_size = encode_piece(piece), deliver(courier, piece.file) if piece.file else 0
-    if courier.send("/restore/piece", body)["written"]:
+def _send(client: AdminClient, piece: Piece, deliver: Deliver) -> int:
+    body, file_size = encode_piece(piece), deliver(client, piece.file) if piece.file else 0
+    if client.call("/restore/piece", body)["written"]:
         return len(body) + file_size
     if piece.file:
         raise _RefusedError(piece)
-    raise RetryError(f"{courier.address} has got these rows from another loader")
+    raise AdminError(f"{client.address} has got these rows from another loader", is_temporary=True)
 
 
 class _RefusedError(Exception):
@@ -264,7 +231,7 @@ class _Files:
         self._names.append(writer.name)
         return writer
 
-    def deliver(self, courier: Courier, name: str) -> int:
+    def deliver(self, client: AdminClient, name: str) -> int:
         """Have a file in the node's folder, and return its size."""
         path = self._folder / name
         size = path.stat().st_size
@@ -272,7 +239,7 @@ class _Files:
             warm(path)
         else:
             for part in parts_of(path):
-                courier.send("/restore/file", part)
+                client.call("/restore/file", part)
             path.unlink()
         return size
 

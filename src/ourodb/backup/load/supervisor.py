@@ -1,4 +1,8 @@
-"""Follows a restore from a backup to its end, and runs the nodes' loaders if only this machine has the backup.
+"""The operator's side of a load: begins it in the metadata log, or joins it, and follows it to its end.
+
+A command that finds its restore under way joins it: it then looks at the target as it was, so that a newer backup
+doesn't make it another restore. If the restore has ended while no command ran, the next one only says so: it mustn't
+replace what clients have written since. If only this machine has the backup, the command runs the nodes' loaders.
 
 The cluster knows all that a restore needs, and ends it by itself. So the command and its loaders may die at any time.
 A node that is down is waited for as long as it takes. The command gives up only if the loader of a node that is up
@@ -8,53 +12,220 @@ keeps failing, and then leaves the restore under way. It cancels the restore if 
 from __future__ import annotations
 
 import asyncio
-import sys
 import time
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Sequence
+from contextlib import closing, suppress
 from tempfile import TemporaryDirectory
-from typing import Final
+from typing import Any, Final
 
+import msgspec
+
+from ourodb.backup.clients import answering, upload_client
 from ourodb.backup.jobs import Job
-from ourodb.backup.load.messages import NodeState, State
-from ourodb.backup.plan.options import RestoreError
+from ourodb.backup.load.messages import Begin, Begun, NodeState, Roles, Running, State, Wanted
+from ourodb.backup.plan.options import RestoreError, RestoreOptions
+from ourodb.backup.plan.search import RestorePoint, find, newest_of
+from ourodb.backup.plan.selection import listed, parse_replication
+from ourodb.backup.targets.target import Target, in_order
 from ourodb.base.machine import usable_cores
-from ourodb.cli.output import say
-from ourodb.cli.restore.bar import ShareBar
-from ourodb.cli.restore.cluster import Cluster
+from ourodb.base.ports import MICROS
+from ourodb.client.admin import AdminError, split
 from ourodb.client.credentials import Credentials
+from ourodb.cluster.metadata.restore_state import Ended, Source
+from ourodb.cql.auth.resources import of_keyspace, of_table, of_tables
+from ourodb.cql.schema.definitions import definition_of
+from ourodb.cql.schema.names import qualified
+from ourodb.errors import RequestError
 
 POLL_SECONDS: Final = 0.1
 PAUSE_SECONDS: Final = 2.0
 """Between two loaders of one node."""
+UNSEEN_SECONDS_MAX: Final = 12 * 3_600
+"""Later, the same command is a new restore: one that runs every night must restore every night."""
 
 GO_ON: Final = "the same command goes on with the restore, and ouro restore --cancel gives it up"
 
 
-def watch(cluster: Cluster, restore: int, patience_s: float) -> None:
-    """Return when the restore has succeeded.
+class Supervisor:
+    """Asks whichever node answers. Its methods raise RestoreError, or AdminError if a node refuses or none answers."""
 
-    Raises:
-        RestoreError: it was cancelled, or doesn't get on.
-        AdminError: no node answers.
-    """
-    with closing(_Loaders(cluster.who)) as loaders, ShareBar() as bar:
-        troubles = _Troubles(patience_s)
-        unknown_until_s = time.monotonic() + patience_s
-        while not _has_succeeded(state := cluster.state(), restore):
-            if state.restore is not None and state.restore.id == restore:
-                unknown_until_s = time.monotonic() + patience_s
-                if state.restore.is_relayed:
-                    loaders.follow(state.nodes)
-                if loaders.damage:
-                    cluster.cancel(restore, loaders.damage)
-                    raise _cancelled(loaders.damage)
-                troubles.follow(state, loaders.errors)
-                bar.show(sum(node.share for node in state.nodes) / (len(state.nodes) or 1), _waiting(state))
-            elif time.monotonic() > unknown_until_s:
-                raise RestoreError(f"the node that answers knows nothing of this restore; {GO_ON}")
-            loaders.wait(POLL_SECONDS)
-        bar.show(1.0, "")
+    def __init__(self, options: RestoreOptions, addresses: Sequence[str]) -> None:
+        self._options = options
+        self._warnings: list[str] = []
+        statuses = answering(addresses, self._warnings)
+        self._client = client = upload_client(list(statuses), patience_s=options.patience_s)
+        client.who = client.who.beyond(split(client.address))
+        for address, status in statuses.items():
+            client.reached |= {one["id"]: address for one in status["members"] if one["is_this_node"]}
+
+    def begin(self, target: Target) -> tuple[list[RestorePoint], Begun, int]:
+        """Begin the restore, or join it. Returns what it reads, its beginning, and when it ended if it is over."""
+        options, warnings = self._options, self._warnings
+        replication = parse_replication(options.replication)
+        state = self._state()
+        if state.restore is not None:
+            found = _same_as(state.restore, options, target, warnings)
+            if not found:
+                raise RestoreError(
+                    f"another restore is under way, of {names_of(state.restore)} from {state.restore.target}; its own"
+                    " command goes on with it, and ouro restore --cancel gives it up"
+                )
+            return found, Begun(state.restore.id, is_joined=True, dropped=state.restore.dropped), 0
+        last = state.last
+        if last is not None and _is_news(last) and (found := _same_as(last, options, target, warnings)):
+            return found, Begun(last.id, is_joined=True, dropped=last.dropped), last.ended_us
+        found = find(options, target, warnings)
+        wanted = tuple(_wanted(one, replication) for one in found)
+        request = Begin(target.address, wanted, not target.has_scheme, options.replace)
+        return found, msgspec.convert(self._ask("/restore/begin", request), Begun), 0
+
+    def create_roles(self, found: Sequence[RestorePoint]) -> list[str]:
+        """Create the roles that the cluster lacks, and return their names."""
+        access = newest_of(found).view.access
+        grants = tuple((role, resource, given) for (role, resource), given in access.grants.items())
+        return list(self._ask("/restore/access", Roles(tuple(access.roles.values()), grants))["created"])
+
+    def report(
+        self, target: Target, found: Sequence[RestorePoint], begun: Begun, roles: list[str]
+    ) -> dict[str, Any]:
+        warnings = [*self._warnings, *begun.warnings, *_lost_grants(found, begun, roles)]
+        keyspaces = {
+            one.choice.name: {
+                **one.report(),
+                "created": one.choice.name in begun.created,
+                "tables": {new: {"from": old} for new, old in sorted(_source(one).tables.items())},
+            }
+            for one in found
+        }
+        restored = {f"{name}.{table}" for name, one in keyspaces.items() for table in one["tables"]}
+        return {
+            "target": target.address,
+            "joined": begun.is_joined,
+            "keyspaces": keyspaces,
+            "replaced": [name for name in begun.dropped if name in restored],
+            "dropped": [name for name in begun.dropped if name not in restored],
+            "warnings": list(dict.fromkeys(warnings)),
+            "roles": roles,
+        }
+
+    def watch(self, restore: int, show: Callable[[float, str], None], warn: Callable[[str], None]) -> None:
+        """Return when the restore has succeeded. ``show`` gets the share that is loaded, and a few words."""
+        patience_s = self._options.patience_s
+        with closing(_Loaders(self._client.who)) as loaders:
+            stalls = _StallDetector(patience_s, warn)
+            unknown_until_s = time.monotonic() + patience_s
+            while not _has_succeeded(state := self._state(), restore):
+                if state.restore is not None and state.restore.id == restore:
+                    unknown_until_s = time.monotonic() + patience_s
+                    if state.restore.is_relayed:
+                        loaders.follow([self._reachable(node) for node in state.nodes])
+                    if loaders.damage:
+                        self._ask("/restore/cancel", {"restore": restore, "reason": loaders.damage})
+                        raise _cancelled(loaders.damage)
+                    stalls.check(state, loaders.errors)
+                    show(sum(node.share for node in state.nodes) / (len(state.nodes) or 1), _waiting(state))
+                elif time.monotonic() > unknown_until_s:
+                    raise RestoreError(f"the node that answers knows nothing of this restore; {GO_ON}")
+                loaders.wait(POLL_SECONDS)
+            show(1.0, "")
+
+    def acknowledge(self, restore: int) -> None:
+        """Say that the operator knows of its end, so that the same command is a new restore from now on."""
+        # The tables are there, whatever becomes of this.
+        with suppress(AdminError):
+            self._ask("/restore/seen", {"restore": restore})
+
+    def cancel(self) -> Running:
+        """Give up the restore that is under way, and return it."""
+        running, sources = self._state().restore, self._options.sources
+        if running is None:
+            raise RestoreError("no restore from a backup is under way")
+        if sources and Target(sources[0]).address != running.target:
+            raise RestoreError(f"the restore under way is from {running.target}; name that, or no target")
+        self._ask("/restore/cancel", {"restore": running.id, "reason": ""})
+        return running
+
+    def _state(self) -> State:
+        state = msgspec.convert(self._ask("/restore/state", {}), State)
+        self._client.learn(self._reachable(node).admin for node in state.nodes)
+        return state
+
+    def _reachable(self, node: NodeState) -> NodeState:
+        return msgspec.structs.replace(node, admin=self._client.reached.get(node.node, node.admin))
+
+    def _ask(self, path: str, request: object) -> dict[str, Any]:
+        return self._client.ask(path, msgspec.json.encode(request))
+
+
+def _is_news(last: Ended) -> bool:
+    """Whether a restore has succeeded lately, and no command has said so."""
+    return not (last.is_seen or last.error) and time.time() - last.ended_us / MICROS <= UNSEEN_SECONDS_MAX
+
+
+def _same_as(
+    earlier: Running | Ended, options: RestoreOptions, target: Target, warnings: list[str]
+) -> list[RestorePoint]:
+    """What the options name, if an earlier command asked for just that; else nothing."""
+    if (earlier.target, earlier.replaces) != (target.address, options.replace):
+        return []
+    its_warnings: list[str] = []
+    try:
+        found = find(
+            options, target, its_warnings, in_order(source.backup for source in earlier.keyspaces)[-1]
+        )
+    except (RestoreError, RequestError):
+        return []
+    if tuple(map(_source, found)) != earlier.keyspaces:
+        return []
+    warnings += its_warnings
+    return found
+
+
+def _source(one: RestorePoint) -> Source:
+    choice = one.choice
+    tables = {name: choice.saved_name(name) for name in one.keyspace.tables}
+    return Source(
+        choice.name, choice.source, one.saved.backup.name, one.saved.at_us, tables, not choice.tables
+    )
+
+
+def _wanted(one: RestorePoint, replication: dict[str, str] | None) -> Wanted:
+    source, definition = _source(one), definition_of(one.keyspace, one.choice.name)
+    renamed = {new: old for new, old in source.tables.items() if new != old}
+    return Wanted(
+        definition, source.source, source.backup, source.at_us, source.is_whole, replication, renamed
+    )
+
+
+def _lost_grants(found: Sequence[RestorePoint], begun: Begun, created_roles: Collection[str]) -> list[str]:
+    """Warn of the grants that went with a DROP. They don't come back, since they may have been revoked before it."""
+    lost: dict[str, list[str]] = {}
+    for one in [] if begun.is_joined else found:
+        name, access = one.choice.name, one.saved.view.access
+        new = (
+            {of_keyspace(name): name, of_tables(name): f"the tables of {name}"}
+            if name in begun.created
+            else {}
+        )
+        for table in one.keyspace.tables:
+            if f"{name}.{table}" not in begun.dropped:
+                new[of_table(name, table)] = qualified(name, table)
+        for role, resource in access.grants:
+            if resource in new and role not in created_roles and not access.is_superuser(role):
+                lost.setdefault(role, []).append(new[resource])
+    return [
+        f"role {role} had permissions on {listed(names)}, which aren't restored; GRANT them again"
+        for role, names in lost.items()
+    ]
+
+
+def names_of(restore: Running) -> str:
+    names = []
+    for source in restore.keyspaces:
+        names += (
+            [source.keyspace] if source.is_whole else [f"{source.keyspace}.{name}" for name in source.tables]
+        )
+    return listed(names)
 
 
 def _has_succeeded(state: State, restore: int) -> bool:
@@ -81,17 +252,18 @@ def _waiting(state: State) -> str:
     return f"waits for node {last.node}{'' if last.is_up else ' (down)'}{others}"
 
 
-class _Troubles:
+class _StallDetector:
     """Tells the operator what holds the restore up, each thing once while it lasts."""
 
-    def __init__(self, patience_s: float) -> None:
+    def __init__(self, patience_s: float, warn: Callable[[str], None]) -> None:
+        self._warn = warn
         self._patience_s = patience_s
-        self._told: list[str] = []
+        self._reported: list[str] = []
         self._loaded = 0.0
-        self._well_s = time.monotonic()
+        self._progress_s = time.monotonic()
         """When no loader failed, or some node got on."""
 
-    def follow(self, state: State, errors_here: dict[int, str]) -> None:
+    def check(self, state: State, errors_here: dict[int, str]) -> None:
         """Raises RestoreError if the loader of a node that is up fails, and no node has got on for too long."""
         failures = [
             f"node {node.node} can't be loaded: {error}"
@@ -100,14 +272,14 @@ class _Troubles:
         ]
         loaded = sum(node.share for node in state.nodes)
         if not failures or loaded != self._loaded:
-            self._loaded, self._well_s = loaded, time.monotonic()
-        elif time.monotonic() - self._well_s > self._patience_s:
+            self._loaded, self._progress_s = loaded, time.monotonic()
+        elif time.monotonic() - self._progress_s > self._patience_s:
             raise RestoreError(f"{failures[0]}; once that is mended, {GO_ON}")
         troubles = [state.waits_for, *failures] if state.waits_for else failures
         for trouble in troubles:
-            if trouble not in self._told:
-                say(f"! {trouble}", sys.stderr)
-        self._told = troubles
+            if trouble not in self._reported:
+                self._warn(trouble)
+        self._reported = troubles
 
 
 class _Loaders:

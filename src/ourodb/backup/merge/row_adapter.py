@@ -6,7 +6,7 @@ of dropped columns are left out.
 In a keyspace with leaders every new write has a later timestamp than the stored rows. Clients of the ring may have set
 their own timestamps, even years ahead, which would hide all later writes. So timestamps of rows that go to leaders are
 capped. Deletions are capped one microsecond lower, since the cells that survived them were written later
-(``unload.unshadowed``).
+(``mutations``).
 """
 
 from __future__ import annotations

@@ -13,27 +13,22 @@ from __future__ import annotations
 
 import base64
 import re
-import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Any, Final
 
-from rich.progress import (
-    Progress,
-    TaskID,
-)
-
-from ourodb.backup.merge.delivery import Batch, Courier, Delivery, RetryError
+from ourodb.backup.clients import answering, upload_client
+from ourodb.backup.contents.merging import Chunk, merged
+from ourodb.backup.merge.delivery import Batch, Delivery
+from ourodb.backup.merge.mutations import mutations
 from ourodb.backup.merge.receiver import BringKeyspace, encode_keyspace, encode_rows, level_of
 from ourodb.backup.merge.row_adapter import Adapter
-from ourodb.backup.plan.options import Asked, RestoreError
-from ourodb.backup.plan.selection import listed, parse_replication
+from ourodb.backup.plan.options import Progress, RestoreError, RestoreOptions
+from ourodb.backup.plan.selection import Selection, listed, parse_replication
 from ourodb.base import limits
-from ourodb.cli.console import size
-from ourodb.cli.restore.cluster import addresses_of, answering
 from ourodb.client.admin import AdminError
 from ourodb.cql.schema.definitions import definition_of, keyspace_of
 from ourodb.cql.schema.model import Keyspace, Table
@@ -41,17 +36,17 @@ from ourodb.cql.schema.names import qualified
 from ourodb.errors import OuroError
 from ourodb.node.compat.release_3.local_shards import SAME_TABLE
 from ourodb.storage.read.resolve import EVER
-from ourodb.storage.read.unload import Piece, merged, pieces, unshadowed
 from ourodb.storage.records.keys import TableKeys, token_start
+from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.tokens import token_of
-
-RECORDS_PER_STEP = 10_000
-"""Records that are read between two steps of the bar."""
 
 TOKEN: Final = re.compile(r"-?[0-9]{1,19}")
 POSITION: Final = re.compile(r"0x(?:[0-9a-f]{2}){1,64}")
 """A position's prefix, which replaces the token in ``--resume-at`` for tables ordered by key."""
 POSITION_BYTES: Final = 64
+
+Scans = list[Iterator[Chunk]]
+"""The records of each replica of a table."""
 
 
 @dataclass(slots=True)
@@ -60,7 +55,7 @@ class TableWork:
 
     Attributes:
         keyspace: its keyspace's name in the cluster.
-        scans: gives its records from a position on, as sorted runs that are to be merged.
+        scans: gives its records from a position on.
         saved_us: when they were saved.
         incarnation: the table's incarnation in the cluster.
         adapter: converts the rows for a table that was created separately.
@@ -72,7 +67,7 @@ class TableWork:
 
     keyspace: str
     table: Table
-    scans: Callable[[bytes], list[Iterator[tuple[bytes, bytes]]]]
+    scans: Callable[[bytes], Scans]
     saved_us: int
     incarnation: int = 0
     adapter: Adapter | None = None
@@ -92,54 +87,53 @@ class Sender:
 
     Attributes:
         same_source: the options with which another run reads the same rows, if it needs any.
+        by_names: existing tables are matched by their names.
     """
 
-    def __init__(self, asked: Asked, *, by_names: bool = False) -> None:
-        """
-        Args:
-            by_names: match existing tables by their names, even if the options name no table.
-        Raises:
-            RestoreError, AdminError, OuroError: an option is wrong.
-        """
-        self.asked = asked
+    def __init__(self, options: RestoreOptions, addresses: Sequence[str], progress: Progress) -> None:
+        """Raises RestoreError or OuroError if an option is wrong."""
+        self.options = options
+        self.progress = progress
         self.warnings: list[str] = []
         self.same_source = ""
-        self._by_names = by_names or asked.target is not None or bool(asked.tables)
+        self.by_names = options.as_keyspace is not None or bool(options.tables)
         self._began_s = time.monotonic()
-        self._level = level_of(asked.consistency)
-        self._replication = parse_replication(asked.replication)
-        self._resume_at = parse_place(asked.resume_at)
-        self._addresses = addresses_of(asked.into)
+        self._level = level_of(options.consistency)
+        self._replication = parse_replication(options.replication)
+        self._resume_at = parse_place(options.resume_at)
+        self._addresses = addresses
+        self._keyspaces: dict[str, Keyspace] = {}
+        self._tables: list[TableWork] = []
+
+    def add(
+        self, choice: Selection, saved: Keyspace, at_us: int, scans: Callable[[Table, bytes], Scans]
+    ) -> None:
+        """Plan to send the chosen tables of a keyspace that was saved at this moment."""
+        chosen = self._keyspaces[choice.name] = choice.part_of(saved)
+        for name, table in sorted(chosen.tables.items()):
+            its_scans = partial(scans, saved.tables[choice.saved_name(name)])
+            self._tables.append(TableWork(choice.name, table, its_scans, at_us))
 
     def warn_of_roles(self, names: Sequence[str]) -> None:
         """Name the source's roles if the operator asks for everything."""
-        if names and self.asked.is_everything:
+        if names and self.options.is_everything:
             self.warnings.append(
                 f"this leaves out the roles {listed(names)} and their grants; only a restore from a backup without"
                 " --merge creates roles"
             )
 
-    def run(
-        self,
-        bar: Progress,
-        chosen: Mapping[str, Keyspace],
-        work: list[TableWork],
-        is_origin: Callable[[Mapping[str, Any]], bool],
-    ) -> dict[str, Any]:
+    def run(self, is_origin: Callable[[Mapping[str, Any]], bool]) -> dict[str, Any]:
         """Bring the keyspaces, send the rows, and return the report.
 
         Args:
-            chosen: by the name that each gets.
             is_origin: whether a status report is that of the cluster in which they were saved.
         """
-        if self._resume_at is not None:
-            work = _resumed(work, *self._resume_at)
+        work = self._tables if self._resume_at is None else _resumed(self._tables, *self._resume_at)
         statuses = answering(self._addresses, self.warnings)
         addresses = list(statuses)
-        courier = Courier(addresses)
-        self._bring(courier, chosen, check_only=True)
-        self._count(bar, work)
-        brought = self._bring(courier, chosen, check_only=False)
+        self._bring(addresses, check_only=True)
+        self._count(work)
+        brought = self._bring(addresses, check_only=False)
         # A keyspace comes with its definition if its tables differ from the snapshot's.
         defined = {
             name: keyspace_of(base64.b64decode(there["definition"]))
@@ -166,11 +160,11 @@ class Sender:
                         f"not all nodes run this release, so what {one.name} has counted itself counts twice if these"
                         " rows are of a restored copy of it"
                     )
-        sent, retries = self._send(bar, addresses, work)
+        sent, retries = self._send(addresses, work)
         report: dict[str, Any] = {
             "keyspaces": {
                 target: {"from": keyspace.name, "created": brought[target]["created"], "tables": {}}
-                for target, keyspace in chosen.items()
+                for target, keyspace in self._keyspaces.items()
             },
             "sent": sent,
             "records": sum(one.records for one in work),
@@ -184,31 +178,32 @@ class Sender:
             tables[one.table.name] = {"records": one.records, "bytes": one.record_bytes}
         return report
 
-    def _bring(
-        self, courier: Courier, chosen: Mapping[str, Keyspace], *, check_only: bool
-    ) -> dict[str, dict[str, Any]]:
+    def _bring(self, addresses: Sequence[str], *, check_only: bool) -> dict[str, dict[str, Any]]:
         """Create the keyspaces in the cluster, or only check that it can; returns the answers of ``bring_keyspace``."""
         brought = {}
-        asked = self.asked
-        for target, keyspace in chosen.items():
+        options = self.options
+        for target, keyspace in self._keyspaces.items():
             body = BringKeyspace(
                 definition_of(keyspace, target),
-                asked.consistency,
+                options.consistency,
                 self._replication,
-                add=asked.add or asked.resume_at is not None,
+                add=options.merge or options.resume_at is not None,
                 check_only=check_only,
-                by_names=self._by_names,
+                by_names=self.by_names,
             )
-            try:
-                answer = courier.send("/restore/keyspace", encode_keyspace(body))
-            except RetryError as error:
-                raise RestoreError(str(error)) from error
-            if check_only and asked.resume_at is not None and not answer["exists"]:
+            answer = upload_client(addresses).call("/restore/keyspace", encode_keyspace(body))
+            if check_only and options.resume_at is not None and not answer["exists"]:
                 raise RestoreError(
                     f"--resume-at: the cluster has no keyspace {target}, so what came before that place isn't there;"
                     " restore from the beginning"
                 )
-            if check_only and asked.tables and asked.target is None and not body.add and answer["exists"]:
+            if (
+                check_only
+                and options.tables
+                and options.as_keyspace is None
+                and not body.add
+                and answer["exists"]
+            ):
                 # A node of an older release doesn't say which.
                 present = [name for name in keyspace.tables if name in answer.get("tables_there", [name])]
                 if present:
@@ -220,111 +215,78 @@ class Sender:
             self.warnings += answer["warnings"]
         return brought
 
-    def _count(self, bar: Progress, work: Sequence[TableWork]) -> None:
-        task = bar.add_task("reading", total=None, figures="")
+    def _count(self, work: Sequence[TableWork]) -> None:
         for one in work:
-            for scan in one.scans(one.start):
-                for key, record in scan:
-                    one.records += 1
-                    one.record_bytes += len(key) + len(record)
-                    if not one.records % RECORDS_PER_STEP:
-                        bar.update(task, completed=sum(other.record_bytes for other in work))
-        total = sum(one.record_bytes for one in work)
-        bar.update(task, total=total, completed=total)
+            for chunk in chain.from_iterable(one.scans(one.start)):
+                one.records += len(chunk)
+                one.record_bytes += (size := _size(chunk))
+                self.progress("reading", size)
+        for stage in ("reading", "sending"):
+            self.progress(stage, 0, sum(one.record_bytes for one in work))
 
-    def _send(self, bar: Progress, addresses: Sequence[str], work: Sequence[TableWork]) -> tuple[int, int]:
+    def _send(self, addresses: Sequence[str], work: Sequence[TableWork]) -> tuple[int, int]:
         """Send all rows; return the number of records sent, and the number of retried batches.
 
         It sends fewer records than it read: a record's replicas are merged, and deleted ones are skipped.
         """
-        sent = 0
+        sent, read, total = 0, 0, sum(one.records for one in work)
+
+        def count(chunk: Chunk) -> Chunk:
+            nonlocal read
+            read += len(chunk)
+            self.progress("sending", _size(chunk), words=f"{read:,} of {total:,} records")
+            return chunk
+
         # Where to go on if all that was put in has arrived, but there is more to read.
-        place = self.asked.resume_at
-        figures = _Figures(bar, work)
-        delivery = Delivery(addresses, "/restore/rows", figures.add, patience_s=self.asked.patience_s)
+        place = self.options.resume_at
+        delivery = Delivery(addresses, self.options.patience_s)
         try:
-            for batch in batches(work, self._level):
+            for batch in batches(work, self._level, count):
                 place = batch.place
                 delivery.put(batch)
                 sent += batch.written
             delivery.finish()
-        except KeyboardInterrupt:
-            raise RestoreError(f"interrupted{self._how_to_go_on(delivery.resume_at or place)}") from None
-        except (AdminError, OuroError) as error:
-            raise RestoreError(f"{error}{self._how_to_go_on(delivery.resume_at or place)}") from error
+        except (KeyboardInterrupt, AdminError, OuroError) as error:
+            text = "interrupted" if isinstance(error, KeyboardInterrupt) else str(error)
+            if place := delivery.resume_at or place:
+                text += f"; go on from there with the same command and {self.same_source}--resume-at {place}"
+            raise RestoreError(text) from error
         finally:
             delivery.stop()
         return sent, delivery.retries
 
-    def _how_to_go_on(self, place: str | None) -> str:
-        if place is None:
-            return ""
-        return f"; go on from there with the same command and {self.same_source}--resume-at {place}"
+
+def _size(chunk: Chunk) -> int:
+    return sum(map(len, chain.from_iterable(chunk)))
 
 
-class _Figures:
-    """The bar of rows that have arrived."""
-
-    def __init__(self, bar: Progress, work: Sequence[TableWork]) -> None:
-        self._bar = bar
-        self._total = sum(one.records for one in work)
-        self._records = 0
-        self._lock = threading.Lock()
-        total_bytes = sum(one.record_bytes for one in work)
-        self._task: TaskID = bar.add_task("sending", total=total_bytes, figures=self._text())
-
-    def add(self, batch: Batch) -> None:
-        """Called on any thread."""
-        with self._lock:
-            self._records += batch.records
-            self._bar.update(self._task, advance=batch.bytes, figures=self._text())
-
-    def _text(self) -> str:
-        return f"{self._records:,} of {self._total:,} records"
-
-
-def batches(work: Sequence[TableWork], level: int) -> Iterator[Batch]:
-    """Yield the tables' rows as request bodies."""
+def batches(work: Sequence[TableWork], level: int, count: Callable[[Chunk], Chunk]) -> Iterator[Batch]:
+    """Yield the tables' rows as request bodies. Each chunk that is read passes through ``count``."""
     for counted_in, tables in groupby(work, lambda one: one.counted_in):
-        yield from _batches(tables, partial(encode_rows, level, counted_in=counted_in))
+        bodies, size, written, place = list[bytes](), 0, 0, ""
+        for one in tables:
+            for saved in _mutations(one, count):
+                mutation = saved if one.adapter is None else one.adapter.adapted(saved)
+                body = mutation.encode() if mutation.writes else b""
+                if bodies and size + len(body) > limits.RESTORE_BATCH_BYTES:
+                    yield Batch(encode_rows(level, bodies, counted_in), place, written)
+                    bodies, size, written = [], 0, 0
+                if not bodies:
+                    place = f"{one.keyspace}.{one.table.name}:{_place_in(one.table, saved.position)}"
+                bodies.append(body)
+                size, written = size + len(body), written + len(mutation.writes)
+        if bodies:
+            yield Batch(encode_rows(level, bodies, counted_in), place, written)
 
 
-def _batches(work: Iterable[TableWork], encode: Callable[[list[bytes]], bytes]) -> Iterator[Batch]:
-    gathered: list[Piece] = []
-    encoded: list[bytes] = []
-    size = 0
-    place = ""
-    for one in work:
-        keys = TableKeys(one.table)
-        records = unshadowed(merged(one.scans(one.start)), keys)
-        counted_in = one.table.incarnation if one.rename_shards else None
-        record_bytes_max = limits.RESTORE_RECORD_BYTES if one.adapter is None else limits.MIB
-        for piece in pieces(
-            records, one.incarnation, counted_in=counted_in, keys=keys, record_bytes_max=record_bytes_max
-        ):
-            position = piece.mutation.position
-            if one.adapter is not None:
-                piece = replace(piece, mutation=one.adapter.adapted(piece.mutation))
-            body = piece.mutation.encode() if piece.mutation.writes else b""
-            if gathered and size + len(body) > limits.RESTORE_BATCH_BYTES:
-                yield _batch(encode(encoded), place, gathered)
-                gathered, encoded, size = [], [], 0
-            if not gathered:
-                place = f"{one.keyspace}.{one.table.name}:{_place_in(one.table, position)}"
-            gathered.append(piece)
-            encoded.append(body)
-            size += len(body)
-    if gathered:
-        yield _batch(encode(encoded), place, gathered)
-
-
-def _batch(body: bytes, place: str, gathered: list[Piece]) -> Batch:
-    return Batch(
-        body,
-        place,
-        records=sum(one.records for one in gathered),
-        bytes=sum(one.bytes for one in gathered),
-        written=sum(len(one.mutation.writes) for one in gathered),
+def _mutations(one: TableWork, count: Callable[[Chunk], Chunk]) -> Iterator[Mutation]:
+    keys, replicas = TableKeys(one.table), [map(count, scan) for scan in one.scans(one.start)]
+    return mutations(
+        chain.from_iterable(merged([replicas], keys)),
+        one.incarnation,
+        counted_in=one.table.incarnation if one.rename_shards else None,
+        keys=keys,
+        record_bytes_max=limits.RESTORE_RECORD_BYTES if one.adapter is None else limits.MIB,
     )
 
 
@@ -357,11 +319,3 @@ def parse_place(text: str | None) -> tuple[str, str, bytes] | None:
     if not keyspace or not table or not TOKEN.fullmatch(token) or not -1 << 63 <= int(token) < 1 << 63:
         raise RestoreError(f"--resume-at {text} isn't KEYSPACE.TABLE:TOKEN")
     return keyspace, table, token_start(int(token))
-
-
-def sent_text(asked: Asked, report: Mapping[str, Any]) -> str:
-    """The last line of a run that sent rows."""
-    tables = [qualified(name, table) for name, one in report["keyspaces"].items() for table in one["tables"]]
-    names = ", ".join(tables if asked.tables else report["keyspaces"]) or "no keyspace"
-    read = f"{report['records']:,} records, {size(report['bytes'])}"
-    return f"restored {names}: sent {report['sent']:,} of {read}, in {report['seconds']:.1f} s"

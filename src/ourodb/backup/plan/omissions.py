@@ -6,22 +6,22 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ourodb.backup.contents import moments
 from ourodb.backup.manifest import Backup
-from ourodb.backup.plan.options import Asked
+from ourodb.backup.plan.options import RestoreOptions
 from ourodb.backup.targets.target import Target, number_of
 from ourodb.cql.schema.names import qualified
 
-Saved = Mapping[str, moments.Choice]
+Saved = Mapping[str, moments.SavedKeyspace]
 """The keyspaces that are restored whole, by their saved names."""
 
 
-def omissions(asked: Asked, target: Target, saved: Saved, at_us: int | None) -> list[str]:
+def omissions(options: RestoreOptions, target: Target, saved: Saved, at_us: int | None) -> list[str]:
     """Return the warnings of a restore."""
     if not saved:
         return []
     read = {one.backup.name: one.backup for one in saved.values()}
     later = [] if at_us is None else list(_up_to(target, min(map(number_of, read)), at_us, saved))
-    warnings = [*_without_tables(asked, target, saved), *_too_new(asked, later, saved)]
-    if asked.is_everything:
+    warnings = [*_without_tables(options, target, saved), *_too_new(options, later, saved)]
+    if options.is_everything:
         warnings += [
             f"backup {backup.name} was taken without keyspace {name}"
             for backup in (*read.values(), *later)
@@ -39,7 +39,7 @@ def _up_to(target: Target, first: int, at_us: int, saved: Saved) -> Iterator[Bac
             return
 
 
-def _too_new(asked: Asked, later: Sequence[Backup], saved: Saved) -> Iterator[str]:
+def _too_new(options: RestoreOptions, later: Sequence[Backup], saved: Saved) -> Iterator[str]:
     """The ring doesn't record when a keyspace or a table was created, so those of the next backup may have existed."""
     for name, one in moments.choose(later[-1:], (), None).items() if later else ():
         if one.keyspace.has_leaders:
@@ -48,7 +48,7 @@ def _too_new(asked: Asked, later: Sequence[Backup], saved: Saved) -> Iterator[st
             tables = sorted(one.keyspace.tables.keys() - saved[name].keyspace.tables.keys())
             what = ", ".join(qualified(name, table) for table in tables)
         else:
-            what = f"keyspace {name}" if asked.is_everything else ""
+            what = f"keyspace {name}" if options.is_everything else ""
         if what:
             yield (
                 f"this leaves out {what}, which may have existed at that moment: the ring has only the moments of its"
@@ -56,7 +56,7 @@ def _too_new(asked: Asked, later: Sequence[Backup], saved: Saved) -> Iterator[st
             )
 
 
-def _without_tables(asked: Asked, target: Target, saved: Saved) -> Iterator[str]:
+def _without_tables(options: RestoreOptions, target: Target, saved: Saved) -> Iterator[str]:
     """A cancelled restore leaves an empty keyspace, which the next backup takes."""
     for name, one in saved.items():
         if one.keyspace.tables:
@@ -69,5 +69,5 @@ def _without_tables(asked: Asked, target: Target, saved: Saved) -> Iterator[str]
                 yield f"{text}; backup {backup.name} has {names}, which --table restores"
                 break
         else:
-            if not asked.is_everything:
+            if not options.is_everything:
                 yield text

@@ -1,9 +1,10 @@
-"""The options of ``ouro restore``, and its error."""
+"""The options of ``ouro restore``, its error, and its progress."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 PATIENCE_S = 60.0
 """How long the cluster may accept nothing before a restore gives up."""
@@ -13,18 +14,22 @@ class RestoreError(Exception):
     """The restore can't proceed; the message is one line for the operator."""
 
 
+class Progress(Protocol):
+    def __call__(self, stage: str, count: int, total: int | None = None, words: str = "") -> None:
+        """A stage has done ``count`` more of its ``total`` bytes; None leaves the total as it is."""
+
+
 @dataclass(frozen=True, slots=True)
-class Asked:
+class RestoreOptions:
     """The options of a restore into a cluster.
 
     Attributes:
         sources: the folders of snapshots, or one target of backups.
-        into: HOST:PORT of admin APIs, or folders of rings or nodes; empty: the ring in the working directory.
         keyspaces: NAME or NAME=NEW; empty: all of them.
         replication: a factor, or the map of CREATE KEYSPACE.
         tables: [KEYSPACE.]NAME[=NEW]; empty: all of them.
-        add: add rows to keyspaces that an earlier restore created.
-        target: the keyspace, of either kind, that receives one keyspace's rows; it is created if missing.
+        merge: add rows to keyspaces that an earlier restore created.
+        as_keyspace: the keyspace, of either kind, that receives one keyspace's rows; it is created if missing.
         resume_at: KEYSPACE.TABLE:TOKEN, where an earlier restore ended.
         patience_s: how long the cluster may accept nothing.
         backup: the name or the number of a backup.
@@ -33,15 +38,13 @@ class Asked:
     """
 
     sources: Sequence[str]
-    into: Sequence[str]
     keyspaces: Sequence[str] = ()
     replication: str | None = None
     consistency: str = "QUORUM"
-    add: bool = False
-    target: str | None = None
+    merge: bool = False
+    as_keyspace: str | None = None
     resume_at: str | None = None
     patience_s: float = PATIENCE_S
-    as_json: bool = False
     tables: Sequence[str] = ()
     backup: str | None = None
     at: str | None = None
@@ -50,4 +53,4 @@ class Asked:
     @property
     def is_everything(self) -> bool:
         """Whether it names no keyspace and no table."""
-        return not (self.keyspaces or self.tables or self.target)
+        return not (self.keyspaces or self.tables or self.as_keyspace)

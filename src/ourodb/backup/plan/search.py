@@ -16,8 +16,8 @@ from ourodb.backup.contents import moments
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.manifest import FORCED, Backup
 from ourodb.backup.plan.omissions import omissions
-from ourodb.backup.plan.options import Asked, RestoreError
-from ourodb.backup.plan.selection import Choice, NotThereError, choose
+from ourodb.backup.plan.options import RestoreError, RestoreOptions
+from ourodb.backup.plan.selection import NotThereError, Selection, choose
 from ourodb.backup.targets.target import Target, number_of
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.snapshot import decode_view
@@ -31,16 +31,16 @@ MOMENT_US_MAX = 253_402_300_799_999_999
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class RestorePoint:
     """What goes into one keyspace of the cluster, and where it is read.
 
     Attributes:
-        why: it has this moment, if it isn't the one that the operator expects.
+        note: tells the operator why this moment is read, if it is neither the newest nor the one that ``--at`` names.
     """
 
-    choice: Choice
-    saved: moments.Choice
-    why: str = ""
+    choice: Selection
+    saved: moments.SavedKeyspace
+    note: str = ""
 
     @property
     def keyspace(self) -> Keyspace:
@@ -61,7 +61,9 @@ class Found:
         }
 
 
-def find(asked: Asked, target: Target, warnings: list[str], newest: str | None = None) -> list[Found]:
+def find(
+    options: RestoreOptions, target: Target, warnings: list[str], newest: str | None = None
+) -> list[RestorePoint]:
     """Return what the options name.
 
     Args:
@@ -69,8 +71,8 @@ def find(asked: Asked, target: Target, warnings: list[str], newest: str | None =
     Raises:
         RestoreError, OuroError: no backup has it.
     """
-    at_us = None if asked.at is None else parse_moment(asked.at)
-    names = _names(target, asked.backup, newest)
+    at_us = None if options.at is None else parse_moment(options.at)
+    names = _names(target, options.backup, newest)
     damaged: dict[str, str] = {}
     backups: list[Backup] = []
 
@@ -87,11 +89,11 @@ def find(asked: Asked, target: Target, warnings: list[str], newest: str | None =
             raise _no_backup(target)
 
     unread = newest_first()
-    what = f"backup {names[0]}" if asked.backup is not None else target.address
+    what = f"backup {names[0]}" if options.backup is not None else target.address
     if at_us is None:
-        found = [_last(choice, backups, unread) for choice in _choices(asked, unread, what)]
+        found = [_last(choice, backups, unread) for choice in _choices(options, unread, what)]
     else:
-        found = _as_of(asked, [*unread], at_us, what)
+        found = _as_of(options, [*unread], at_us, what)
     warnings += damaged.values()
     warnings += [
         FORCED.format(one.choice.source, one.saved.backup.name)
@@ -99,10 +101,15 @@ def find(asked: Asked, target: Target, warnings: list[str], newest: str | None =
         if one.choice.source in one.saved.backup.cut.forced
     ]
     whole = {one.choice.source: one.saved for one in found if not one.choice.tables}
-    warnings += omissions(asked, target, whole, at_us)
+    warnings += omissions(options, target, whole, at_us)
     if not found:
         raise RestoreError(f"backup {backups[0].name} has no keyspace; name another one with --backup")
     return found
+
+
+def newest_of(found: Sequence[RestorePoint]) -> moments.SavedKeyspace:
+    """A keyspace of the newest backup that is read; that backup's roles count."""
+    return max((one.saved for one in found), key=lambda saved: saved.backup.cut.moment_us)
 
 
 def parse_moment(text: str) -> int:
@@ -142,7 +149,7 @@ def _no_backup(target: Target) -> RestoreError:
     return RestoreError(f"{target.address} has no complete backup; name the place that ouro backup wrote to")
 
 
-def _choices(asked: Asked, newest_first: Iterable[Backup], what: str) -> list[Choice]:
+def _choices(options: RestoreOptions, newest_first: Iterable[Backup], what: str) -> list[Selection]:
     """What the options name, by as few backups as it takes to know all their names."""
     known: dict[str, Keyspace] = {}
     failure = NotThereError()
@@ -154,13 +161,13 @@ def _choices(asked: Asked, newest_first: Iterable[Backup], what: str) -> list[Ch
                 newer = known.get(name, keyspace).tables
                 known[name] = replace(keyspace, tables={**kept, **keyspace.tables, **newer})
         try:
-            return choose(asked, known, what)
+            return choose(options, known, what)
         except NotThereError as error:
             failure = error
     raise failure
 
 
-def _last(choice: Choice, backups: Sequence[Backup], unread: Iterator[Backup]) -> Found:
+def _last(choice: Selection, backups: Sequence[Backup], unread: Iterator[Backup]) -> RestorePoint:
     """A choice as of the last moment that has it.
 
     Args:
@@ -175,18 +182,18 @@ def _last(choice: Choice, backups: Sequence[Backup], unread: Iterator[Backup]) -
             at_us = moments.last_with([*backups, *unread], source, tables)
         saved = moments.choose(backups, [source], at_us)[source]
     if saved.at_us == backups[0].cut.moment_us:
-        return Found(choice, saved)
+        return RestorePoint(choice, saved)
     last = "moment that a backup has of" if saved.at_us < saved.backup.cut.moment_us else "backup that has"
-    return Found(choice, saved, f"the last {last} {'them' if len(tables) > 1 else 'it'}")
+    return RestorePoint(choice, saved, f"the last {last} {'them' if len(tables) > 1 else 'it'}")
 
 
-def _as_of(asked: Asked, backups: Sequence[Backup], at_us: int, what: str) -> list[Found]:
+def _as_of(options: RestoreOptions, backups: Sequence[Backup], at_us: int, what: str) -> list[RestorePoint]:
     """What the options name as of a moment; ``backups`` has the newest first."""
-    sources = [] if asked.is_everything else [choice.source for choice in _choices(asked, backups, what)]
+    sources = [] if options.is_everything else [choice.source for choice in _choices(options, backups, what)]
     saved = moments.choose(backups, sources, at_us)
     keyspaces = {name: one.keyspace for name, one in saved.items()}
-    why = f"the last before {moment_text(at_us)}: the ring has only the moments of its backups"
+    note = f"the last before {moment_text(at_us)}: the ring has only the moments of its backups"
     return [
-        Found(choice, saved[choice.source], "" if saved[choice.source].at_us == at_us else why)
-        for choice in choose(asked, keyspaces, f"as of {moment_text(at_us)}, {what}")
+        RestorePoint(choice, saved[choice.source], "" if saved[choice.source].at_us == at_us else note)
+        for choice in choose(options, keyspaces, f"as of {moment_text(at_us)}, {what}")
     ]

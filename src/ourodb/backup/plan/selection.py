@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from uuid import uuid5
 
-from ourodb.backup.plan.options import Asked, RestoreError
+from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.cql.schema.definitions import only_tables
 from ourodb.cql.schema.model import Keyspace, Table, frozen_map
 from ourodb.cql.schema.names import check_keyspace_name, check_table_name, is_system_keyspace, qualified
@@ -28,7 +28,7 @@ class NotThereError(RestoreError):
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class Selection:
     """What goes into one keyspace of the cluster.
 
     Attributes:
@@ -52,7 +52,7 @@ class Choice:
         return replace(only_tables(saved, set(self.tables.values())), tables=frozen_map(tables))
 
 
-def choose(asked: Asked, keyspaces: Mapping[str, Keyspace], what: str) -> list[Choice]:
+def choose(options: RestoreOptions, keyspaces: Mapping[str, Keyspace], what: str) -> list[Selection]:
     """What the options name, in the order of the keyspaces' new names.
 
     Args:
@@ -62,21 +62,21 @@ def choose(asked: Asked, keyspaces: Mapping[str, Keyspace], what: str) -> list[C
         RestoreError, RequestError: the options contradict each other, or a new name is invalid.
     """
     there = {name: keyspace for name, keyspace in keyspaces.items() if not is_system_keyspace(name)}
-    named = [_keyspace(text, there) for text in asked.keyspaces]
-    if asked.tables:
-        choices = _of_tables(asked.tables, there, named, what)
+    named = [_keyspace(text, there) for text in options.keyspaces]
+    if options.tables:
+        choices = _of_tables(options.tables, there, named, what)
     elif absent := [source for source, _ in named if source not in there]:
         raise NotThereError(f"{what} has no keyspace {absent[0]}; it has {listed(there)}")
     else:
-        choices = [Choice(new, source, {}) for source, new in named or [(name, name) for name in there]]
-    if asked.target is not None:
+        choices = [Selection(new, source, {}) for source, new in named or [(name, name) for name in there]]
+    if options.as_keyspace is not None:
         if len(choices) != 1 or choices[0].name != choices[0].source:
             raise RestoreError(
-                f"--as {asked.target} is for the rows of one keyspace; say which with --keyspace NAME: {what} has"
-                f" {listed(there)}"
+                f"--as {options.as_keyspace} is for the rows of one keyspace; say which with --keyspace NAME: {what}"
+                f" has {listed(there)}"
             )
-        choices = [replace(choices[0], name=_bare(asked.target))]
-    found: dict[str, Choice] = {}
+        choices = [replace(choices[0], name=_bare(options.as_keyspace))]
+    found: dict[str, Selection] = {}
     for choice in choices:
         if is_system_keyspace(choice.name):
             raise RestoreError(f"keyspace {choice.name} belongs to the system")
@@ -95,7 +95,7 @@ def _keyspace(text: str, there: Mapping[str, Keyspace]) -> tuple[str, str]:
 
 def _of_tables(
     texts: Sequence[str], there: Mapping[str, Keyspace], named: Sequence[tuple[str, str]], what: str
-) -> list[Choice]:
+) -> list[Selection]:
     """The choices of ``--table [KEYSPACE.]NAME[=[KEYSPACE.]NEW]``.
 
     Args:
@@ -115,7 +115,7 @@ def _of_tables(
     for name in sources:
         if all(source != name for _, source in wanted):
             raise RestoreError(f"no --table is of keyspace {name}; restore it with a command of its own")
-    return [Choice(place, source, tables) for (place, source), tables in wanted.items()]
+    return [Selection(place, source, tables) for (place, source), tables in wanted.items()]
 
 
 def _table(text: str, there: Mapping[str, Keyspace], sources: Sequence[str], what: str) -> tuple[str, str]:

@@ -11,27 +11,27 @@ runner begins a new one.
 from __future__ import annotations
 
 import secrets
+import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
 
 import msgspec
 
 from ourodb import __version__
+from ourodb.backup.clients import lineage_of
 from ourodb.backup.manifest import Backup, Cut
-from ourodb.backup.runner.cluster import Cluster
-from ourodb.backup.runner.heartbeat import kept_alive
 from ourodb.backup.runner.upload_job import Progress
-from ourodb.backup.runner.uploads import Copies, CopyLost
+from ourodb.backup.runner.uploads import CopyLost, Uploads
 from ourodb.backup.targets import ownership, publication
 from ourodb.backup.targets.publication import Displaced, Incomplete
 from ourodb.backup.targets.retention import Pruned, prune
 from ourodb.backup.targets.target import Target
-from ourodb.base.limits.backup import BACKUP_CUTS_MAX
-from ourodb.client.admin import AdminError, NoAnswerError
+from ourodb.base.limits.backup import BACKUP_CUTS_MAX, BACKUP_HEARTBEAT_SECONDS
+from ourodb.client.admin import AdminClient, AdminError, NoAnswerError
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.model import Schema
@@ -55,118 +55,103 @@ class Outcome:
     """
 
     backup: Backup
-    pruned: Pruned | None = None
-    warnings: list[str] = field(default_factory=list)
+    pruned: Pruned | None
+    warnings: list[str]
 
 
 def now_us() -> int:
     return time.time_ns() // 1000
 
 
-def run_backup(
-    addresses: Sequence[str],
-    target: str,
-    *,
-    run: int | None = None,
-    keep_s: int = 0,
-    without: Sequence[str] = (),
-    rate: int = 0,
-    on_progress: Callable[[Progress], None] = lambda progress: None,
-    takes_over: bool = False,
-) -> Outcome:
-    """Take a backup, with the credentials of this command.
-
-    Args:
-        addresses: admin ports of the cluster.
-        run: the run that the schedule has begun; None: begin one, which ends any other.
-        keep_s: as for ``prune``.
-        without: keyspaces to leave out.
-        rate: bytes a second for each node; 0: any number.
-        takes_over: the target may be that of another copy of this cluster.
-    Raises:
-        OuroError, AdminError: there is no new backup.
-    """
-    place = Target(target)
-    runner = _Runner(Cluster(addresses), place, run, without, rate, on_progress)
-    if takes_over:
-        runner.claim(takes_over=True)
-    try:
-        outcome = Outcome(runner.back_up(), warnings=runner.warnings)
-    except (OuroError, AdminError):
-        # The target may be full, and then only a prune lets a later run succeed.
-        with suppress(StoreError, AdminError):
-            if runner.has_named_run:
-                runner.claim()
-                prune(place, keep_s, now_us, being_restored(runner.cluster))
-        raise
-    try:
-        runner.claim()
-        outcome.pruned = prune(place, keep_s, now_us, being_restored(runner.cluster))
-    except (StoreError, AdminError) as error:
-        outcome.warnings.append(f"the target wasn't pruned: {error}")
-    return outcome
-
-
-def being_restored(cluster: Cluster) -> set[str]:
+def being_restored(client: AdminClient) -> set[str]:
     """The names of the backups that a restore into this cluster reads. Raises AdminError."""
-    restore = cluster.ask("/restore/state", {}).get("restore")
+    restore = client.call("/restore/state", {}).get("restore")
     return {one["backup"] for one in restore["keyspaces"]} if restore else set()
 
 
-class _Runner:
-    def __init__(
-        self,
-        cluster: Cluster,
-        target: Target,
-        run: int | None,
-        without: Sequence[str],
-        rate: int,
-        on_progress: Callable[[Progress], None],
-    ) -> None:
-        self.cluster = cluster
+@dataclass
+class Runner:
+    """Takes one backup.
+
+    Attributes:
+        client: its current node coordinates the run, and passes requests on to the others.
+        keep_s: as for ``prune``.
+        without: keyspaces to leave out.
+        rate: bytes a second for each node; 0: any number.
+        run: the run that the schedule has begun; 0: begin one, which ends any other.
+    """
+
+    client: AdminClient
+    target: Target
+    keep_s: int = 0
+    without: Sequence[str] = ()
+    rate: int = 0
+    on_progress: Callable[[Progress], None] = lambda progress: None
+    run: int = 0
+
+    def __post_init__(self) -> None:
         self.warnings: list[str] = []
-        self._target = target
-        self._run = run or 0
-        self._is_scheduled = run is not None
-        self._without = list(without)
-        self._rate = rate
-        self._on_progress = on_progress
-        self._began_at = cluster.address if run else ""
+        self._is_scheduled = bool(self.run)
+        self._began_at = self.client.address if self.run else ""
         self._attempts = 0
         self._names: list[str] = []
         """Of this runner's attempts in the target."""
         self._failed: list[int] = []
         """Nodes whose copies were lost."""
 
-    @property
-    def has_named_run(self) -> bool:
-        """Whether it got as far as the target."""
-        return bool(self._names)
+    def take(self) -> Outcome:
+        """Take the backup, and prune. Raises OuroError or AdminError if there is no new backup."""
+        try:
+            backup = self._back_up()
+        except (OuroError, AdminError):
+            # The target may be full, and then only a prune lets a later run succeed.
+            if self._names:
+                self._prune()
+            raise
+        return Outcome(backup, self._prune(), self.warnings)
 
     def claim(self, *, takes_over: bool = False) -> None:
         """Note in the target that it is this cluster's. Raises TargetError if it is another's, and AdminError."""
-        publication.check_owner(self._target, UUID(self.cluster.id))
-        owner, lineage = ownership.owner_of(self._target), self.cluster.lineage()
+        publication.check_owner(self.target, UUID(self.client.cluster_id))
+        owner, lineage = ownership.owner_of(self.target), lineage_of(self.client)
         if lineage is not None and lineage != owner:
             if not takes_over:
-                ownership.check_continues(self._target, owner, lineage)
-            ownership.note_owner(self._target, lineage)
+                ownership.check_continues(self.target, owner, lineage)
+            ownership.note_owner(self.target, lineage)
 
-    def back_up(self) -> Backup:
+    def _prune(self) -> Pruned | None:
         try:
-            with kept_alive(self.cluster, lambda: self._run):
-                backup = self._try_cuts()
+            self.claim()
+            return prune(self.target, self.keep_s, now_us, being_restored(self.client))
+        except (StoreError, AdminError) as error:
+            self.warnings.append(f"the target wasn't pruned: {error}")
+            return None
+
+    def _send_heartbeats(self, is_over: threading.Event) -> None:
+        """Tell the coordinator that this process is alive (``backup.taking.schedule``); runs on a thread."""
+        while not is_over.wait(BACKUP_HEARTBEAT_SECONDS):
+            # The runner finds out by itself that the node is gone.
+            with suppress(AdminError):
+                self.client.call("/backup/alive", {"run": self.run}, BACKUP_HEARTBEAT_SECONDS)
+
+    def _back_up(self) -> Backup:
+        is_over = threading.Event()
+        threading.Thread(target=self._send_heartbeats, args=(is_over,), name="heartbeat", daemon=True).start()
+        try:
+            backup = self._try_cuts()
         except BaseException as error:
             reason = (
                 "it was interrupted" if isinstance(error, KeyboardInterrupt) else str(error) or repr(error)
             )
-            if self._run:
+            if self.run:
                 with suppress(AdminError):
-                    self.cluster.ask("/backup/end", {"run": self._run, "error": reason}, FAREWELL_SECONDS_MAX)
+                    self.client.call("/backup/end", {"run": self.run, "error": reason}, FAREWELL_SECONDS_MAX)
             raise
-        end = {"run": self._run, "name": backup.name, "moment_us": backup.cut.moment_us, "bytes": backup.size}
+        finally:
+            is_over.set()
+        end = {"run": self.run, "name": backup.name, "moment_us": backup.cut.moment_us, "bytes": backup.size}
         try:
-            self.cluster.ask("/backup/end", end)
+            self.client.call("/backup/end", end)
         except AdminError as error:
             self.warnings.append(f"the backup is whole, but the cluster may not have noted it: {error}")
         return backup
@@ -180,9 +165,9 @@ class _Runner:
 
     def _recover(self, error: Exception) -> None:
         """Get ready for another attempt, or raise."""
-        before = self.cluster.address
-        self.cluster.turn()
-        is_lost = isinstance(error, NoAnswerError) or self.cluster.address != before
+        before = self.client.address
+        self.client.connect()
+        is_lost = isinstance(error, NoAnswerError) or self.client.address != before
         if is_lost and self._is_scheduled:
             # Only the schedule begins its runs.
             raise error
@@ -200,44 +185,44 @@ class _Runner:
         time.sleep(RETAKE_PAUSE_SECONDS * self._attempts)
 
     def _attempt(self) -> Backup:
-        self._on_progress(Progress(CUTTING))
+        self.on_progress(Progress(CUTTING))
         self._attempts += 1
         # A mistake in the target's address must not end the run of another command.
         self.claim()
-        if self._began_at != self.cluster.address:
-            publication.check_writable(self._target, secrets.token_hex(4))
-            self._run = self.cluster.ask("/backup/begin", {"target": self._target.address})["run"]
-            self._began_at = self.cluster.address
-        name = publication.begin(self._target, secrets.token_hex(4))
+        if self._began_at != self.client.address:
+            publication.check_writable(self.target, secrets.token_hex(4))
+            self.run = self.client.call("/backup/begin", {"target": self.target.address})["run"]
+            self._began_at = self.client.address
+        name = publication.begin(self.target, secrets.token_hex(4))
         self._names.append(name)
         try:
             cut = self._cut()
-            publication.check_owner(self._target, cut.cluster_id)
+            publication.check_owner(self.target, cut.cluster_id)
             schema = decode_view(cut.view).schema
             self._check_without(schema)
-            copies = Copies(self.cluster, self._run, cut, self._target, name, self._rate)
-            cut = copies.upload(self._on_progress)
-            self._on_progress(Progress(FINISHING))
+            uploads = Uploads(self.client, self.run, cut, self.target, name, self.rate)
+            cut = uploads.run(self.on_progress)
+            self.on_progress(Progress(FINISHING))
             backup = Backup(name, __version__, now_us(), cut, self._added(cut))
             self.claim()
-            publication.publish(self._target, backup, schema_text(schema), self._is_current)
+            publication.publish(self.target, backup, schema_text(schema), self._is_current)
         except BaseException:
             with suppress(OuroError):
-                publication.abandon(self._target, name)
+                publication.abandon(self.target, name)
             raise
         return backup
 
     def _cut(self) -> Cut:
-        asked: dict[str, Any] = {"run": self._run, "without": self._without, "avoid": self._failed}
-        if (last := self._target.newest()) is not None:
+        asked: dict[str, Any] = {"run": self.run, "without": self.without, "avoid": self._failed}
+        if (last := self.target.newest()) is not None:
             asked |= {"preferred": [copy.node for copy in last.cut.copies], "since_us": last.cut.moment_us}
-        cut = msgspec.convert(self.cluster.ask("/backup/cut", asked, CUT_SECONDS_MAX), Cut)
-        self.cluster.learn(cut.admins)
+        cut = msgspec.convert(self.client.call("/backup/cut", asked, CUT_SECONDS_MAX), Cut)
+        self.client.learn(cut.admins)
         return cut
 
     def _check_without(self, schema: Schema) -> None:
         """Refuse a misspelled keyspace. A schedule goes on when one that it leaves out is dropped."""
-        unknown = [name for name in self._without if name not in schema.keyspaces]
+        unknown = [name for name in self.without if name not in schema.keyspaces]
         if unknown and not self._is_scheduled:
             names = ", ".join(sorted(name for name in schema.keyspaces if not is_system_keyspace(name)))
             raise InvalidRequest(
@@ -245,7 +230,7 @@ class _Runner:
             )
 
     def _is_current(self) -> bool:
-        return bool(self.cluster.ask("/backup/current", {"run": self._run})["is_current"])
+        return bool(self.client.call("/backup/current", {"run": self.run})["is_current"])
 
     def _added(self, cut: Cut) -> int:
         sizes = {file.object: file.size for copy in cut.copies for file in copy.files if file.object}

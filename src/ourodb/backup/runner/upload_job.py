@@ -5,7 +5,7 @@ The node starts it (``backup.jobs``). It reads a ``Request``, and prints a ``Pro
 
 from __future__ import annotations
 
-import sys
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -17,11 +17,11 @@ from ourodb.backup.manifest import File, Span
 from ourodb.backup.stores import check_blocks, files_in
 from ourodb.backup.targets.checksums import chunks_of, with_checksums
 from ourodb.backup.targets.publication import check_sees_run
-from ourodb.backup.targets.target import Target, TargetError
+from ourodb.backup.targets.target import Target
 from ourodb.backup.targets.transfers import Meter
 from ourodb.backup.targets.upload import stock_of, upload
 from ourodb.cluster.metadata.snapshot import decode_view
-from ourodb.errors import OuroError, StoreDamaged
+from ourodb.errors import StoreDamaged
 
 CHECKSUMS: Final = "checksums.json"
 """Beside the folders of a node's copies."""
@@ -62,27 +62,17 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     is_final: bool = False
 
 
-def run_job(folder: Path) -> int:
-    """Do the job that standard input describes, and return the exit code."""
-    meter = Meter()
+def run_job(folder: Path, request: Request, report: Callable[[Progress], None]) -> None:
+    """Do the job for the copy in this folder. Raises OuroError or OSError."""
+    meter = Meter(request.rate)
     try:
-        request = msgspec.json.decode(sys.stdin.buffer.read(), type=Request)
-        meter = Meter(request.rate)
-        files = _files(folder, request, meter)
+        files = _files(folder, request, meter, lambda: report(Progress(meter.stage, meter.done, meter.total)))
     except StoreDamaged as error:
-        _tell(Progress(error=f"{error}; {REPLACE}"))
-        return 1
-    except (OuroError, OSError, msgspec.MsgspecError) as error:
-        _tell(Progress(error=str(error), is_final=isinstance(error, TargetError)))
-        return 1
-    _tell(Progress(meter.stage, meter.done, meter.total, tuple(files)))
-    return 0
+        raise StoreDamaged(f"{error}; {REPLACE}") from error
+    report(Progress(meter.stage, meter.done, meter.total, tuple(files)))
 
 
-def _files(folder: Path, request: Request, meter: Meter) -> list[File]:
-    def watch() -> None:
-        _tell(Progress(meter.stage, meter.done, meter.total))
-
+def _files(folder: Path, request: Request, meter: Meter, watch: Callable[[], None]) -> list[File]:
     target = Target(request.target) if request.target else None
     if target is not None:
         check_sees_run(target, request.name)
@@ -99,8 +89,3 @@ def _files(folder: Path, request: Request, meter: Meter) -> list[File]:
     return upload(
         target, request.name, stock_of(target), files, lambda one: chunks_of(folder / one.name), meter, watch
     )
-
-
-def _tell(progress: Progress) -> None:
-    sys.stdout.buffer.write(msgspec.json.encode(progress) + b"\n")
-    sys.stdout.buffer.flush()

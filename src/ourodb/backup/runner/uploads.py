@@ -10,19 +10,19 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
+from urllib.parse import urlencode
 
 import msgspec
 from msgspec.structs import replace
 
 from ourodb.backup.manifest import Copy, Cut, File
-from ourodb.backup.runner.cluster import Cluster
 from ourodb.backup.runner.upload_job import Progress, Request
 from ourodb.backup.targets.checksums import HASHING
 from ourodb.backup.targets.target import Target, TargetError
 from ourodb.backup.targets.transfers import Meter, in_parallel
 from ourodb.backup.targets.upload import UPLOADING, SourceError, stock_of, upload
-from ourodb.base.limits.backup import BACKUP_SILENCE_SECONDS_MAX
-from ourodb.client.admin import AdminError, NoAnswerError
+from ourodb.base.limits.backup import BACKUP_SILENCE_SECONDS_MAX, TARGET_CHUNK_BYTES
+from ourodb.client.admin import CHANGE_SECONDS_MAX, AdminClient, AdminError, NoAnswerError, stream
 from ourodb.errors import OuroError
 
 POLL_SECONDS_MIN: Final = 0.1
@@ -37,16 +37,16 @@ class CopyLost(OuroError):
         self.node = node
 
 
-class Copies:
+class Uploads:
     """The upload of a cut's copies."""
 
-    def __init__(self, cluster: Cluster, run: int, cut: Cut, target: Target, name: str, rate: int) -> None:
+    def __init__(self, client: AdminClient, run: int, cut: Cut, target: Target, name: str, rate: int) -> None:
         """
         Args:
             name: of the run in the target.
             rate: bytes a second for each node; 0: any number.
         """
-        self._cluster = cluster
+        self._client = client
         self._run = run
         self._cut = cut
         self._target = target
@@ -55,7 +55,7 @@ class Copies:
         self._stock = None if target.has_scheme else stock_of(target)
         self._meters = {copy.node: Meter(rate) for copy in cut.copies}
 
-    def upload(self, on_progress: Callable[[Progress], None]) -> Cut:
+    def run(self, on_progress: Callable[[Progress], None]) -> Cut:
         """Upload all copies, and return the cut with their files.
 
         Raises:
@@ -101,7 +101,7 @@ class Copies:
         body = {**asked, "job": msgspec.to_builtins(request)}
         while True:
             try:
-                job = self._cluster.ask("/backup/job", body)
+                job = self._client.call("/backup/job", body)
             except NoAnswerError:
                 raise
             except AdminError as error:
@@ -122,15 +122,17 @@ class Copies:
 
     def _fetch(self, copy: Copy, meter: Meter, file: File) -> Iterator[bytes]:
         """Read a file through a node's admin port, and go on where a connection broke."""
-        address, got = self._cluster.address_of(copy), 0
+        address, got = self._client.reached.get(copy.node, copy.admin), 0
         silent_since_s: float | None = None
         while got < file.size:
             reason = "it ended early"
             try:
-                for chunk in self._cluster.download(address, self._run, file.name, got):
+                for chunk in self._download(address, file.name, got):
                     got, silent_since_s = got + len(chunk), None
                     yield chunk
-            except NoAnswerError as error:
+            except AdminError as error:
+                if error.status or not error.is_temporary:
+                    raise SourceError(f"{address} doesn't give {file.name} of its copy ({error})") from error
                 reason = str(error)
             if got < file.size:
                 silent_since_s = silent_since_s or time.monotonic()
@@ -140,3 +142,20 @@ class Copies:
                         " reach every node's admin port; to file:// and s3:// the nodes write by themselves"
                     )
                 meter.pause(POLL_SECONDS_MAX)
+
+    def _download(self, address: str, name: str, start: int) -> Iterator[bytes]:
+        """A file of a node's copy, from an offset on. It may end early. Raises AdminError."""
+        path = f"/backup/file?{urlencode({'run': self._run, 'name': name})}"
+        headers = {"Range": f"bytes={start}-"} if start else {}
+        with stream(
+            address,
+            path,
+            headers=headers,
+            timeout_s=CHANGE_SECONDS_MAX,
+            who=self._client.who,
+            is_guarded=True,
+        ) as reply:
+            if start and reply.status != 206:
+                raise AdminError(f"{reply.status} {reply.reason}")
+            while chunk := reply.read(TARGET_CHUNK_BYTES):
+                yield chunk

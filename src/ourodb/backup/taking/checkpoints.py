@@ -1,4 +1,4 @@
-"""The copies of a node's RocksDB store for backups: folders of hard links, in ``backup`` in its data folder.
+"""The copies of a node's RocksDB store for backups and snapshots: folders of hard links.
 
 The engine's own checkpoint flushes and syncs some twenty files while it holds the GIL. So this module copies the store
 as a crash of the process would leave it, which needs no fsync: it links the data files, and copies ``MANIFEST`` and the
@@ -6,8 +6,8 @@ write-ahead logs, which are short after a flush. The loop can't write during tha
 only after they have appended that to ``MANIFEST``. So the copy is whole if ``MANIFEST`` hasn't changed meanwhile.
 It may have links to files that ``MANIFEST`` doesn't name; readers ignore them.
 
-No copy outlives the node's process, so a node that starts deletes all that it finds. Whatever else lies there stays,
-such as the jobs' checksums.
+A backup's copy lies in ``backup`` in the data folder, and doesn't outlive the node's process: a node that starts
+deletes all that it finds. Whatever else lies there stays, such as the jobs' checksums.
 """
 
 from __future__ import annotations
@@ -62,20 +62,9 @@ class CheckpointFolders:
         return self._store.write_out()
 
     def make(self, name: str) -> None:
-        store, folder = self._store, self.folder_of(name)
-        store.settle()
-        if store.read_only is not None:
-            raise StoreError(f"it is read-only: {store.read_only}")
-        try:
-            folder.mkdir(parents=True)
-            if not any(_copied(store.path, folder) for _ in range(TRIES)):
-                raise StoreError("its store's files change too fast")
-        except OSError as error:
-            if error.errno not in WITHOUT_LINKS:
-                raise StoreError(f"the copy in {folder} can't be made: {error}") from error
-            shutil.rmtree(folder, ignore_errors=True)
-            # The engine copies the files.
-            store.checkpoint(folder)
+        if self._store.read_only is not None:
+            raise StoreError(f"it is read-only: {self._store.read_only}")
+        copy_store(self._store, self.folder_of(name))
 
     def delete(self, name: str) -> None:
         # The last link of a large file takes long to delete.
@@ -90,6 +79,25 @@ class CheckpointFolders:
         return (
             f"only {usage.free >> 20} MiB are free on its disk, and a backup needs {least >> 20}; make room"
         )
+
+
+def copy_store(store: RocksStore, folder: Path) -> None:
+    """Copy a store as it is now into a new folder. Raises OuroError."""
+    store.settle()
+    if store.read_only is not None:
+        # After a failed write only the engine knows whether its files are whole.
+        store.checkpoint(folder)
+        return
+    try:
+        folder.mkdir(parents=True)
+        if not any(_copied(store.path, folder) for _ in range(TRIES)):
+            raise StoreError("its store's files change too fast")
+    except OSError as error:
+        if error.errno not in WITHOUT_LINKS:
+            raise StoreError(f"the copy in {folder} can't be made: {error}") from error
+        shutil.rmtree(folder, ignore_errors=True)
+        # The engine copies the files.
+        store.checkpoint(folder)
 
 
 def _copied(store: Path, folder: Path) -> bool:

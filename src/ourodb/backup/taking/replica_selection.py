@@ -10,6 +10,11 @@ before that. Pasts that cover the keyspace's retention count as equal, since nod
 Few nodes are chosen, since a file travels whole for any span that it overlaps. The nodes of the last backup come first,
 in the same order: they get the same spans again, and the target has most of their files. The rest is a greedy set
 cover.
+
+Every node takes a snapshot, so a restore chooses among these later (``most_recent``). With leaders it reads only the
+replica with the highest log index. Merging could only do harm: a lagging replica may still have a row whose tombstone
+the others have already purged. After a split or a merge between two snapshots, positions have copies from several
+logs. The log that took them over last counts: by ``Range.grown``, or without it by the higher number.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -29,6 +34,8 @@ from ourodb.cluster.topology.moves import Stage
 from ourodb.cluster.topology.placement import Placement, ReplicaSet
 from ourodb.cql.schema.model import Keyspace
 from ourodb.errors import OuroError
+
+T = TypeVar("T")
 
 Offers = Mapping[NodeId, Sequence[Span]]
 """The nodes that can be copied, each with the spans of keyspaces with leaders for which it counts."""
@@ -102,6 +109,23 @@ def choose(
     return chosen
 
 
+def most_recent(replicas: Sequence[tuple[Mapping[str, Any], T]]) -> T:
+    """The first copy with the most entries of the newest log, given the entry of ``ranges_held`` for each."""
+    has_epochs = all("grown" in range_ for range_, _ in replicas)
+    _, newest = max((range_["grown"] if has_epochs else 0, range_["id"]) for range_, _ in replicas)
+    return max((one for one in replicas if one[0]["id"] == newest), key=lambda one: one[0]["applied"])[1]
+
+
+def holders(spans: Sequence[tuple[bytes, bytes | None, T]]) -> Iterator[tuple[bytes, bytes | None, list[T]]]:
+    """Cut all positions at the bounds of these (start, end, holder), and list the holders of each part in order."""
+    starts = sorted({b"", *(bound for span in spans for bound in span[:2] if bound is not None)})
+    found: list[list[T]] = [[] for _ in starts]
+    for start, end, holder in spans:
+        for part in found[bisect_left(starts, start) : None if end is None else bisect_left(starts, end)]:
+            part.append(holder)
+    return zip(starts, [*starts[1:], None], found, strict=True)
+
+
 def joined(spans: Iterable[Span]) -> list[Span]:
     """Sort spans that don't overlap, and join the neighbours. The past of two is known since the later time."""
     found: list[Span] = []
@@ -170,15 +194,14 @@ def _needs_with_leaders(
     avoided: Collection[int],
 ) -> Iterator[tuple[_Need, Span]]:
     """Cut the keyspace at the bounds of all offers, since the nodes may know of different splits."""
-    offered = [(node, span) for node in sorted(offers) for span in offers[node] if span.keyspace == keyspace]
-    bounds = {bound for _, span in offered for bound in (span.start, span.end) if bound is not None}
-    starts = sorted({b"", *bounds})
-    pasts: list[dict[NodeId, int]] = [{} for _ in starts]
-    for node, span in offered:
-        last = len(starts) if span.end is None else bisect_left(starts, span.end)
-        for past in pasts[bisect_left(starts, span.start) : last]:
-            past[node] = span.since_us
-    for start, end, past in zip(starts, [*starts[1:], None], pasts, strict=True):
+    offered = [
+        (span.start, span.end, (node, span.since_us))
+        for node in sorted(offers)
+        for span in offers[node]
+        if span.keyspace == keyspace
+    ]
+    for start, end, replicas in holders(offered):
+        past = dict(replicas)
         if not past:
             range_ = next(one for one in view.ranges.values() if one.keyspace == keyspace and one.has(start))
             what = f"range {range_.id} of keyspace {keyspace} needs a replica that has all its changes"

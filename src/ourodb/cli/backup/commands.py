@@ -8,7 +8,6 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -99,6 +98,12 @@ def backup(
 
     Write a folder with the name of a command as ./list.
     """
+    from ourodb.backup.clients import connect
+    from ourodb.backup.runner.probes import set_schedule
+    from ourodb.backup.runner.runner import Runner
+    from ourodb.backup.targets.target import Target
+    from ourodb.cli.backup import reports
+
     if context.invoked_subcommand is not None:
         return 0
     words = context.meta[TARGETS]
@@ -115,39 +120,21 @@ def backup(
         )
     with _reporting("ouro backup"):
         addresses = _addresses(admin, data)
-        if every_s is not None:
-            from ourodb.cli.backup.schedule import remove_schedule, set_schedule
-
-            if every_s:
-                set_schedule(
-                    addresses,
-                    words[0],
-                    every_s,
-                    keep_s,
-                    left_out,
-                    rate_bytes,
-                    as_json=as_json,
-                    takes_over=take_over,
-                )
-            else:
-                remove_schedule(addresses, as_json=as_json)
+        if every_s == 0:
+            former = connect(addresses).call("/backup/schedule", {"every_s": 0})["former"]
+            reports.print_unscheduled(former, as_json=as_json)
             return 0
-        from ourodb.backup.runner.runner import run_backup
-        from ourodb.backup.targets.target import Target
-        from ourodb.cli.backup.reports import print_outcome, showing_progress
-
-        began_s = time.monotonic()
-        with showing_progress() as show:
-            outcome = run_backup(
-                addresses,
-                words[0],
-                keep_s=keep_s,
-                without=left_out,
-                rate=rate_bytes,
-                on_progress=show,
-                takes_over=take_over,
-            )
-        print_outcome(Target(words[0]), outcome, time.monotonic() - began_s, as_json=as_json)
+        began_s, target, client = time.monotonic(), Target(words[0]), connect(addresses)
+        if every_s:
+            options = {"every_s": every_s, "keep_s": keep_s, "without": left_out, "rate": rate_bytes}
+            reports.print_schedule(set_schedule(client, target, options, take_over), as_json=as_json)
+            return 0
+        with reports.showing_progress() as show:
+            runner = Runner(client, target, keep_s, left_out, rate_bytes, show)
+            if take_over:
+                runner.claim(takes_over=True)
+            outcome = runner.take()
+        reports.print_outcome(target, outcome, time.monotonic() - began_s, as_json=as_json)
     return 0
 
 
@@ -207,7 +194,7 @@ def prune(
 
     Each backup does this, too. A backup stays while the cluster restores it.
     """
-    from ourodb.backup.runner.cluster import Cluster
+    from ourodb.backup.clients import connect
     from ourodb.backup.runner.runner import being_restored, now_us
     from ourodb.backup.targets import retention
     from ourodb.cli.backup.reports import print_pruned
@@ -219,7 +206,7 @@ def prune(
     with _reporting("ouro backup prune"):
         place = _existing(target)
         try:
-            spared = being_restored(Cluster(_addresses(admin, data))) if keep_s else spared
+            spared = being_restored(connect(_addresses(admin, data))) if keep_s else spared
         except AdminError:
             if admin or data:
                 raise
@@ -231,27 +218,6 @@ def prune(
         )
     print_pruned(pruned, warnings if pruned.removed else [], as_json=as_json)
     return 0
-
-
-def backup_job(folder: Path) -> int:
-    """Hash and upload a node's copy; the node runs this."""
-    from ourodb.backup.runner.upload_job import run_job
-
-    return run_job(folder)
-
-
-def backup_scheduled() -> int:
-    """Take a scheduled backup; the leader of the metadata log runs this."""
-    from ourodb.cli.backup.schedule import run_scheduled
-
-    return run_scheduled()
-
-
-def backup_probe() -> int:
-    """Try the target of a schedule; the node runs this."""
-    from ourodb.cli.backup.schedule import run_probe
-
-    return run_probe()
 
 
 def _addresses(admins: list[str] | None, data: str | None) -> list[str]:
@@ -277,7 +243,11 @@ def _reporting(command: str) -> Iterator[None]:
     try:
         yield
     except (OuroError, AdminError) as error:
-        raise typer.Exit(refuse(f"{command}: {error}")) from None
+        reason = str(error)
+        if isinstance(error, AdminError) and error.status == 404:
+            address = reason.partition("/")[0]
+            reason = f"the node at {address} is of a version without backups; upgrade all nodes, or use ouro snapshot"
+        raise typer.Exit(refuse(f"{command}: {reason}")) from None
     except KeyboardInterrupt:
         advice = "; the same command goes on where this one was" if command == "ouro backup" else ""
         raise typer.Exit(refuse(f"{command}: interrupted{advice}", INTERRUPTED)) from None

@@ -20,7 +20,8 @@ from ourodb.backup.targets.verification import Verified
 from ourodb.base.ports import MICROS
 from ourodb.cli.backup.amounts import rounded
 from ourodb.cli.console import Bar, console, plain_table, size
-from ourodb.cli.output import say, say_json, say_result
+from ourodb.cli.output import nodes_are, say, say_json, say_result
+from ourodb.server.admin.backups import duration_text
 
 STAGES: Final = {
     "cutting": "the nodes copy their stores",
@@ -108,6 +109,28 @@ def print_outcome(target: Target, outcome: Outcome, took_s: float, *, as_json: b
     ]
     rest = {"seconds": round(took_s, 3), "pruned": pruned and asdict(pruned), "warnings": warnings}
     say_result({"target": target.address, **facts, **rest}, *lines, as_json=as_json)
+
+
+def print_schedule(report: dict[str, Any], *, as_json: bool) -> None:
+    schedule, former, down = report["schedule"], report["former"], report["untried"]
+    address, every_s, keep_s = schedule["target"], schedule["every_s"], schedule["keep_s"]
+    kept = f"keeps each for {duration_text(keep_s)}" if keep_s else "prunes none, unless you add --keep"
+    lines = [
+        f"The cluster takes a backup to {address} every {duration_text(every_s)}, and {kept}.",
+        "The first one begins now; ouro status shows how old the last one is.",
+    ]
+    if former not in (None, address):
+        lines.append(f"It takes no more to {former}; those that are there stay.")
+    if down:
+        lines.append(f"! {nodes_are(down)} down, and couldn't try the target")
+    say_result(report, *lines, as_json=as_json)
+
+
+def print_unscheduled(former: str | None, *, as_json: bool) -> None:
+    text = f"The cluster takes no more backups to {former}; those that are there stay."
+    if former is None:
+        text = "The cluster had no schedule of backups."
+    say_result({"schedule": None, "former": former}, text, as_json=as_json)
 
 
 def print_pruned(pruned: Pruned, warnings: list[str], *, as_json: bool) -> None:

@@ -1,14 +1,18 @@
 """The command line of ``ouro restore``. It tells backups from snapshots, and imports the rest only when it runs."""
 
+from collections.abc import Sequence
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from ourodb.backup.plan.options import PATIENCE_S, Asked, RestoreError
+from ourodb.backup.plan.options import PATIENCE_S, RestoreError, RestoreOptions
 from ourodb.base.machine import raise_file_limit
+from ourodb.cli.admin import beside, meant
 from ourodb.cli.arguments import AsJson, admin_addresses
 from ourodb.cli.output import refuse
-from ourodb.client.admin import AdminError
+from ourodb.client.admin import AdminError, split
+from ourodb.client.credentials import current
 from ourodb.client.local.layout import LayoutError
 from ourodb.config import expanded
 from ourodb.errors import OuroError
@@ -122,18 +126,19 @@ def restore(
 
     Rows keep their timestamps and TTLs, so an interrupted restore of snapshots can be repeated with --merge.
     """
-    asked = Asked(
+    from ourodb.cli.restore import reports
+
+    places = into or []
+    options = RestoreOptions(
         sources or [],
-        into or [],
         keyspace or (),
         replication,
         consistency,
         tables=table or (),
-        add=merge,
-        target=target,
+        merge=merge,
+        as_keyspace=target,
         resume_at=resume_at,
         patience_s=patience,
-        as_json=json,
         backup=backup,
         at=at,
         replace=replace,
@@ -144,70 +149,101 @@ def restore(
             raise RestoreError(
                 "missing argument 'TARGET' or 'SNAPSHOT...'; ouro restore --help shows what it takes"
             )
-        if cancel or _names_backups(asked):
-            _from_backups(asked, data, cancel=cancel)
+        of_backups, is_merge = cancel or _names_backups(options), merge or target is not None
+        if not of_backups:
+            _check_snapshots(options, places, data)
+        elif data is not None and not expanded(data).is_dir():
+            raise RestoreError(
+                f"{data} is no folder of a ring or a node; a backup goes into a running cluster, so start one first"
+            )
+        elif not cancel:
+            _check_backups(options, is_merge=is_merge)
+        if data is not None and not of_backups:
+            reports.into_folder(options.sources[0], data, as_json=json)
+            return 0
+        addresses = _addresses(places if data is None else [*places, data])
+        if cancel:
+            reports.cancel(options, addresses, as_json=json)
+        elif is_merge or not of_backups:
+            reports.merge(options, addresses, of_backups=of_backups, as_json=json)
         else:
-            _from_snapshots(asked, data)
+            reports.load(options, addresses, as_json=json)
     except (RestoreError, AdminError, LayoutError, OuroError, OSError) as error:
         return refuse(f"ouro restore: {error}")
     return 0
 
 
-def _names_backups(asked: Asked) -> bool:
+def _names_backups(options: RestoreOptions) -> bool:
     """Whether the operator means a target of backups. Of a folder that is neither, the options tell."""
     from ourodb.backup import snapshot
     from ourodb.backup.targets import target
 
-    folders = [expanded(text) for text in asked.sources]
+    folders = [expanded(text) for text in options.sources]
     if all((folder / snapshot.MANIFEST).exists() for folder in folders):
         return False
     return (
-        any("://" in text for text in asked.sources)
+        any("://" in text for text in options.sources)
         or any((folder / name).is_dir() for folder in folders for name in (target.BACKUPS, target.RUNS))
-        or _option_of_backups(asked) is not None
+        or _option_of_backups(options) is not None
     )
 
 
-def _option_of_backups(asked: Asked) -> str | None:
-    given = {"--replace": asked.replace, "--backup": asked.backup is not None, "--at": asked.at is not None}
+def _option_of_backups(options: RestoreOptions) -> str | None:
+    given = {
+        "--replace": options.replace,
+        "--backup": options.backup is not None,
+        "--at": options.at is not None,
+    }
     return next((option for option, is_given in given.items() if is_given), None)
 
 
-def _from_backups(asked: Asked, data: str | None, *, cancel: bool) -> None:
-    import dataclasses
-
-    from ourodb.cli.restore import backups
-
-    if data is not None:
-        if not expanded(data).is_dir():
-            raise RestoreError(
-                f"{data} is no folder of a ring or a node; a backup goes into a running cluster, so start one first"
-            )
-        asked = dataclasses.replace(asked, into=[*asked.into, data])
-    if cancel:
-        backups.cancel(asked)
-    else:
-        backups.into_cluster(asked)
-
-
-def _from_snapshots(asked: Asked, data: str | None) -> None:
-    from ourodb.backup.snapshot import MANIFEST
-    from ourodb.cli.restore import snapshots
-
-    if not any((expanded(text) / MANIFEST).exists() for text in asked.sources):
+def _check_backups(options: RestoreOptions, *, is_merge: bool) -> None:
+    if len(options.sources) > 1:
+        raise RestoreError("a restore takes one target of backups, or only snapshots")
+    if is_merge and options.replace:
+        raise RestoreError("--merge and --as add rows to what is there, so they don't go with --replace")
+    if options.resume_at is not None and not is_merge:
         raise RestoreError(
-            f"{asked.sources[0]} is no snapshot, and has no backups; name the place that ouro backup wrote to, or a"
+            "--resume-at is for --merge and --as; without it, the same command goes on by itself"
+        )
+
+
+def _check_snapshots(options: RestoreOptions, places: Sequence[str], data: str | None) -> None:
+    from ourodb.backup.snapshot import MANIFEST
+
+    if not any((expanded(text) / MANIFEST).exists() for text in options.sources):
+        raise RestoreError(
+            f"{options.sources[0]} is no snapshot, and has no backups; name the place that ouro backup wrote to, or a"
             f" folder with a {MANIFEST}"
         )
-    if option := _option_of_backups(asked):
-        raise RestoreError(f"{option} is for what ouro backup wrote, and {asked.sources[0]} is a snapshot")
+    if option := _option_of_backups(options):
+        raise RestoreError(f"{option} is for what ouro backup wrote, and {options.sources[0]} is a snapshot")
     if data is None:
-        snapshots.into_cluster(asked)
-    elif asked.into:
+        return
+    if places:
         raise RestoreError("say where to with one of --data and --into")
-    elif asked.tables:
+    if options.tables:
         raise RestoreError("--table takes --into, not --data")
-    elif len(asked.sources) > 1:
+    if len(options.sources) > 1:
         raise RestoreError("one data folder takes one snapshot")
-    else:
-        snapshots.into_folder(asked.sources[0], data, as_json=asked.as_json)
+
+
+def _addresses(into: Sequence[str]) -> list[str]:
+    """Admin addresses; a folder stands for all its nodes.
+
+    Raises:
+        AdminError: as ``meant``, or an address isn't one.
+        RestoreError: nothing says where to.
+    """
+    folders = [text for text in into if expanded(text).is_dir()]
+    found = [text for text in into if text not in folders]
+    for text in found:
+        split(text)
+    if found and not folders:
+        beside(None)
+        return list(dict.fromkeys(found))
+    nodes = [node for text in folders for node in meant(text)] if folders else meant(None)
+    if not nodes:
+        raise RestoreError("say where to, with --data DIR or with --into HOST:PORT")
+    current.turn_to(Path(current.folder), nodes)
+    return list(dict.fromkeys([*found, *(node.admin for node in nodes)]))

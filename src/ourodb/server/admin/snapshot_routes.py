@@ -13,6 +13,7 @@ from ourodb import __version__
 from ourodb.backup.jobs import Job
 from ourodb.backup.range_replicas import ranges_held, settle
 from ourodb.backup.snapshot import MANIFEST, PARTIAL, SCHEMA, STORE, check_name, discard, read_manifest, seal
+from ourodb.backup.taking.checkpoints import copy_store
 from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, StoreError
@@ -82,7 +83,7 @@ class SnapshotRoutes:
         """Copy the store and the schema into a new folder, and return the manifest's other fields."""
         shutil.rmtree(partial, ignore_errors=True)
         partial.mkdir(parents=True)
-        self._store.checkpoint(partial / STORE)
+        copy_store(self._store, partial / STORE)
         node = self._node
         view = node.view
         (partial / SCHEMA).write_bytes(encode_schema(view.schema))

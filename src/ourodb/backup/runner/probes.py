@@ -1,0 +1,132 @@
+"""Sets a schedule of backups, once the nodes have probed its target.
+
+Any node may come to lead the metadata log, or to upload. So before the command sets a schedule, all live nodes prove
+that the address means the same place to them: one writes a probe there, and then each lists and reads it, and writes
+and deletes a file of its own.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Final, Literal
+from uuid import UUID
+
+import msgspec
+
+from ourodb.backup.clients import lineage_of
+from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner, owner_of
+from ourodb.backup.targets.publication import check_owner
+from ourodb.backup.targets.target import Missing, Target, TargetError
+from ourodb.base import limits
+from ourodb.client.admin import AdminClient, AdminError
+
+PROBES: Final = "probes"
+"""Folder in the target."""
+POLL_SECONDS: Final = 0.2
+SAME_PLACE: Final = (
+    "a schedule needs a folder that all nodes share, such as one on NFS, or an address such as s3://..."
+)
+
+
+class Probe(msgspec.Struct, frozen=True):
+    """The request of ``ouro backup-probe``.
+
+    Attributes:
+        path: of the probe in the target.
+        lineage: the cluster's; None from an older release.
+        takes_over: the operator gives the target to this copy of the cluster.
+    """
+
+    step: Literal["write", "check", "claim", "delete"]
+    target: str
+    path: str
+    cluster_id: UUID
+    lineage: Lineage | None = None
+    takes_over: bool = False
+
+
+def set_schedule(
+    client: AdminClient, target: Target, options: dict[str, Any], takes_over: bool
+) -> dict[str, Any]:
+    """Have the cluster back itself up, beginning now. Raises AdminError or OuroError, and then nothing has changed."""
+    address = target.address if target.has_scheme else f"file://{target.address}"
+    wanted = {"target": address, **options}
+    client.call("/backup/schedule", {**wanted, "check_only": True})
+    down = _prove(client, address, None if target.has_scheme else target, takes_over)
+    return {"schedule": wanted, "former": client.call("/backup/schedule", wanted)["former"], "untried": down}
+
+
+def _prove(client: AdminClient, address: str, here: Target | None, takes_over: bool) -> list[int]:
+    """Have all live nodes try the target, and return those that are down. Raises AdminError or TargetError.
+
+    Args:
+        here: the folder of this machine that the operator has named, if so.
+    """
+    status = client.call("/status")
+    members = status["members"]
+    first = [one["id"] for one in members if one["is_this_node"]]
+    path, cluster_id = f"{PROBES}/{secrets.token_hex(8)}", UUID(status["cluster_id"])
+    probe = Probe("write", address, path, cluster_id, lineage_of(client), takes_over)
+    _run_step(client, first, probe)
+    try:
+        if here is not None and path not in here.list(PROBES):
+            raise TargetError(f"node {first[0]} has another {here.address} than this machine; {SAME_PLACE}")
+        live = [one["id"] for one in members if one["state"] == "UP"]
+        _run_step(client, live, Probe("check", address, path, cluster_id))
+        if probe.lineage is not None and takes_over:
+            _run_step(client, first, msgspec.structs.replace(probe, step="claim"))
+    finally:
+        with suppress(AdminError):
+            _run_step(client, first, Probe("delete", address, path, cluster_id))
+    return [one["id"] for one in members if one["state"] != "UP"]
+
+
+def _run_step(client: AdminClient, nodes: Sequence[int], probe: Probe) -> None:
+    """Have these nodes take a step, all at a time. Raises AdminError with the first failure."""
+    job, until = msgspec.to_builtins(probe), time.monotonic() + limits.BACKUP_PROBE_SECONDS_MAX
+    while True:
+        reports = {node: client.call("/backup/probe", {"node": node, "job": job}) for node in nodes}
+        for node, report in reports.items():
+            if report["state"] == "failed":
+                raise AdminError(f"node {node} can't use the target: {report['error']}")
+        nodes = [node for node, report in reports.items() if report["state"] == "running"]
+        if not nodes:
+            return
+        if time.monotonic() > until:
+            raise AdminError(f"{probe.target} doesn't answer node {nodes[0]}; check the network")
+        time.sleep(POLL_SECONDS)
+
+
+def take_step(probe: Probe) -> None:
+    """Take one step of the proof on this machine. Raises TargetError."""
+    target = Target(probe.target)
+    if probe.step == "write":
+        _check_may_write(target, probe)
+        target.put(probe.path, probe.path.encode())
+    elif probe.step == "check":
+        try:
+            is_there = probe.path in target.list(PROBES) and target.get(probe.path) == probe.path.encode()
+        except Missing:
+            is_there = False
+        if not is_there:
+            raise TargetError(
+                f"it doesn't find at {target.address} what another node wrote there; {SAME_PLACE}"
+            )
+        own = f"{probe.path}-{secrets.token_hex(8)}"
+        target.put(own, b"")
+        target.delete(own)
+    elif probe.step == "claim" and probe.lineage is not None:
+        note_owner(target, probe.lineage)
+    else:
+        target.delete(probe.path)
+
+
+def _check_may_write(target: Target, probe: Probe) -> None:
+    """Refuse the target of another cluster or branch. The last run may be stale here; each backup checks it."""
+    check_owner(target, probe.cluster_id)
+    owner, lineage = owner_of(target), probe.lineage
+    if lineage is not None and not probe.takes_over and lineage.branch != owner.branch:
+        check_continues(target, owner, lineage)

@@ -1,0 +1,89 @@
+"""The hidden commands that run as jobs (``backup.jobs``): each reads a request, and prints lines of JSON."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+import typer
+
+from ourodb.cli.admin import beside
+from ourodb.client.admin import AdminError
+from ourodb.client.credentials import current
+from ourodb.errors import OuroError, StoreDamaged
+
+T = TypeVar("T")
+
+
+def backup_job(folder: Path) -> None:
+    """Hash and upload a node's copy."""
+    from ourodb.backup.runner.upload_job import Request, run_job
+
+    with _job(Request) as request:
+        run_job(folder, request, _print)
+
+
+def backup_probe() -> None:
+    """Try the target of a schedule."""
+    from ourodb.backup.runner.probes import Probe, take_step
+
+    with _job(Probe) as probe:
+        take_step(probe)
+
+
+def backup_scheduled() -> None:
+    """Take a scheduled backup; the leader of the metadata log runs this."""
+    from ourodb.backup.clients import connect
+    from ourodb.backup.runner.runner import Runner
+    from ourodb.backup.targets.target import Target
+    from ourodb.cli.backup.reports import last_copies
+    from ourodb.cluster.metadata.backups import Schedule
+
+    with _job(dict[str, Any]) as request:
+        current.key, schedule = request["key"], msgspec.convert(request["schedule"], Schedule)
+        target, client = Target(schedule.target), connect([request["admin"]])
+        runner = Runner(client, target, schedule.keep_s, schedule.without, schedule.rate, run=request["run"])
+        outcome = runner.take()
+        _print({"warnings": [*outcome.warnings, *(last_copies(outcome.pruned) if outcome.pruned else ())]})
+
+
+def snapshot_check(folder: Path) -> None:
+    """Finish a new snapshot's store, and look for damage in it."""
+    from ourodb.backup.snapshot import finish_store
+
+    with _job(object):
+        finish_store(folder)
+
+
+def restore_job() -> None:
+    """Load the rows that a node misses of a restore."""
+    from ourodb.backup.load.loader import Request, run_job
+
+    with _job(Request) as request:
+        current.key = request.key
+        if not request.key:
+            beside(request.data)
+        run_job(request, lambda sent: _print({"bytes": sent}))
+
+
+JOBS = (backup_job, backup_probe, backup_scheduled, snapshot_check, restore_job)
+
+
+@contextmanager
+def _job(kind: type[T]) -> Iterator[T]:
+    """Give the block its request. If it fails, print the error, and exit with 1."""
+    from ourodb.backup.targets.target import TargetError
+
+    try:
+        yield msgspec.json.decode(sys.stdin.buffer.read(), type=kind)
+    except (OuroError, AdminError, OSError, msgspec.MsgspecError) as error:
+        is_damage, is_final = isinstance(error, StoreDamaged), isinstance(error, TargetError)
+        _print({"error": str(error), "is_damage": is_damage, "is_final": is_final})
+        raise typer.Exit(1) from None
+
+
+def _print(line: object) -> None:
+    sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
+    sys.stdout.buffer.flush()
