@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from unittest.mock import Mock
 
 import pytest
+from tests.durability.folders import open_store
 
 from ourodb.backup.contents.files import describe
+from ourodb.backup.snapshot import finish_store
 from ourodb.backup.stores import ReadOnlyStore
 from ourodb.backup.taking import checkpoints
 from ourodb.backup.taking.checkpoints import CheckpointFolders, room_needed
@@ -54,6 +57,12 @@ def check_copies(folder: Path, count: int) -> None:
 
     for copied, content in asyncio.run(copy()).items():
         assert content_of(copied) == content
+        # As a snapshot: a file that the engine was still writing goes, and a node opens the rest.
+        (unfinished := copied / "999999.sst").write_bytes(b"half")
+        finish_store(copied)
+        assert not unfinished.exists()
+        with closing(open_store(copied)) as store:
+            assert [list(store.scan(one, b"", b"\xff")) for one in (DATA, PAST)] == content
 
 
 @pytest.mark.slow

@@ -124,8 +124,8 @@ def test_a_file_is_hashed_once_unless_another_takes_its_name(tmp_path: Path) -> 
 def test_verify_reads_each_object_once(place: Target, monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(3):
         back_up(place, b"cold", b"hot %d" % number)
-    opened, open_ = Counter(), place.open
-    monkeypatch.setattr(place, "open", lambda path: opened.update([path]) or open_(path))
+    opened, open_ = Counter(), place.chunks
+    monkeypatch.setattr(place, "chunks", lambda path: opened.update([path]) or open_(path))
     assert len(verify(place, Meter()).whole) == 3
     assert [opened[path] for path in place.list(OBJECTS)] == [1] * 4
 

@@ -3,7 +3,7 @@
 **A backup** is a set of the nodes' own data files in a *target*, and a ``manifest`` that says which rows to read from
 which. RocksDB never changes a file, so a backup uploads only the files that the target lacks.
 
-1. The *runner* (``cli.backup``) is an operator's command, or a child of the node that runs the schedule. It begins a
+1. The ``runner`` is an operator's command, or a child of the node that runs the schedule. It begins a
    *run* in the metadata log, which ends any other.
 2. The cluster takes a *cut*: a few nodes copy their stores by links (``taking``).
 3. A *job* beside each of these nodes uploads its copy, and the runner writes the manifest (``targets``).
@@ -11,15 +11,15 @@ which. RocksDB never changes a file, so a backup uploads only the files that the
 There is no archive of logs. With leaders the files also hold the old values of rows, so a moment between two backups
 is read from the later one (``contents``).
 
-**A restore** reserves incarnations for its tables. Each node loads its own rows into them, and one entry of the
-metadata log makes the tables visible (``load``). That is the same for a cluster of any size.
+**A snapshot** is a local backup: one node's copy, which stays on its disk with the schema and a manifest (``snapshot``,
+``range_replicas``). It can become that node's data folder again.
 
-All these share ``calls`` between nodes, ``jobs`` beside a node, ``write_behind``, and ``stores``, which opens a copy
-for reading. A node never touches a target; only jobs and commands do.
+**A restore** finds what the operator names (``plan``), and takes one of two ways into a cluster of any size:
 
-**A snapshot** is one node's store at one moment, on its own disk, with its schema and a manifest (``snapshot``,
-``server.admin.snapshot_routes``), which also describes the node's range replicas (``range_replicas``).
-``merge.receiver`` writes the rows of snapshots, or of a backup that is merged into existing tables, as a client would:
-``merge.schema_match`` matches the tables by name, ``merge.row_adapter`` converts their rows, and ``merge.arrival``
-checks the rows before they are written.
+- ``load`` reserves incarnations for the tables of a backup. Each node loads its own rows into them, and one entry of
+  the metadata log makes the tables visible.
+- ``merge`` writes the rows of a backup or of snapshots as a client would, so the tables may exist.
+
+All these share ``calls`` between nodes, ``jobs`` beside a node, ``clients`` of admin ports, ``write_behind``, and
+``stores``, which opens a copy for reading. A node never touches a target; only jobs and commands do.
 """

@@ -14,6 +14,7 @@ second, which leaves the job a part of the time.
 from __future__ import annotations
 
 import asyncio
+import operator
 import os
 import signal
 import subprocess
@@ -41,10 +42,10 @@ State = Literal["running", "done", "failed"]
 
 
 class Job:
-    """One run of such a command. Make it on the loop; it starts at once.
+    """One run of such a command. It starts at once; with ``on_end`` or ``gives_way``, make it on the loop.
 
     Attributes:
-        state: changes on the loop, just before ``on_end`` is called.
+        state: changes just before ``on_end`` is called.
         error: why it failed; empty otherwise.
     """
 
@@ -52,7 +53,7 @@ class Job:
         self,
         arguments: Sequence[str],
         request: Mapping[str, Any],
-        on_end: Callable[[Job], None] = lambda job: None,
+        on_end: Callable[[Job], None] | None = None,
         variables: Mapping[str, str] | None = None,
         *,
         nice: int = NICE,
@@ -70,7 +71,7 @@ class Job:
         self._line = b"{}"
         self._on_end = on_end
         self._nice = nice
-        self._loop = asyncio.get_running_loop()
+        self._call = asyncio.get_running_loop().call_soon_threadsafe if on_end else operator.call
         self._process: subprocess.Popen[bytes] | None = None
         self._is_stopped = False
         self._gives_way_until_s = time.monotonic() + limits.JOB_GIVES_WAY_SECONDS_MAX
@@ -101,7 +102,7 @@ class Job:
         """Let the process run for a turn."""
         self._signal(signal.SIGCONT)
         if self.state == "running" and since_s < self._gives_way_until_s:
-            self._loop.call_later(limits.JOB_TURN_SECONDS, self._give_way, since_s, used_s)
+            asyncio.get_running_loop().call_later(limits.JOB_TURN_SECONDS, self._give_way, since_s, used_s)
 
     def _give_way(self, since_s: float, used_s: float) -> None:
         """Pause the process if the loop was busy since this moment, at which it had used so much processor time."""
@@ -110,7 +111,7 @@ class Job:
             self._go_on(now_s, now_used_s)
         else:
             self._signal(signal.SIGSTOP)
-            self._loop.call_later(limits.JOB_PAUSE_SECONDS, self._go_on, now_s, now_used_s)
+            asyncio.get_running_loop().call_later(limits.JOB_PAUSE_SECONDS, self._go_on, now_s, now_used_s)
 
     def _signal(self, number: int) -> None:
         """Signal the process, and those that it has started."""
@@ -126,7 +127,7 @@ class Job:
             error = f"its process can't be started: {reason}"
         # The loop is closed if the node has stopped.
         with suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(self._end, error)
+            self._call(self._end, error)
 
     def _watch(self, arguments: list[str], request: bytes, environment: dict[str, str]) -> str:
         """Return why the process failed; empty if it didn't."""
@@ -167,8 +168,9 @@ class Job:
         return said or f"its process ended with code {code}"
 
     def _end(self, error: str) -> None:
-        self.state, self.error = "failed" if error else "done", error
-        self._on_end(self)
+        self.error, self.state = error, "failed" if error else "done"
+        if self._on_end:
+            self._on_end(self)
 
 
 def _feed(stdin: IO[bytes], request: bytes, stderr: IO[bytes], complaints: deque[bytes]) -> None:

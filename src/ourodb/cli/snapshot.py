@@ -22,7 +22,6 @@ from ourodb.client.local import layout
 from ourodb.client.local.ring import ring_around, shown
 
 REQUEST_SECONDS_MAX = 3600
-NO_SUCH_ROUTE = ": 404 Not Found"
 TOO_OLD = "its version can't do that; delete the folder in its data folder's snapshots"
 
 
@@ -94,7 +93,7 @@ def _each(addresses: Sequence[str], path: str, body: Mapping[str, Any] | None) -
     outcomes = call_all(addresses, path, body, timeout_s=REQUEST_SECONDS_MAX)
     for address, one in outcomes.items():
         if isinstance(one, AdminError):
-            sys.stderr.write(f"ouro: {address}: {TOO_OLD if str(one).endswith(NO_SUCH_ROUTE) else one}\n")
+            sys.stderr.write(f"ouro: {address}: {TOO_OLD if one.status == 404 else one}\n")
     return {address: one for address, one in outcomes.items() if isinstance(one, dict)}
 
 
@@ -130,24 +129,19 @@ def snapshots(
     if delete:
         return _discard(nodes.addresses, delete, as_json=as_json)
     if nodes.are_several:
-        return _show_all(nodes.addresses, as_json=as_json)
-    reply = AdminClient(nodes.addresses).ask("/snapshots", timeout_s=REQUEST_SECONDS_MAX)
-    if as_json:
-        say_json(reply)
+        answers = _each(nodes.addresses, "/snapshots", None)
+        found = [
+            {"admin": address, **one} for address, reply in answers.items() for one in reply["snapshots"]
+        ]
+        silent = len(nodes.addresses) - len(answers)
     else:
-        _print(reply["snapshots"])
-    return 0
-
-
-def _show_all(addresses: Sequence[str], *, as_json: bool) -> int:
-    """List the snapshots of several nodes; returns the exit code, 2 if one of them doesn't answer."""
-    answers = _each(addresses, "/snapshots", None)
-    found = [{"admin": address, **one} for address, listed in answers.items() for one in listed["snapshots"]]
+        reply = AdminClient(nodes.addresses).ask("/snapshots", timeout_s=REQUEST_SECONDS_MAX)
+        found, silent = reply["snapshots"], 0
     if as_json:
         say_json({"snapshots": found})
-    elif answers:
+    elif silent < len(nodes.addresses):
         _print(sorted(found, key=lambda one: one["name"]))
-    return 0 if len(answers) == len(addresses) else 2
+    return 2 if silent else 0
 
 
 def _print(snapshots: Sequence[Mapping[str, Any]]) -> None:

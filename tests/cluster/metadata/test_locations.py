@@ -16,7 +16,7 @@ from tests.cluster.metadata.changes import founded, newcomer, schema_change, tab
 from tests.cluster.metadata.test_places import moved
 from tests.cluster.metadata.test_ranges import grown, refused
 
-from ourodb.backup.merge.receiver import data_centers, placed_here
+from ourodb.backup.plan.locations import data_centers, placed_here
 from ourodb.base import limits
 from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.commands import (

@@ -24,13 +24,12 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final, Self
 
-from xxhash import xxh3_128
-
 from ourodb.backup.contents.files import holding, keys_in, past_of, run_of
 from ourodb.backup.contents.merging import Chunk, chunks_of, merged
 from ourodb.backup.manifest import Backup, Copy, File
 from ourodb.backup.stores import ReadOnlyStore
 from ourodb.backup.taking.replica_selection import holders
+from ourodb.backup.targets.checksums import checked
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.cluster.metadata.history import keyspace_at
@@ -320,14 +319,11 @@ class _Objects:
 
     def _checked(self, file: File) -> Iterator[bytes]:
         """An object's content; at its end, an error unless it is what the backup wrote."""
-        running = xxh3_128()
-        for content in self._target.chunks(file.object):
+        error = StoreDamaged(
+            f"{self._target.address}/{file.object} is damaged: it doesn't match its checksum;"
+            " ouro backup verify shows which backups are whole"
+        )
+        for content in checked(file, self._target.chunks(file.object), error):
             if self._is_closed:
                 raise StoreError("the backup's reader is closed")
-            running.update(content)
             yield content
-        if running.hexdigest() != file.checksum:
-            raise StoreDamaged(
-                f"{self._target.address}/{file.object} is damaged: it doesn't match its checksum;"
-                " ouro backup verify shows which backups are whole"
-            )

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from typing import cast
 
 from ourodb.backup.load.messages import Begin, Begun, Roles, Wanted
-from ourodb.backup.merge.receiver import data_centers, placed_here
+from ourodb.backup.plan.locations import change_of, placed_here
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3
@@ -27,11 +26,8 @@ from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.changes import encode_change
 from ourodb.cql.schema.definitions import keyspace_of
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.syntax.ast import DdlStatement
-from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
-from ourodb.query.analysis.ddl import analyse_ddl
 
 
 def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None]) -> None:
@@ -122,10 +118,7 @@ def _command(
             continue
         placed, told = placed_here(keyspace, wanted.replication, view)
         warnings += told
-        statement = cast(DdlStatement, parse(cql_text.create_keyspace(placed)))
-        checked = analyse_ddl(statement, view.schema, None, data_centers(view), clock, node.ports.random)
-        assert checked.change is not None
-        creations.append(encode_change(checked.change))
+        creations.append(encode_change(change_of(cql_text.create_keyspace(placed), view, node.ports)))
     definitions = tuple(wanted.definition for wanted in asked.keyspaces)
     command = BeginRestore(
         asked.target, clock.wall_us(), sources, definitions, tuple(creations), asked.is_relayed, asked.replace

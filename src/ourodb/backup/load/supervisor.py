@@ -11,7 +11,6 @@ keeps failing, and then leaves the restore under way. It cancels the restore if 
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import closing, suppress
@@ -126,7 +125,7 @@ class Supervisor:
                     show(sum(node.share for node in state.nodes) / (len(state.nodes) or 1), _waiting(state))
                 elif time.monotonic() > unknown_until_s:
                     raise RestoreError(f"the node that answers knows nothing of this restore; {GO_ON}")
-                loaders.wait(POLL_SECONDS)
+                time.sleep(POLL_SECONDS)
             show(1.0, "")
 
     def acknowledge(self, restore: int) -> None:
@@ -297,7 +296,6 @@ class _Loaders:
         self._jobs: dict[int, Job] = {}
         self._next_s: dict[int, float] = {}
         self._jobs_max = usable_cores()
-        self._loop = asyncio.new_event_loop()
         # Loaders are killed, and would leave their own behind.
         self._scratch = TemporaryDirectory(prefix="ouro-restore-", ignore_cleanup_errors=True)
 
@@ -319,21 +317,14 @@ class _Loaders:
         for node in sorted(wanted, key=lambda node: self._next_s.get(node, 0.0)):
             is_due = node not in self._jobs and self._next_s.get(node, 0.0) <= time.monotonic()
             if is_due and len(self._jobs) < self._jobs_max:
-                self._jobs[node] = self._loop.run_until_complete(self._start(wanted[node]))
-
-    async def _start(self, admin: str) -> Job:
-        request = {"admin": admin, "data": self._who.folder or None, "cache": self._scratch.name}
-        return Job(["restore-job"], request, variables=self._who.variables(), nice=0)
-
-    def wait(self, seconds: float) -> None:
-        """Jobs end on the loop, which runs only here."""
-        self._loop.run_until_complete(asyncio.sleep(seconds))
+                request = {
+                    "admin": wanted[node],
+                    "data": self._who.folder or None,
+                    "cache": self._scratch.name,
+                }
+                self._jobs[node] = Job(["restore-job"], request, variables=self._who.variables(), nice=0)
 
     def close(self) -> None:
         for job in self._jobs.values():
             job.stop()
-        for task in asyncio.all_tasks(self._loop):
-            task.cancel()
-        self.wait(0)
-        self._loop.close()
         self._scratch.cleanup()

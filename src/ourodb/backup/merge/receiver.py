@@ -1,4 +1,4 @@
-"""The node's side of ``ouro restore --into``: loads a snapshot into a running cluster of any shape.
+"""The node's side of a merge: writes the rows of a snapshot or a backup into a running cluster of any shape.
 
 The sender first restores each keyspace (``bring_keyspace``). That is an ordinary schema change, checked like CREATE
 KEYSPACE, and the response gives the incarnations of its tables here. It then sends the rows (``write_rows``), in
@@ -24,16 +24,15 @@ from __future__ import annotations
 import base64
 import struct
 import zlib
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, cast
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from ourodb.backup.merge.arrival import arriving
 from ourodb.backup.merge.schema_match import check_fits, dropped_columns, missing_from
-from ourodb.backup.plan.locations import located
+from ourodb.backup.plan.locations import change_of, placed_here
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
@@ -41,13 +40,10 @@ from ourodb.cluster.metadata.commands import PROPOSAL_ID_BYTES, ChangeSchema, Pr
 from ourodb.cluster.metadata.evolution import check_change
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cql.schema.changes import Change, CreateKeyspace, RestoreKeyspace, encode_change
+from ourodb.cql.schema.changes import Change, RestoreKeyspace, encode_change
 from ourodb.cql.schema.definitions import check_same, definition_of, keyspace_of
-from ourodb.cql.schema.model import Keyspace, Replication, frozen_map
+from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.names import is_system_keyspace
-from ourodb.cql.syntax import ast
-from ourodb.cql.syntax.ast import DdlStatement
-from ourodb.cql.syntax.parser import parse
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     AlreadyExists,
@@ -64,8 +60,6 @@ from ourodb.errors import (
 )
 from ourodb.node.compat.release_1.key_migration import RestoredKeys
 from ourodb.node.compat.release_3.local_shards import CounterMerge
-from ourodb.query.analysis.ddl import analyse_ddl
-from ourodb.query.analysis.ddl_keyspaces import create_keyspace
 from ourodb.replication.ranges.routes import RangeRoute, RangeRoutes
 from ourodb.replication.routes import KeyspaceRoutes
 from ourodb.storage.records.mutation import Mutation, decode_mutation, latest_of
@@ -154,16 +148,14 @@ class MergeReceiver:
         self._rows = node.rows
         self._coordinator = node.coordinator
         self._peers = node.peers
-        self._ports = node.ports
-        self._waiting: dict[int, OnRestored] = {}
-        self._number = 0
+        self.ports = node.ports
+        self._waiting: list[OnRestored] = []
         self._stopped = False
 
     def stop(self) -> None:
         """Fail all pending requests with Overloaded, so that their senders retry on another node."""
         self._stopped = True
-        waiting, self._waiting = self._waiting, {}
-        for done in waiting.values():
+        for done in list(self._waiting):
             done(Overloaded("this node is stopping"))
 
     # Keyspaces
@@ -196,7 +188,10 @@ class MergeReceiver:
         present = view.schema.keyspaces.get(name)
         by_names = restored.has_leaders or (present is not None and (present.has_leaders or asked.by_names))
         if by_names:
-            view, changes = self._changes(view, missing_from(present, restored))
+            changes: deque[Change] = deque()
+            for text in missing_from(present, restored):
+                changes.append(change_of(text, view, self.ports))
+                view, _ = check_change(view, changes[-1])
             planned = view.schema.keyspaces[name]
             check_fits(planned, restored)
         elif present is None:
@@ -206,10 +201,7 @@ class MergeReceiver:
             check_same(present, restored)
             planned, changes = present, deque()
         warnings += dropped_columns(planned, restored, by_names=by_names)
-        if planned.has_leaders:
-            self._check_leaders(view, planned, level_of(asked.consistency))
-        else:
-            self._check_level(planned, level_of(asked.consistency))
+        self._check_writable(view, planned, level_of(asked.consistency))
 
         def tell(made: Keyspace) -> None:
             answer: dict[str, Any] = {
@@ -222,7 +214,7 @@ class MergeReceiver:
             if by_names:
                 answer["tables_there"] = [] if present is None else list(present.tables)
                 answer["definition"] = base64.b64encode(definition_of(made)).decode()
-                answer["latest_us"] = self._ports.clock.wall_us() if made.has_leaders else None
+                answer["latest_us"] = self.ports.clock.wall_us() if made.has_leaders else None
             done(answer)
 
         def submitted(outcome: Applied | OuroError) -> None:
@@ -241,47 +233,39 @@ class MergeReceiver:
         else:
             self._metadata.submit(changes.popleft(), submitted)
 
-    def _changes(self, view: ClusterView, statements: Iterable[str]) -> tuple[ClusterView, deque[Change]]:
-        """Return the view after the statements, and their schema changes. Raises what executing them would."""
-        changes: deque[Change] = deque()
-        for text in statements:
-            statement = cast(DdlStatement, parse(text))
-            checked = analyse_ddl(
-                statement, view.schema, None, data_centers(view), self._ports.clock, self._ports.random
-            )
-            assert checked.change is not None
-            view, _ = check_change(view, checked.change)
-            changes.append(checked.change)
-        return view, changes
-
-    def _check_leaders(self, view: ClusterView, keyspace: Keyspace, level: int) -> None:
-        """Raise if the keyspace's leaders can't take restored rows now."""
-        former = self._members_without(RELEASE_2)
-        if former:
-            raise InvalidRequest(
-                f"rows can only be brought into keyspace {keyspace.name}, which has leaders, once all nodes run this"
-                f" version of OuroDB; upgrade {', '.join(former)} first, or start what is down"
-            )
-        here = view.members[self._peers.me].data_center
+    def _check_writable(self, view: ClusterView, keyspace: Keyspace, level: int) -> None:
+        """Raises what a restored write of any of the keyspace's partitions would now."""
+        peers, here = self._peers, view.members[self._peers.me].data_center
         try:
-            for route in RangeRoutes(keyspace, view, self._peers, here, lambda node: 0.0).all():
-                route.check_write(level)
+            if keyspace.has_leaders:
+                what = f"rows can only be brought into keyspace {keyspace.name}, which has leaders"
+                self._require(RELEASE_2, f"{what}, once all nodes run this version of OuroDB")
+                for led in RangeRoutes(keyspace, view, peers, here, lambda node: 0.0).all():
+                    led.check_write(level)
+            else:
+                placement, after = self._metadata.view.placements(keyspace)
+                for route in KeyspaceRoutes(keyspace, placement, peers, here, lambda node: 0.0, after).all():
+                    route.write_need(level)
         except Unavailable as error:
-            raise _too_few(keyspace, error, "--replication") from error
+            options = "--replication" if keyspace.has_leaders else "--consistency or --replication"
+            raise InvalidRequest(
+                f"keyspace {keyspace.name}: {error.message}, {error.alive} of {error.required} replicas are up; start"
+                f" the others, or restore with another {options}"
+            ) from error
+
+    def _require(self, feature_level: int, reason: str) -> None:
+        if former := self._members_without(feature_level):
+            raise InvalidRequest(f"{reason}; upgrade {', '.join(former)} first, or start what is down")
 
     def _check_made(self, keyspace: Keyspace) -> None:
         """Raises what making the keyspace would, so that a restore which can't end doesn't begin."""
-        former = self._members_without(RELEASE_3)
-        if former and any(table.dead_up_to for table in keyspace.tables.values()):
-            raise InvalidRequest(
-                f"keyspace {keyspace.name} has columns that were dropped USING TIMESTAMP, which not all nodes know of;"
-                f" upgrade {', '.join(former)} first, or start what is down"
+        reason = "keyspace {} has {}, which not all nodes know of"
+        if any(table.dead_up_to for table in keyspace.tables.values()):
+            self._require(
+                RELEASE_3, reason.format(keyspace.name, "columns that were dropped USING TIMESTAMP")
             )
-        if former and any(table.options.tombstone_gc for table in keyspace.tables.values()):
-            raise InvalidRequest(
-                f"keyspace {keyspace.name} has tables with tombstone_gc, which not all nodes know of; upgrade"
-                f" {', '.join(former)} first, or start what is down"
-            )
+        if any(table.options.tombstone_gc for table in keyspace.tables.values()):
+            self._require(RELEASE_3, reason.format(keyspace.name, "tables with tombstone_gc"))
         view = self._metadata.view
         change = RestoreKeyspace(keyspace.name, definition_of(keyspace))
         check_change(view, change)
@@ -289,18 +273,6 @@ class MergeReceiver:
         size = len(encode_proposal(proposal))
         if size > limits.RAFT_ENTRY_BYTES_MAX:
             raise InvalidRequest(f"keyspace {keyspace.name}: a definition of {size} bytes is too large")
-
-    def _check_level(self, keyspace: Keyspace, level: int) -> None:
-        """Raises what a write of any of the keyspace's partitions would now."""
-        view = self._metadata.view
-        placement, after = view.placements(keyspace)
-        here = view.members[self._peers.me].data_center
-        routes = KeyspaceRoutes(keyspace, placement, self._peers, here, lambda node: 0.0, after)
-        try:
-            for route in routes.all():
-                route.write_need(level)
-        except Unavailable as error:
-            raise _too_few(keyspace, error, "--consistency or --replication") from error
 
     # Rows
 
@@ -314,7 +286,7 @@ class MergeReceiver:
         if zlib.crc32(memoryview(body)[_HEAD.size :]) != checksum:
             done(InvalidRequest("the batch was damaged on its way"))
             return
-        _Batch(self, body, level, done).step()
+        _BatchWriter(self, body, level, done).step()
 
     def rows_of(self, mutation: Mutation) -> TableRows:
         """The rows of the table that a mutation is for.
@@ -359,7 +331,7 @@ class MergeReceiver:
             except RequestError as error:
                 written(error)
 
-        rows, now_s = self.rows_of(mutation), self._ports.clock.wall_us() // MICROS
+        rows, now_s = self.rows_of(mutation), self.ports.clock.wall_us() // MICROS
         arrived = arriving(self._old_keys.respelled(mutation, rows.table), rows, now_s)
         if counted_in is None:
             self._coordinate(rows, arrived, level, now_s, written)
@@ -389,10 +361,6 @@ class MergeReceiver:
             shown = f"{rows.table.keyspace}.{rows.table.name}, {rows.keys.partition_text(arrived.position)}"
             raise InvalidRequest(f"{shown}: {error.message}") from error
 
-    def soon(self, callback: Callable[[], None]) -> None:
-        """Run the callback after the present loop pass."""
-        self._ports.scheduler.soon(callback)
-
     def _awaited(self, done: OnRestored) -> OnRestored:
         """Wrap ``done`` so that it is called exactly once, by ``stop`` at the latest.
 
@@ -401,22 +369,21 @@ class MergeReceiver:
         """
         if self._stopped:
             raise Overloaded("this node is stopping")
-        self._number += 1
-        number = self._number
-        self._waiting[number] = done
 
         def once(outcome: Outcome) -> None:
-            if self._waiting.pop(number, None) is not None:
+            if once in self._waiting:
+                self._waiting.remove(once)
                 done(outcome)
 
+        self._waiting.append(once)
         return once
 
 
-class _Batch:
+class _BatchWriter:
     """Writes the mutations of one request."""
 
-    def __init__(self, restoring: MergeReceiver, body: bytes, level: int, done: OnRestored) -> None:
-        self._restoring = restoring
+    def __init__(self, receiver: MergeReceiver, body: bytes, level: int, done: OnRestored) -> None:
+        self._receiver = receiver
         self._body = body
         self._level = level
         self._done = done
@@ -435,7 +402,7 @@ class _Batch:
             self._in_flight += 1
             try:
                 mutation, self._offset = decode_mutation(self._body, self._offset)
-                self._restoring.write(mutation, self._level, self._written, self._counted_in)
+                self._receiver.write(mutation, self._level, self._written, self._counted_in)
             except RequestError as error:
                 self._written(error)
             except CorruptRecord as error:
@@ -462,7 +429,7 @@ class _Batch:
         if self._may_send:
             if not self._is_due:
                 self._is_due = True
-                self._restoring.soon(self.step)
+                self._receiver.ports.scheduler.soon(self.step)
         elif not self._in_flight and not self._is_due:
             # Nothing that is under way is left behind: a sender that gets a failure may start over.
             self._done(self._failure if self._failure is not None else {"mutations": self._count})
@@ -488,40 +455,3 @@ def _as_here(keyspace: Keyspace, asked: BringKeyspace, view: ClusterView) -> tup
     if asked.replication is None:
         return keyspace, []
     return keyspace, [f"keyspace {name} exists; its replication stays as it is"]
-
-
-def placed_here(
-    keyspace: Keyspace, asked: Mapping[str, str] | None, view: ClusterView
-) -> tuple[Keyspace, list[str]]:
-    """A new keyspace with the replication, leaders and spans that it gets here, and warnings.
-
-    Args:
-        asked: with ``class``; None: the keyspace's own.
-    Raises:
-        RequestError: this cluster can't have it.
-    """
-    own = keyspace.replication
-    entries = dict(asked) if asked is not None else {"class": own.strategy, **own.options}
-    statement = ast.CreateKeyspace(keyspace.name, {"replication": entries})
-    try:
-        change, warnings = create_keyspace(statement, view.schema, data_centers(view))
-    except RequestError as error:
-        raise InvalidRequest(
-            f"keyspace {keyspace.name}: {error.message}; give another one with --replication"
-        ) from error
-    assert isinstance(change, CreateKeyspace)
-    keyspace = replace(keyspace, replication=Replication(change.strategy, frozen_map(change.replication)))
-    keyspace, dropped = located(keyspace, data_centers(view), may_relocate=asked is not None)
-    return keyspace, warnings + dropped
-
-
-def data_centers(view: ClusterView) -> dict[str, int]:
-    """Return the number of nodes in each data centre."""
-    return dict(Counter(member.data_center for member in view.members.values()))
-
-
-def _too_few(keyspace: Keyspace, error: Unavailable, options: str) -> InvalidRequest:
-    return InvalidRequest(
-        f"keyspace {keyspace.name}: {error.message}, {error.alive} of {error.required} replicas are up; start the"
-        f" others, or restore with another {options}"
-    )

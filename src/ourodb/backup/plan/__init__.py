@@ -1,5 +1,5 @@
 """What a restore brings back, whichever way its rows take.
 
-``options`` has what the operator asked for. ``selection`` picks the keyspaces and tables, ``search`` finds their
-backups and moments, and ``omissions`` warns of what is left out. ``locations`` fits a keyspace to the cluster.
+``options`` has what the operator asked for. ``selection`` picks the keyspaces and tables. ``search`` finds their
+backups and moments, and warns of what is left out. ``locations`` fits a keyspace to the cluster.
 """

@@ -1,29 +1,52 @@
-"""Fits the ``leaders`` and ``spans`` of a restored keyspace to the data centres of the cluster that gets it."""
+"""Fits the replication, ``leaders`` and ``spans`` of a restored keyspace to the cluster that gets it."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections import Counter
+from collections.abc import Mapping
 from dataclasses import replace
+from typing import cast
 
 from msgspec import structs
 
+from ourodb.base.ports import Ports
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.changes import Change, CreateKeyspace
 from ourodb.cql.schema.keyspaces import centers_with_replicas
-from ourodb.cql.schema.model import Keyspace, Replication
-from ourodb.errors import InvalidRequest
+from ourodb.cql.schema.model import Keyspace, Replication, frozen_map
+from ourodb.cql.syntax import ast
+from ourodb.cql.syntax.ast import DdlStatement
+from ourodb.cql.syntax.parser import parse
+from ourodb.errors import (
+    InvalidRequest,
+    RequestError,
+)
+from ourodb.query.analysis.ddl import analyse_ddl
+from ourodb.query.analysis.ddl_keyspaces import create_keyspace
 
 
-def located(
-    keyspace: Keyspace, centers: Collection[str], *, may_relocate: bool
+def placed_here(
+    keyspace: Keyspace, asked: Mapping[str, str] | None, view: ClusterView
 ) -> tuple[Keyspace, list[str]]:
-    """The keyspace without what this cluster can't obey, and a warning for each such part.
+    """A new keyspace with the replication, leaders and spans that it gets here, and warnings.
 
     Args:
-        keyspace: with the replication that it gets here.
-        may_relocate: the operator gave that replication, so it may replace that of a span.
+        asked: with ``class``; None: the keyspace's own. Only the operator's may replace that of a span.
     Raises:
-        InvalidRequest: a span needs a data centre that the cluster lacks.
+        RequestError: this cluster can't have it.
     """
-    warnings = []
+    own = keyspace.replication
+    entries = dict(asked) if asked is not None else {"class": own.strategy, **own.options}
+    statement = ast.CreateKeyspace(keyspace.name, {"replication": entries})
+    try:
+        change, warnings = create_keyspace(statement, view.schema, data_centers(view))
+    except RequestError as error:
+        raise InvalidRequest(
+            f"keyspace {keyspace.name}: {error.message}; give another one with --replication"
+        ) from error
+    assert isinstance(change, CreateKeyspace)
+    keyspace = replace(keyspace, replication=Replication(change.strategy, frozen_map(change.replication)))
+    centers = data_centers(view)
 
     def possible(owner: str, leaders: tuple[str, ...], replication: Replication) -> tuple[str, ...]:
         held = centers_with_replicas(replication)
@@ -39,7 +62,7 @@ def located(
         owner, kept = f"keyspace {keyspace.name}: the span {span}", span
         if unknown := [center for center, _ in span.replicas if center not in centers]:
             lack = f"{owner} has replicas in {', '.join(unknown)}, where this cluster has no nodes"
-            if not may_relocate:
+            if asked is None:
                 raise InvalidRequest(f"{lack}; with --replication it gets the keyspace's replicas instead")
             warnings.append(f"{lack}; it gets the keyspace's replicas")
             kept = structs.replace(span, replicas=())
@@ -49,3 +72,16 @@ def located(
         if kept.replicas or kept.leaders:
             spans.append(kept)
     return replace(keyspace, leaders=leaders, spans=tuple(spans)), warnings
+
+
+def data_centers(view: ClusterView) -> dict[str, int]:
+    """Return the number of nodes in each data centre."""
+    return dict(Counter(member.data_center for member in view.members.values()))
+
+
+def change_of(text: str, view: ClusterView, ports: Ports) -> Change:
+    """The schema change of a CQL statement. Raises what executing it would."""
+    statement = cast(DdlStatement, parse(text))
+    change = analyse_ddl(statement, view.schema, None, data_centers(view), ports.clock, ports.random).change
+    assert change is not None
+    return change

@@ -8,14 +8,13 @@ manifests.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from ourodb.backup.contents import moments
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.manifest import FORCED, Backup
-from ourodb.backup.plan.omissions import omissions
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.selection import NotThereError, Selection, choose
 from ourodb.backup.targets.target import Target, number_of
@@ -28,6 +27,9 @@ from ourodb.errors import InvalidRequest
 
 MOMENT_US_MAX = 253_402_300_799_999_999
 """The end of the year 9999."""
+
+Saved = Mapping[str, moments.SavedKeyspace]
+"""The keyspaces that are restored whole, by their saved names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +103,7 @@ def find(
         if one.choice.source in one.saved.backup.cut.forced
     ]
     whole = {one.choice.source: one.saved for one in found if not one.choice.tables}
-    warnings += omissions(options, target, whole, at_us)
+    warnings += _omissions(options, target, whole, at_us)
     if not found:
         raise RestoreError(f"backup {backups[0].name} has no keyspace; name another one with --backup")
     return found
@@ -197,3 +199,62 @@ def _as_of(options: RestoreOptions, backups: Sequence[Backup], at_us: int, what:
         RestorePoint(choice, saved[choice.source], "" if saved[choice.source].at_us == at_us else note)
         for choice in choose(options, keyspaces, f"as of {moment_text(at_us)}, {what}")
     ]
+
+
+def _omissions(options: RestoreOptions, target: Target, saved: Saved, at_us: int | None) -> list[str]:
+    """Warn of what a restore leaves out, although the operator may expect it."""
+    if not saved:
+        return []
+    read = {one.backup.name: one.backup for one in saved.values()}
+    later = [] if at_us is None else list(_up_to(target, min(map(number_of, read)), at_us, saved))
+    warnings = [*_without_tables(options, target, saved), *_too_new(options, later, saved)]
+    if options.is_everything:
+        warnings += [
+            f"backup {backup.name} was taken without keyspace {name}"
+            for backup in (*read.values(), *later)
+            for name in backup.cut.without
+            if name not in saved
+        ]
+    return list(dict.fromkeys(warnings))
+
+
+def _up_to(target: Target, first: int, at_us: int, saved: Saved) -> Iterator[Backup]:
+    """The backups from a number on, up to the first since a moment that leaves out none of the keyspaces."""
+    for backup in target.each_backup(name for name in target.names() if number_of(name) >= first):
+        yield backup
+        if backup.cut.moment_us >= at_us and saved.keys().isdisjoint(backup.cut.without):
+            return
+
+
+def _too_new(options: RestoreOptions, later: Sequence[Backup], saved: Saved) -> Iterator[str]:
+    """The ring doesn't record when a keyspace or a table was created, so those of the next backup may have existed."""
+    for name, one in moments.choose(later[-1:], (), None).items() if later else ():
+        if one.keyspace.has_leaders:
+            continue
+        if name in saved:
+            tables = sorted(one.keyspace.tables.keys() - saved[name].keyspace.tables.keys())
+            what = ", ".join(qualified(name, table) for table in tables)
+        else:
+            what = f"keyspace {name}" if options.is_everything else ""
+        if what:
+            yield (
+                f"this leaves out {what}, which may have existed at that moment: the ring has only the moments of its"
+                f" backups; --backup {one.backup.name} without --at has the state of {moment_text(one.at_us)}"
+            )
+
+
+def _without_tables(options: RestoreOptions, target: Target, saved: Saved) -> Iterator[str]:
+    """A cancelled restore leaves an empty keyspace, which the next backup takes."""
+    for name, one in saved.items():
+        if one.keyspace.tables:
+            continue
+        text = f"keyspace {name} has no tables at that moment of backup {one.backup.name}"
+        older = [each for each in reversed(target.names()) if number_of(each) <= number_of(one.backup.name)]
+        for backup in target.each_backup(older):
+            if tables := moments.contents_of(backup).get(name):
+                names = ", ".join(sorted({qualified(name, table.name) for table in tables}))
+                yield f"{text}; backup {backup.name} has {names}, which --table restores"
+                break
+        else:
+            if not options.is_everything:
+                yield text

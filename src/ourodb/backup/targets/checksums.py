@@ -9,7 +9,7 @@ Only a file that the engine can read gets a checksum, so a backup never takes a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -32,6 +32,16 @@ def chunks_of(path: Path) -> Iterator[bytes]:
     with path.open("rb", buffering=0) as file:
         while chunk := file.read(TARGET_CHUNK_BYTES):
             yield chunk
+
+
+def checked(file: File, chunks: Iterable[bytes], error: Exception) -> Iterator[bytes]:
+    """Pass a file's content on, and raise the error at its end unless it matches the checksum."""
+    running = xxh3_128()
+    for chunk in chunks:
+        running.update(chunk)
+        yield chunk
+    if running.hexdigest() != file.checksum:
+        raise error
 
 
 def identity(path: Path) -> str:

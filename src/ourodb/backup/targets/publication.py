@@ -1,7 +1,7 @@
 """A run's first and last steps in the target: it takes a name, and in the end writes its manifest or gives up.
 
 The metadata log lets one run count at a time, but a run can be suspended between any question and its next step. It may
-wake after newer runs have ended, and ``pruning`` has deleted its objects. So it asks before it writes its manifest, and
+wake after newer runs have ended, and a prune has deleted its objects. So it asks before it writes its manifest, and
 again afterwards. If it still counts then, no newer run had begun, and every later prune sees the manifest. Only then
 does it delete its note in ``runs``. As long as that note is there, readers check the manifest's objects by themselves,
 and neither a prune nor an upload relies on it.

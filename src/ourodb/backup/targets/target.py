@@ -4,8 +4,8 @@
     backups/000017-5f3a9c01.schema.cql  its schema, for people
     objects/000017-5f3a9c01/CHECKSUM    the files that run 17 uploaded; later backups name them, too
     runs/000017-5f3a9c01                the run is under way, or was killed
-    damaged/PATH                        ``verifying`` found the file at PATH damaged
-    retired/MICROSECONDS.json           the objects that ``pruning`` is going to delete
+    damaged/PATH                        ``verification`` found the file at PATH damaged
+    retired/MICROSECONDS.json           the objects that ``retention`` is going to delete
     owner/NUMBERS                       which copy of the cluster writes here (``ownership``)
 
 A file appears whole or not at all. A backup holds all rows and the hashes of passwords, so only the owner may read the
@@ -21,7 +21,7 @@ import secrets
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import IO, Any, Final, Self
+from typing import IO, Any, Final
 
 from ourodb.backup.manifest import Backup, decode_backup
 from ourodb.backup.write_behind import WriteBehind
@@ -189,14 +189,9 @@ class Target:
         """Where a file would be on this machine; None if the target is no folder."""
         return None if self.folder is None else self.folder / _checked(path)
 
-    def open(self, path: str) -> Reader:
-        """Open a file to read it. Raises Missing."""
-        with self._explaining("read", path):
-            return Reader(self, path, self._files.open(_checked(path)))
-
     def chunks(self, path: str) -> Iterator[bytes]:
         """A file's content, in constant memory. Raises Missing."""
-        with self.open(path) as file:
+        with self._explaining("read", path), self._files.open(_checked(path)) as file:
             while chunk := file.read(TARGET_CHUNK_BYTES):
                 yield chunk
 
@@ -248,28 +243,6 @@ class Target:
             raise TargetError(
                 f"can't {verb} {self.address}/{path}: {self._files.explain(error, verb)}"
             ) from error
-
-
-class Reader:
-    """An open file of a target."""
-
-    def __init__(self, target: Target, path: str, file: IO[bytes]) -> None:
-        self._target = target
-        self._path = path
-        self._file = file
-
-    def read(self, size: int = -1) -> bytes:
-        with self._target._explaining("read", self._path):
-            return self._file.read(size)
-
-    def close(self) -> None:
-        self._file.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self.close()
 
 
 def _is_path(path: str) -> bool:

@@ -1,10 +1,10 @@
 """Puts those files of a copy into the target that it lacks.
 
 A run takes over the objects of the newest backup, and those of the unfinished runs since, its own included. So a backup
-adds only what is new, and an interrupted one goes on where it was. ``pruning`` deletes none of these. An object appears
+adds only what is new, and an interrupted one goes on where it was. A prune deletes none of these. An object appears
 under its checksum only if the bytes that were written have that checksum.
 
-If the target should have a file, but the object is gone or ``verifying`` has marked it, the upload puts it in the same
+If the target should have a file, but the object is gone or ``verify`` has marked it, the upload puts it in the same
 place. That mends the older backups, too.
 
 The same code runs in a job beside a node, which reads the copy's folder, and in ``ouro backup``, which reads through
@@ -13,13 +13,13 @@ the node's admin port.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
-from xxhash import xxh3_128
 
 from ourodb.backup.manifest import File
+from ourodb.backup.targets.checksums import checked
 from ourodb.backup.targets.target import DAMAGED, NAME, OBJECTS, Target, mark_of, number_of
 from ourodb.backup.targets.transfers import Meter, in_parallel
 from ourodb.base.limits.backup import TARGET_FILES_AT_A_TIME
@@ -87,7 +87,8 @@ def upload(
     meter.begin(UPLOADING, sum(file.size for file in lacked.values()))
 
     def put(file: File) -> None:
-        target.put(file.object, _checked(file, meter.paced(source(file))))
+        error = SourceError(f"its file {file.name} has changed since it was hashed; its disk may be damaged")
+        target.put(file.object, checked(file, meter.paced(source(file)), error))
         if (file.checksum, file.size) in stock.places:
             target.delete(mark_of(file.object))
 
@@ -99,13 +100,3 @@ def upload(
 
 def _place(file: File, name: str, stock: Stock) -> str:
     return stock.places.get((file.checksum, file.size), f"{OBJECTS}/{name}/{file.checksum}")
-
-
-def _checked(file: File, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    running, size = xxh3_128(), 0
-    for chunk in chunks:
-        running.update(chunk)
-        size += len(chunk)
-        yield chunk
-    if (running.hexdigest(), size) != (file.checksum, file.size):
-        raise SourceError(f"its file {file.name} has changed since it was hashed; its disk may be damaged")

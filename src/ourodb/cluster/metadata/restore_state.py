@@ -1,7 +1,7 @@
 """What the metadata log knows of restores from backups: the one that is under way, and how the last one ended.
 
-``restoring`` has the commands' effects. Snapshots of the view store these classes as they are, so the names of their
-fields never change. All of it exists only from RELEASE_3 on.
+``restore_rules`` has the commands' effects. Snapshots of the view store these classes as they are, so the names of
+their fields never change. All of it exists only from RELEASE_3 on.
 """
 
 from __future__ import annotations
