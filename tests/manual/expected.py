@@ -321,8 +321,6 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     "docs/operations/backup.md": {
         "--table shop.orders": Does(after=(ORDER,)),
         "--keyspace books --at": Does(after=(finds("SELECT cents FROM books.accounts", "500"),)),
-    },
-    "docs/operations/snapshots.md": {
         "--admin 10.0.0.2": Does(
             values={"10.0.0.": "127.0.0."},
             after=tuple(f"ls ouro-ring/node{number}/snapshots/tuesday" for number in (1, 2, 3)),
