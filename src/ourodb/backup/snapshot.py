@@ -32,8 +32,8 @@ from ourodb.base import limits
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.snapshot import decode_schema
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
+from ourodb.storage.engine.families import DATA, FORMAT_KEY, METADATA, NAMES
 from ourodb.storage.engine.families import FORMAT as STORE_FORMAT
-from ourodb.storage.engine.families import FORMAT_KEY, METADATA, NAMES
 
 FORMAT: Final = 1
 MANIFEST: Final = "snapshot.json"
@@ -279,8 +279,10 @@ def open_snapshot(
     snapshot: Path, files_open_max: int = limits.OPEN_DATA_FILES_MAX
 ) -> Iterator[ReadOnlyStore]:
     """Open a snapshot's store for reading, in place. Raises StoreDamaged, StoreError or OSError."""
-    what = f"the snapshot {snapshot}"
-    with ReadOnlyStore(files_in(snapshot / STORE), what, files_open_max=files_open_max) as store:
+    files, what = files_in(snapshot / STORE), f"the snapshot {snapshot}"
+    # A store of release 1 lacks some of the other families.
+    families = NAMES[DATA], NAMES[METADATA]
+    with ReadOnlyStore(files, what, files_open_max=files_open_max, families=families) as store:
         found = dict(store.scan(METADATA, FORMAT_KEY, FORMAT_KEY + b"\x00")).get(FORMAT_KEY, b"none")
         if not found.isdigit() or int(found) > STORE_FORMAT:
             raise StoreError(

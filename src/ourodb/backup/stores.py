@@ -54,6 +54,7 @@ class ReadOnlyStore:
         without: Collection[File] = (),
         scratch: Path | None = None,
         files_open_max: int = limits.OPEN_DATA_FILES_MAX,
+        families: Collection[str] = NAMES,
     ) -> None:
         """
         Args:
@@ -62,6 +63,7 @@ class ReadOnlyStore:
             without: the data files that ``files`` lacks.
             scratch: where the engine's folder is made; None: with temporary files.
             files_open_max: data files that the engine keeps open.
+            families: the names of those that will be read.
         Raises:
             StoreDamaged, StoreError: it can't be opened.
         """
@@ -81,8 +83,8 @@ class ReadOnlyStore:
                     shutil.copyfile(path, folder / name)
             if without:
                 _delete_files(folder / Path((folder / "CURRENT").read_text().strip()).name, without)
-            self._db = _open(folder, files_open_max)
-            self._columns = [self._db.get_column_family(name) for name in NAMES]
+            self._db = _open(folder, files_open_max, families)
+            self._columns = {name: self._db.get_column_family(name) for name in families}
         except BaseException as error:
             self._folder.cleanup()
             if isinstance(error, Exception):
@@ -111,14 +113,14 @@ class ReadOnlyStore:
         options = ReadOptions()
         options.set_iterate_upper_bound(end)
         options.fill_cache(False)  # type: ignore[call-arg]
-        iterator = self._columns[family].iter(options)
+        iterator = self._columns[NAMES[family]].iter(options)
         return forward(iterator, start, end, type(iterator).seek, self._check_status)
 
     def read_through(self, family: int) -> None:
         """Have the engine read every block of a family, and check its checksum. Raises as ``scan``."""
         options = ReadOptions()
         options.fill_cache(False)  # type: ignore[call-arg]
-        iterator = self._columns[family].iter(options)
+        iterator = self._columns[NAMES[family]].iter(options)
         iterator.seek_to_first()
         is_valid, advance = iterator.valid, iterator.next
         while is_valid():
@@ -129,7 +131,7 @@ class ReadOnlyStore:
         """All data files, with their families, levels and bounds."""
         families = {
             int(number): family
-            for family, column in zip(NAMES, self._columns, strict=True)
+            for family, column in self._columns.items()
             for number in re.findall(
                 r"^ (\d+):\d+\[", column.property_value("rocksdb.sstables"), re.MULTILINE
             )
@@ -181,14 +183,14 @@ def files_in(folder: Path) -> dict[str, Path]:
     return {path.name: path for path in sorted(folder.iterdir())}
 
 
-def _open(folder: Path, files_open_max: int) -> Any:
+def _open(folder: Path, files_open_max: int, names: Collection[str]) -> Any:
     options = Options(raw_mode=True)
     options.set_paranoid_checks(True)
     options.set_skip_stats_update_on_db_open(True)
     options.set_max_open_files(files_open_max)
     # Else each part of the engine's list of open files keeps at least one, which makes 64.
     options.set_table_cache_num_shard_bits(0)
-    families = dict.fromkeys(NAMES, options)
+    families = dict.fromkeys(names, options)
     return Rdict(str(folder), options, column_families=families, access_type=AccessType.read_only())
 
 
