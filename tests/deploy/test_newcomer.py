@@ -27,6 +27,8 @@ from tests.manual.terminal import Terminal
 from ourodb.cli import main
 
 USER = 65534
+SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
+"""The Python that runs the tests may lie in the home of root."""
 UV = "./uv --quiet --system-certs"
 
 
@@ -34,7 +36,7 @@ def as_user(home: Path, script: str) -> list[str]:
     return [
         *("setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups"),
         *("env", f"--chdir={home}", "--unset=PYTHONPATH", f"HOME={home}", f"TMPDIR={home}"),
-        *(f"UV_CACHE_DIR={home}/cache", "bash", "-ec", script),
+        *(f"UV_CACHE_DIR={home}/cache", f"PATH={SYSTEM_PATH}", "bash", "-ec", script),
     ]
 
 
@@ -57,7 +59,7 @@ def home() -> Iterator[Path]:
             git init --quiet repository
             git -C repository add .
             git -C repository -c user.name=Ann -c user.email=ann@example.com commit --quiet --message Sources
-            {UV} build --python {Path(sys.executable).resolve()} --wheel --out-dir . repository
+            {UV} build --python python3 --wheel --out-dir . repository
         """
         subprocess.run(as_user(home, script), check=True)
         yield home
@@ -79,9 +81,7 @@ def test_the_demo_and_the_readme_run(home: Path, source: str, tmp_path: Path) ->
         assert result.code == 0, result.output
         return result.output
 
-    subprocess.run(
-        as_user(home, f"{Path(sys.executable).resolve()} -m venv --without-pip {source}"), check=True
-    )
+    subprocess.run(as_user(home, f"python3 -m venv --without-pip {source}"), check=True)
     with closing(Terminal(tmp_path)) as terminal:
         install("ourodb")
         assert "10000" in run("echo 'SELECT * FROM bank.accounts;' | ouro demo")

@@ -66,7 +66,7 @@ def hint(statement: str, session: Session) -> str:
 
 
 def _missing_extra(session: Session) -> str:
-    """A node without the extra ``sql`` refuses such a query as Cassandra does, and names the extra only for plain SQL."""
+    """Without the extra ``sql``, a node gives Cassandra's error, and names the extra only for plain SQL."""
     try:
         session.rows("SELECT 1 + 1")
     except InvalidRequest as error:
