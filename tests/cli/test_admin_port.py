@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 import ourodb.server.net.admin
+from ourodb.backup.taking.schedule import Wanted
 from ourodb.errors import InvalidRequest
 from ourodb.server.admin import bodies
 from ourodb.server.net.admin import AdminServer, Route
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.slow
 SECONDS_MAX = 60
 
 
-def refuse(body: bodies.Removal) -> dict[str, Any]:
+def refuse(body: object) -> dict[str, Any]:
     raise InvalidRequest("not today")
 
 
@@ -33,6 +34,9 @@ def break_down(body: Mapping[str, Any]) -> dict[str, Any]:
 ROUTES = [
     Route("POST", "/refuse", NOTHING, bodies.Removal, refuse),
     Route("POST", "/break", NOTHING, dict, break_down),
+    Route("POST", "/backup/schedule", NOTHING, Wanted, refuse),
+    Route("POST", "/overview", NOTHING, bodies.Extras, refuse),
+    Route("POST", "/ranges", NOTHING, bodies.Ranges, refuse),
 ]
 
 
@@ -48,6 +52,10 @@ ROUTES = [
         ("/refuse", b'{"node": null}', 400, "the request can't be read"),
         ("/refuse", b'{"nodes": [true]}', 400, "the request can't be read"),
         ("/refuse", b'{"force": "false"}', 400, "the request can't be read"),
+        ("/backup/schedule", b'{"every_s": 3600.0, "keep_s": "86400"}', 400, "not today"),
+        ("/backup/schedule", b'{"every_s": 0.5}', 400, "the request can't be read"),
+        ("/overview", b'{"keyspaces": "true"}', 400, "not today"),
+        ("/ranges", b'{"range": 1.0}', 400, "not today"),
         ("/break", b"{}", 500, None),
     ],
 )

@@ -40,6 +40,8 @@ Arguments = TypeVarTuple("Arguments")
 
 BODY_BYTES_MAX = 64 * 1024
 BODY_SECONDS_MAX = 10.0
+LAX_PATHS = ("/backup/", "/overview", "/ranges")
+"""Routes that begin so also take "60" or 60.0 for 60, and "true" for true. Scripts may rely on that."""
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 STATEMENTS = "slow"
 """The key of a reply that holds clients' statements. It is emptied for callers who may not read them."""
@@ -323,7 +325,8 @@ def _typed(route: Route, body: bytes | Reply) -> object:
     try:
         if isinstance(body, bytes):
             return body if route.body is bytes else msgspec.json.decode(body, type=route.body)
-        return msgspec.convert(body, route.body, strict=route.kind is not Kind.FILE, str_keys=True)
+        is_lax = route.kind is Kind.FILE or route.path.startswith(LAX_PATHS)
+        return msgspec.convert(body, route.body, strict=not is_lax, str_keys=True)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise InvalidRequest(f"the request can't be read: {error}") from None
 
