@@ -95,6 +95,7 @@ class AdminClient:
     def __exit__(self, *exc: object) -> None:
         while self._pool:
             self._pool.popitem()[1].close()
+        self._pool = None
 
     def call(self, path: str, body: object = None, timeout_s: float = 0) -> Reply:
         """Send a request to the current node, and to no other."""

@@ -110,7 +110,7 @@ class Supervisor:
     def watch(self, restore: int, show: Callable[[float, str], None], warn: Callable[[str], None]) -> None:
         """Return when the restore has succeeded. ``show`` gets the share that is loaded, and a few words."""
         patience_s = self._options.patience_s
-        with closing(_Loaders(self._client.who)) as loaders:
+        with self._client, closing(_Loaders(self._client.who)) as loaders:
             stalls = _StallDetector(patience_s, warn)
             unknown_until_s = time.monotonic() + patience_s
             while not _has_succeeded(state := self._state(), restore):
