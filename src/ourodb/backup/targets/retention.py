@@ -11,7 +11,7 @@ A prune needs no lock. It may run beside a backup, a restore or another prune, a
   that took it over earlier has ended by then, and a restore of a deleted backup has had a day.
 
 A damaged manifest may name any object of its own and earlier runs, so these stay as long as it does. It goes once
-``verifying`` has reported it and a newer backup is whole, or when a newer backup is too old.
+``verification`` has reported it and a newer backup is whole, or when a newer backup is too old.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Recipes: from the bytes of an EXECUTE straight to a row's key, or to the mutation that writes the row.
 
 A recipe is the plain data of a statement about one row: which markers make the partition key and the clustering key,
-which go into which column, and how each value is checked. ``recipes`` makes it of a plan. A recipe never reports an
-error. It returns None for whatever is wrong or rare, and the statement's plan then takes the request. The recipes of
+which go into which column, and how each value is checked. ``recipe_builder`` makes it of a plan. A recipe never reports
+an error. It returns None for whatever is wrong or rare, and the statement's plan then takes the request. The recipes of
 the statements in a BATCH make one mutation, if their rows lie in one partition.
 
 ``recipe.c`` is the same module in C, for compiled installations. This one is its fallback and its oracle.

@@ -1,7 +1,7 @@
 """Notes which positions of restored tables this node has loaded, and settles its rows when their restore ends.
 
-A table's note is written before its first row, and is *open* while the table is reserved (``metadata.restoring``). A
-span is added to it after its last row, and loaded rows stay until the end, so the note is true whatever moves.
+A table's note is written before its first row, and is *open* while the table is reserved (``metadata.restore_rules``).
+A span is added to it after its last row, and loaded rows stay until the end, so the note is true whatever moves.
 
 Once a view has the table, the node *closes* the note, before anything reads or writes by that view:
 

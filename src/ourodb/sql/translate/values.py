@@ -264,7 +264,7 @@ def _is_plain(node: exp.Expression) -> bool:
     if isinstance(node, exp.Neg):
         node = node.this
     if isinstance(node, exp.Cast):
-        # As ``parsing`` has written it.
+        # As ``parser`` has written it.
         return bool(node.this.is_string)
     return isinstance(node, exp.Literal | exp.Boolean | exp.Null)
 
