@@ -265,7 +265,7 @@ class RestoresWorkload:
 
     def _check_rows(self) -> Script[None]:
         statement = f"SELECT id, at, value, mark FROM {NOTES}"
-        _, rows = yield from read_all(self._stage, statement, consistency=Consistency.QUORUM)
+        rows = (yield from read_all(self._stage, statement, consistency=Consistency.QUORUM)).rows
         restored = max(number for number, has_succeeded in self._ends.items() if has_succeeded)
         if (value := self._value_of(rows, "the last read")) != restored:
             self._problems.append(f"backup {restored} was restored, and the table has the value {value}")
@@ -273,10 +273,8 @@ class RestoresWorkload:
         marked = {(from_bigint(row[0]), from_bigint(row[1])) for row in rows if row[3] is not None}
         if lost := {row for epoch, row in self._marked if epoch >= since} - marked:
             self._problems.append(f"writes after the end of the restore are lost: {sorted(lost)}")
-        _, rows = yield from read_all(
-            self._stage, f"SELECT id FROM {KEYSPACE}.others", consistency=Consistency.QUORUM
-        )
-        if lost := set(self._added) - {from_bigint(row[0]) for row in rows}:
+        others = yield from read_all(self._stage, f"SELECT id FROM {KEYSPACE}.others", Consistency.QUORUM)
+        if lost := set(self._added) - others.ids():
             self._problems.append(f"another table has lost {len(lost)} rows")
 
     def _check_cancelled(self) -> None:

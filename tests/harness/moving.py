@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from tests.harness.availability import silent_seconds
 from tests.harness.bulk import BulkWorkload
 from tests.harness.nodes import NodeProcess
 from tests.harness.ring import Ring
 from tests.harness.run import IS_FULL, PACED_PER_SECOND, SECOND_NS, WATCHED, Run, seed_of_run
 
 from ourodb.base.limits import REBALANCE_RATIO_MAX
-from ourodb.sim.checkers.availability import silent_seconds
 from ourodb.sim.workloads.stage import Script
 from ourodb.testing.stage import Pause
 

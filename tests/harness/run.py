@@ -26,6 +26,7 @@ from cassandra.cluster import EXEC_PROFILE_DEFAULT, ExecutionProfile, Session
 from cassandra.policies import FallthroughRetryPolicy, LoadBalancingPolicy
 from cassandra.protocol import IsBootstrappingErrorMessage
 from cassandra.query import SimpleStatement, tuple_factory
+from tests.harness.availability import silent_seconds, success_share
 from tests.harness.garbage import only_young_collected
 from tests.harness.nodes import NodeProcess
 from tests.harness.pace import Pace, PacedStage
@@ -34,7 +35,6 @@ from tests.harness.ring import Ring, connect, connect_to, profile
 
 from ourodb.cql.schema.model import EVENTUAL
 from ourodb.sim.chance import Chance
-from ourodb.sim.checkers.availability import silent_seconds, success_share
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.stage import KEYSPACE, Script, Workload
 from ourodb.testing.stage import Pause, Player, RingStage

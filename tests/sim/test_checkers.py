@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.harness.availability import silent_seconds, success_share
 
 from ourodb.sim.chance import Chance
-from ourodb.sim.checkers.availability import silent_seconds, success_share
 from ourodb.sim.checkers.columns import DROP, SWAP, check_columns
 from ourodb.sim.checkers.convergence import check_convergence
 from ourodb.sim.checkers.counters import check_counter_reads, check_counters

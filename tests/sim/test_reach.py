@@ -6,11 +6,11 @@ If this fails, runs in which hardly anything succeeds pass, or clusters are blam
 from __future__ import annotations
 
 import pytest
+from tests.harness.availability import success_share
 from tests.sim.toy import build_toy, toy_world
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import WriteTimeout
-from ourodb.sim.checkers.availability import success_share
 from ourodb.sim.faults.paths import between
 from ourodb.sim.history import History, Outcome
 from ourodb.sim.reach import Reach, core_of

@@ -74,7 +74,7 @@ def test_most_reads_are_judged() -> None:
     assert world.run_until(lambda: all(client.is_kept for client in clients), 10)
     world.carry_out(workload.finish(), 60)
     reads = [operation for operation in stage.history if operation.kind != "write"]
-    assert workload.problems() == workload.stale() == []
+    assert workload.problems() == workload.judgement().stale == []
     assert workload.judgement().judged > len(reads) * 9 // 10
 
 

@@ -160,7 +160,7 @@ class Operator:
 
     def equip(self) -> list[Agent]:
         """Give all running members their agents."""
-        return [self.agent(machine) for machine in self.world.machines if machine.is_ready]
+        return [self.agent(machine) for machine in self.world.ready]
 
     def begin(self, machine: Machine) -> Script[int | OuroError]:
         """Begin a run, and return its id."""

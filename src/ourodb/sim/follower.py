@@ -98,7 +98,7 @@ class Follower:
         """Follow until ``is_over``."""
         world, chance = self._world, self._chance
         while not is_over():
-            ready = [machine.process for machine in world.machines if machine.is_ready and machine.process]
+            ready = [machine.process for machine in world.ready if machine.process]
             if ready:
                 stream = _Stream(chance.choice(ready), world.loop.now_ns)
                 stream.process.post(Kind.CALLED, self._open, stream)

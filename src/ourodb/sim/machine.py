@@ -216,14 +216,6 @@ class Machine:
         self._happens(Kind.START, f"starts, run {self.runs}")
         self.process = Process(self, self.runs)
 
-    def trade_addresses(self, other: Machine) -> None:
-        """Swap addresses with ``other``. Neither may be running a process."""
-        assert self.process is None
-        assert other.process is None
-        self.address, other.address = other.address, self.address
-        self.native, other.native = other.native, self.native
-        self.world.network.machines.update({self.address: self, other.address: other})
-
     def kill(self) -> None:
         """SIGKILL."""
         process = self.process

@@ -16,7 +16,7 @@ from ourodb.base.ports import Address, NodeId, Ports
 from ourodb.base.time_slices import finish
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.config import Config
-from ourodb.cql.schema.changes import AddColumns, AlterKeyspace, Change, ColumnSpec, DropColumns
+from ourodb.cql.schema.changes import AlterKeyspace
 from ourodb.cql.schema.keyspaces import SIMPLE
 from ourodb.cql.schema.model import GLOBAL, Table
 from ourodb.cql.schema.tombstone_gc import comparable_s
@@ -27,10 +27,7 @@ from ourodb.node.node import Node
 from ourodb.replication.consistency import replicas
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.replication.ring.former_member import HANDED_OVER
-from ourodb.server.admin import bodies
 from ourodb.server.admin.operations import rebalance
-from ourodb.server.admin.ranges import lead, merge, split
-from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.convergence import check_convergence
 from ourodb.sim.clock import EPOCH_US
 from ourodb.sim.equal import drifts, unequal_copies
@@ -38,7 +35,7 @@ from ourodb.sim.invariants import Invariants
 from ourodb.sim.machine import Machine
 from ourodb.sim.program import Program
 from ourodb.sim.tasks import S
-from ourodb.sim.workloads.stage import KEYSPACE, SPARE, Script, Stage, read_all
+from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, read_all
 from ourodb.sim.world import World
 from ourodb.storage.read.canonical_form import digest, dropped_from
 from ourodb.storage.read.chunk import Room, reading_range
@@ -136,39 +133,6 @@ class OuroProgram:
     def even(self) -> None:
         with suppress(InvalidRequest):
             rebalance(self.member, lambda outcome: None)
-
-    def lead_elsewhere(self, chance: Chance) -> None:
-        ranges = list(self.node.view.ranges.values())
-        if ranges:
-            chosen = chance.choice(ranges)
-            asked = bodies.Lead(range=chosen.id, node=chance.choice(chosen.nodes))
-            with suppress(InvalidRequest):
-                lead(self.member, asked, lambda outcome: None)
-
-    def split_somewhere(self, chance: Chance) -> None:
-        ranges = [one for one in self.node.view.ranges.values() if self.node.peers.me in one.nodes]
-        if ranges:
-            split(self.member, bodies.Split(range=chance.choice(ranges).id), lambda outcome: None)
-
-    def merge_somewhere(self, chance: Chance) -> None:
-        ranges = [one for one in self.node.view.ranges.values() if one.start]
-        if ranges:
-            with suppress(InvalidRequest):
-                merge(self.member, bodies.Merge(range=chance.choice(ranges).id), lambda outcome: None)
-
-    def alter_something(self, chance: Chance) -> None:
-        """Add the column ``SPARE`` to a random table, or drop it."""
-        keyspace = self.node.view.schema.keyspaces.get(KEYSPACE)
-        tables = [] if keyspace is None else [table for table in keyspace.tables.values() if not table.views]
-        if not tables:
-            return
-        table = chance.choice(tables)
-        change: Change = AddColumns(
-            KEYSPACE, table.name, (ColumnSpec(SPARE, "counter" if table.is_counter else "text"),)
-        )
-        if SPARE in table.columns:
-            change = DropColumns(KEYSPACE, table.name, (SPARE,), self.node.ports.clock.wall_us())
-        self.node.metadata.submit(change, lambda outcome: None)
 
     def send_away(self, address: Address, *, is_dead: bool, is_forced: bool = False) -> bool:
         leaver = self._number(address)
@@ -275,25 +239,16 @@ def inspect(world: World, stage: Stage) -> Script[list[str]]:
     These are nodes that disagree about the cluster, replicas that differ after a full read at ALL, and indexes or views
     that don't match their rows.
     """
+    # A log entry may still be on its way to a node.
+    yield from world.poll(lambda: not disagreements(world), AGREEMENT_SECONDS_MAX)
     problems = disagreements(world)
-    for _ in range(AGREEMENT_SECONDS_MAX):
-        if not problems:
-            break
-        # A log entry may still be on its way to a node.
-        yield stage.sleep(1)
-        problems = disagreements(world)
     for table in tables(world):
-        yield from read_all(
-            stage, f"SELECT * FROM {table.keyspace}.{table.name}", consistency=Consistency.ALL
-        )
+        yield from read_all(stage, f"SELECT * FROM {table.keyspace}.{table.name}", Consistency.ALL)
     yield stage.sleep(1)
     problems += yield from drifts(nodes(world), tables(world), stage)
     if stage.consistency == GLOBAL:
         # Ranges have no read repair, and a replica rebuilt after a fault fetches its rows for some seconds.
-        for _ in range(AGREEMENT_SECONDS_MAX):
-            if not differences(world):
-                break
-            yield stage.sleep(1)
+        yield from world.poll(lambda: not differences(world), AGREEMENT_SECONDS_MAX)
     return problems + differences(world) + unequal_copies(nodes(world).values()) + scrubbed(world)
 
 

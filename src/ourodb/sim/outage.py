@@ -24,16 +24,7 @@ from ourodb.sim.client import CqlClient
 from ourodb.sim.machine import Machine
 from ourodb.sim.run import Inspect, Plan
 from ourodb.sim.tasks import gather
-from ourodb.sim.workloads.stage import (
-    KEYSPACE,
-    TRIES_MAX,
-    NeverDone,
-    Reply,
-    Script,
-    Stage,
-    from_bigint,
-    insist,
-)
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, insist
 from ourodb.sim.world import World
 
 OUTAGE: Final = "outage"
@@ -55,7 +46,7 @@ ROWS: Final = 4
 """Of each partition."""
 DAY_US: Final = 86_400 * MICROS
 WAIT_SECONDS_MAX: Final = 150
-LOOKS_PER_SECOND: Final = 20
+POLL_S: Final = 0.05
 
 
 def inspection(plan: Plan) -> Inspect:
@@ -65,7 +56,7 @@ def inspection(plan: Plan) -> Inspect:
         problems = yield from ouro.inspect(world, stage)
         if problems or not plan.outage_days or len(world.machines) == 1:
             return problems
-        return (yield from Outage(world).run(stage, plan.outage_days))
+        return (yield from Outage(world, stage).run(plan.outage_days))
 
     return inspect
 
@@ -73,16 +64,17 @@ def inspection(plan: Plan) -> Inspect:
 class Outage:
     """One outage of a healed cluster."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, stage: Stage) -> None:
+        self._stage = stage
         self._world = world
         self._chance = world.chance.child("outage")
         self._paths = [(one.index, other.index) for one, other in permutations(world.machines, 2)]
         self._deleted: set[tuple[int, int]] = set()
 
-    def run(self, stage: Stage, days: int) -> Script[list[str]]:
+    def run(self, days: int) -> Script[list[str]]:
         """Return the rows that are wrong on some replica afterwards."""
         world = self._world
-        yield from self._set_up(stage)
+        yield from self._set_up()
         world.network.cut(self._paths)
         yield gather([world.spawn(self._diverge(*one)) for one in self._draw_writes().items()])
         restart_s = yield from self._pass_days(days)
@@ -93,7 +85,7 @@ class Outage:
         yield gather(checks)
         return [problem for check in checks for problem in check.value]
 
-    def _set_up(self, stage: Stage) -> Script[None]:
+    def _set_up(self) -> Script[None]:
         factor = len(self._world.machines)
         self._world.tell("world", "an outage begins")
         replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {factor}}}"
@@ -103,7 +95,7 @@ class Outage:
             f"CREATE KEYSPACE IF NOT EXISTS {OUTAGE} WITH replication = {replication}",
             CREATE,
         ):
-            yield from insist(stage, statement, (), is_prepared=False)
+            yield from insist(self._stage, statement, is_prepared=False)
         yield from self._until(self._is_whole, "the nodes don't agree")
 
     def _draw_writes(self) -> dict[Machine, list[str]]:
@@ -163,7 +155,7 @@ class Outage:
         problems = []
         for p in range(PARTITIONS):
             reply = yield from self._execute(client, f"SELECT c FROM {TABLE} WHERE p = {p}")
-            found = [from_bigint(row[0]) for row in reply.rows]
+            found = reply.ids()
             for c in range(ROWS):
                 if (c in found) == ((p, c) in self._deleted):
                     wrong = "has a deleted row" if c in found else "lacks a row"
@@ -171,24 +163,14 @@ class Outage:
         return problems
 
     def _execute(self, client: CqlClient, statement: str) -> Script[Reply]:
-        for _ in range(TRIES_MAX):
-            reply: Reply = yield client.execute(statement, consistency=Consistency.ONE, is_prepared=False)
-            if reply.error is None:
-                return reply
-            yield self._world.sleep(0.5)
-        raise NeverDone(f"{statement}: {reply.error_name}: {reply.error}")
+        return insist(self._stage, statement, client=client, consistency=Consistency.ONE, is_prepared=False)
 
     def _is_whole(self) -> bool:
-        return all(machine.is_ready for machine in self._world.machines) and not ouro.disagreements(
-            self._world
-        )
+        return self._world.ready == self._world.machines and not ouro.disagreements(self._world)
 
     def _until(self, condition: Callable[[], bool], failure: str) -> Script[None]:
-        for _ in range(WAIT_SECONDS_MAX * LOOKS_PER_SECOND):
-            if condition():
-                return
-            yield self._world.sleep(1 / LOOKS_PER_SECOND)
-        raise TimeoutError(f"in an outage, {failure} within {WAIT_SECONDS_MAX} s")
+        if not (yield from self._world.poll(condition, WAIT_SECONDS_MAX, POLL_S)):
+            raise TimeoutError(f"in an outage, {failure} within {WAIT_SECONDS_MAX} s")
 
 
 def _compared_s(machine: Machine) -> int:

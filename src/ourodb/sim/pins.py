@@ -52,7 +52,7 @@ class Pins:
             f" AND sharding = {{'by': 'key', 'key': 'bigint'}} AND {self._options()}"
         )
         self._world.tell("operator", statement)
-        yield from insist(self._stage, statement, (), is_prepared=False)
+        yield from insist(self._stage, statement, is_prepared=False)
 
     def alter(self, times: int, seconds: float) -> Script[None]:
         """Try to change the options so often within about this time."""
@@ -67,7 +67,7 @@ class Pins:
 
     def check(self) -> Script[list[str]]:
         """Repeat the last change, which a fault may have hit. Return what the healed cluster doesn't obey in time."""
-        yield from insist(self._stage, self._alteration(), (), is_prepared=False)
+        yield from insist(self._stage, self._alteration(), is_prepared=False)
         problems = ["no node reports the ranges"]
         reports: list[Any] = []
         for _ in range(OBEYED_SECONDS_MAX):

@@ -94,22 +94,17 @@ def smaller(verdict: Verdict) -> Iterator[Plan]:
     for nodes in sorted({1, 3, plan.nodes - 1}):
         if plan.data_centers <= nodes < plan.nodes:
             yield replace(plan, nodes=nodes)
-    if plan.data_centers > 1:
-        yield replace(plan, data_centers=1)
-    if plan.level != QUORUM:
-        yield replace(plan, level=QUORUM)
-    if plan.pins:
-        yield replace(plan, pins=plan.pins // 2)
-    if plan.racks > 1:
-        yield replace(plan, racks=1)
-    if plan.sync_period_ms is not None:
-        yield replace(plan, sync_period_ms=None)
-    if plan.outage_days:
-        yield replace(plan, outage_days=0)
-    if plan.factor > FACTOR:
-        yield replace(plan, factor=FACTOR)
-    if plan.small_limits:
-        yield replace(plan, small_limits=())
+    simpler = (
+        replace(plan, data_centers=1),
+        replace(plan, level=QUORUM),
+        replace(plan, pins=plan.pins // 2),
+        replace(plan, racks=1),
+        replace(plan, sync_period_ms=None),
+        replace(plan, outage_days=0),
+        replace(plan, factor=min(plan.factor, FACTOR)),
+        replace(plan, small_limits=()),
+    )
+    yield from (one for one in simpler if one != plan)
     for kept in thinned(tuple(range(len(plan.small_limits)))):
         yield replace(plan, small_limits=tuple(plan.small_limits[index] for index in kept))
 

@@ -96,6 +96,11 @@ class World(Site):
         if machine in self.machines:
             self.machines.remove(machine)
 
+    @property
+    def ready(self) -> list[Machine]:
+        """The machines that can serve clients."""
+        return [machine for machine in self.machines if machine.is_ready]
+
     def new_place(self) -> int:
         """Allocate a place in the network for a client."""
         self._clients += 1
@@ -134,6 +139,14 @@ class World(Site):
 
     def sleep(self, seconds: float) -> Promise[None]:
         return sleep(self.loop, round(seconds * S))
+
+    def poll(self, condition: Callable[[], bool], seconds_max: int, pause_s: float = 1.0) -> Script[bool]:
+        """Wait in a script until the condition holds or time is up, and return whether it holds."""
+        for _ in range(round(seconds_max / pause_s)):
+            if condition():
+                return True
+            yield self.sleep(pause_s)
+        return condition()
 
     def start(self, machines: Iterable[Machine], seconds_max: float = 60) -> None:
         """Start machines and wait until all of them are ready.

@@ -13,6 +13,15 @@ from ourodb.sim.world import World
 pytestmark = pytest.mark.slow
 
 
+def trade_addresses(one: Machine, other: Machine) -> None:
+    """Swap two machines' addresses. Neither may be running a process."""
+    assert one.process is None
+    assert other.process is None
+    one.address, other.address = other.address, one.address
+    one.native, other.native = other.native, one.native
+    one.world.network.machines.update({one.address: one, other.address: other})
+
+
 @pytest.mark.parametrize(
     ("count", "trades"),
     [(2, [(0, 1)]), (3, [(0, 1)]), (3, [(1, 2)]), (3, [(0, 1), (1, 2)]), (5, [(0, 3), (3, 4), (1, 2)])],
@@ -27,7 +36,7 @@ def test_who_comes_back_at_the_address_of_another_is_found(count: int, trades: l
     for machine in moving:
         machine.kill()
     for one, other in trades:
-        machines[one].trade_addresses(machines[other])
+        trade_addresses(machines[one], machines[other])
     for machine in moving:
         machine.start()
 

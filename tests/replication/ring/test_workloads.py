@@ -7,9 +7,9 @@ or counters are wrong.
 from __future__ import annotations
 
 import pytest
+from tests.harness.availability import silent_seconds
 from tests.harness.ending import KeptCounters, assert_all_was_right
 
-from ourodb.sim.checkers.availability import silent_seconds
 from ourodb.sim.faults.kinds import FAULTS
 from ourodb.sim.faults.paths import between
 from ourodb.sim.ouro import build_node, inspect

@@ -12,8 +12,6 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from ourodb.sim.history import Operation, Outcome
 
-SECOND_NS = 1_000_000_000
-
 FAILURES_MIN = 3
 """Fewer failures of one coordinator may be chance."""
 
@@ -37,14 +35,6 @@ def undisturbed(
         yield operation
 
 
-def success_share(
-    history: Iterable[Operation], disturbances_ns: Sequence[int], grace_ns: int, flight_ns: int = 0
-) -> tuple[int, int]:
-    """Return (succeeded, total) of the ``undisturbed`` operations."""
-    outcomes = [one.outcome for one in undisturbed(history, disturbances_ns, grace_ns, flight_ns)]
-    return outcomes.count(Outcome.DONE), len(outcomes)
-
-
 def unserved(operations: Iterable[Operation], percent_min: int) -> list[str]:
     """Return a problem for each coordinator that failed too many of the operations under bridged links (``reach``).
 
@@ -58,14 +48,3 @@ def unserved(operations: Iterable[Operation], percent_min: int) -> list[str]:
         for index, count in failed.items()
         if count >= FAILURES_MIN and (tried[index] - count) * 100 < tried[index] * percent_min
     ]
-
-
-def silent_seconds(history: Iterable[Operation], start_ns: int, end_ns: int) -> list[int]:
-    """Seconds, counted from ``start_ns``, in which no operation succeeded."""
-    seconds = (end_ns - start_ns) // SECOND_NS
-    heard = [False] * seconds
-    for operation in history:
-        second = (operation.completed_ns - start_ns) // SECOND_NS
-        if operation.outcome is Outcome.DONE and 0 <= second < seconds:
-            heard[second] = True
-    return [second for second in range(seconds) if not heard[second]]

@@ -5,9 +5,10 @@ from __future__ import annotations
 from ourodb.base.ports import Space
 from ourodb.sim.chance import Chance
 from ourodb.sim.disk import Conditions
-from ourodb.sim.faults.hand import Hand, Script
-from ourodb.sim.faults.operators import Operated
+from ourodb.sim.faults.hand import Hand, Script, with_victim
+from ourodb.sim.faults.operators import toggle_spare_column
 from ourodb.sim.machine import Machine
+from ourodb.sim.ouro import OuroProgram
 
 
 def disk(hand: Hand) -> Script:
@@ -59,21 +60,19 @@ def _use_reserves(hand: Hand, chance: Chance, victims: list[Machine]) -> Script:
             conditions.space = chance.choice((Space.LOW, Space.SCARCE, Space.CRITICAL))
             hand.world.tell(name, f"has a full disk, whose reserve is {conditions.space.name.lower()}")
         asked = chance.choice(hand.world.machines)
-        if asked.is_ready and isinstance(program := asked.program, Operated):
-            program.alter_something(chance)
+        if asked.is_ready and isinstance(program := asked.program, OuroProgram):
+            toggle_spare_column(program.member, chance)
         yield hand.wait(500, 1_600)
     for name, conditions in disks.items():
         conditions.space = Space.AMPLE
         hand.world.tell(name, "has room on its disk")
 
 
-def fsync(hand: Hand) -> Script:
+@with_victim
+def fsync(hand: Hand, victim: Machine) -> Script:
     """Make fsync fail, which leaves the node read-only until it restarts. It may then have lost its unsynced writes,
     because the kernel drops pages that it couldn't write.
     """
-    victim = hand.take_victim()
-    if victim is None:
-        return
     hand.world.tell(victim.name, "has a disk whose syncs fail")
     victim.disk.conditions.fails_syncs = True
     yield hand.wait(500, 4_000)
@@ -82,7 +81,6 @@ def fsync(hand: Hand) -> Script:
     hand.world.tell(victim.name, f"finds on its disk: {victim.disk.lose_unsynced()}")
     yield hand.wait(50, 1_000)
     victim.start()
-    hand.release(victim)
 
 
 def stall(hand: Hand) -> Script:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
 from ourodb.sim.machine import Machine
@@ -11,7 +11,6 @@ from ourodb.sim.tasks import Promise, sleep
 from ourodb.sim.world import World
 
 Script = Generator[Promise[Any], Any, None]
-
 
 HAND_OVER_SECONDS_MAX: Final = 200
 """A removed node must hand over the writes that only it may have within this time."""
@@ -44,8 +43,7 @@ class Hand:
 
     def take_victim(self) -> Machine | None:
         """Take a running machine as a victim, unless a majority would be lost. The caller must ``release`` it."""
-        machines = self.world.machines
-        running = [machine for machine in machines if machine.is_ready and machine.index not in self.victims]
+        running = [machine for machine in self.world.ready if machine.index not in self.victims]
         if not running or not self.may_take():
             return None
         victim = self.chance.choice(running)
@@ -90,3 +88,14 @@ class Hand:
     def places(self) -> list[int]:
         """Return the network places of all machines."""
         return [machine.index for machine in self.world.machines]
+
+
+def with_victim(fault: Callable[[Hand, Machine], Script]) -> Callable[[Hand], Script]:
+    """Give a fault a machine to take down, and release it afterwards. Skip the fault if none can be spared."""
+
+    def strike(hand: Hand) -> Script:
+        if (victim := hand.take_victim()) is not None:
+            yield from fault(hand, victim)
+            hand.release(victim)
+
+    return strike

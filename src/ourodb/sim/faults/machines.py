@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from ourodb.sim.faults.hand import Hand, Script
+from ourodb.sim.faults.hand import Hand, Script, with_victim
 from ourodb.sim.machine import Machine
 from ourodb.sim.program import Mover
 
@@ -13,14 +13,16 @@ CLOCK_JUMP_US: Final = 60_000_000
 """The largest jump of a clock, forward or back."""
 
 
-def kill(hand: Hand) -> Script:
+@with_victim
+def kill(hand: Hand, victim: Machine) -> Script:
     """Kill a process at a random step, and restart it."""
-    yield from _crash(hand, Machine.kill, 50, 8_000)
+    yield from _crash(hand, victim, Machine.kill, 50, 8_000)
 
 
-def power(hand: Hand) -> Script:
+@with_victim
+def power(hand: Hand, victim: Machine) -> Script:
     """Cut a machine's power, and restore it."""
-    yield from _crash(hand, Machine.lose_power, 500, 10_000)
+    yield from _crash(hand, victim, Machine.lose_power, 500, 10_000)
 
 
 def blackout(hand: Hand) -> Script:
@@ -38,10 +40,9 @@ def blackout(hand: Hand) -> Script:
         hand.release(machine)
 
 
-def _crash(hand: Hand, how: Callable[[Machine], None], least_ms: int, most_ms: int) -> Script:
-    victim = hand.take_victim()
-    if victim is None:
-        return
+def _crash(
+    hand: Hand, victim: Machine, how: Callable[[Machine], None], least_ms: int, most_ms: int
+) -> Script:
     process = victim.process
     assert process is not None
     process.die_after(hand.chance.below(100), with_machine=how is Machine.lose_power)
@@ -53,28 +54,22 @@ def _crash(hand: Hand, how: Callable[[Machine], None], least_ms: int, most_ms: i
         how(victim)
     yield hand.wait(least_ms, most_ms)
     victim.start()
-    hand.release(victim)
 
 
-def restart(hand: Hand) -> Script:
+@with_victim
+def restart(hand: Hand, victim: Machine) -> Script:
     """Stop a process cleanly, and start a new one."""
-    victim = hand.take_victim()
-    if victim is None:
-        return
     victim.stop()
     while victim.process is not None:
         yield hand.wait(1, 10)
     yield hand.wait(1, 3_000)
     victim.start()
-    hand.release(victim)
 
 
-def new_disk(hand: Hand) -> Script:
+@with_victim
+def new_disk(hand: Hand, victim: Machine) -> Script:
     """Restart a machine with an empty disk, so that it tries to join as a new node; then with its own disk."""
-    victim = hand.take_victim()
-    if victim is None:
-        return
-    programs = [machine.program for machine in hand.world.machines if machine.is_ready]
+    programs = [machine.program for machine in hand.world.ready]
     is_moving = any(isinstance(program, Mover) and program.is_moving for program in programs)
     victim.lose_power()
     if victim is hand.world.machines[0] or is_moving:
@@ -92,18 +87,14 @@ def new_disk(hand: Hand) -> Script:
         victim.is_stranger = False
         yield hand.wait(50, 1_000)
     victim.start()
-    hand.release(victim)
 
 
-def pause(hand: Hand) -> Script:
+@with_victim
+def pause(hand: Hand, victim: Machine) -> Script:
     """Pause a process for a while."""
-    victim = hand.take_victim()
-    if victim is None:
-        return
     victim.pause()
     yield hand.wait(100, 8_000)
     victim.resume()
-    hand.release(victim)
 
 
 def cpu(hand: Hand) -> Script:
@@ -118,11 +109,9 @@ def cpu(hand: Hand) -> Script:
     process.slowness = 1
 
 
-def throttle(hand: Hand) -> Script:
+@with_victim
+def throttle(hand: Hand, victim: Machine) -> Script:
     """Let a process run only for moments, as a container's quota does, until it may have handed its ranges over."""
-    victim = hand.take_victim()
-    if victim is None:
-        return
     process, paused_ms = victim.process, hand.chance.between(200, 700)
     for _ in range(hand.chance.between(4_000, 10_000) // paused_ms):
         if victim.process is not process:
@@ -131,7 +120,6 @@ def throttle(hand: Hand) -> Script:
         yield hand.wait(paused_ms, paused_ms)
         victim.resume()
         yield hand.wait(20, 60)
-    hand.release(victim)
 
 
 def clock(hand: Hand) -> Script:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from ourodb.sim import tasks
 from ourodb.sim.faults.hand import Hand, Script
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import HEAL_AFTER_S, Machine
@@ -61,12 +62,11 @@ def stranger(hand: Hand) -> Script:
 
 
 def _forgotten(hand: Hand, guest: Machine) -> Script:
-    members = hand.world.machines
     was_known = False
     for second in range(OTHERS_BACK_SECONDS_MAX):
         yield hand.wait(1_000, 1_000)
         movers = _movers(hand)
-        if not movers and any(machine.is_ready for machine in members):
+        if not movers and hand.world.ready:
             # These programs have no membership.
             return
         is_known = any(mover.knows(guest.address) for mover in movers)
@@ -117,15 +117,9 @@ def replace(hand: Hand) -> Script:
     newcomer.replaces = number
     newcomer.may_be_refused = True
     newcomer.start()
-    for _ in range(MOVE_SECONDS_MAX):
-        yield hand.wait(1_000, 1_000)
-        if any(not mover.knows(victim.address) for mover in _movers(hand, apart=newcomer)):
-            break
+    is_removed = yield from _await_removal(hand, victim, apart=newcomer)
     movers = _movers(hand, apart=newcomer)
-    if any(not mover.knows(victim.address) for mover in movers):
-        yield from hand.take_away(victim, cut)
-    else:
-        yield from _return(hand, victim, cut)
+    yield from hand.take_away(victim, cut) if is_removed else _return(hand, victim, cut)
     if newcomer in hand.world.machines:
         if any(mover.knows(newcomer.address) for mover in movers):
             newcomer.may_be_refused = False
@@ -235,14 +229,18 @@ def death(hand: Hand) -> Script:
         return
     victim.may_be_refused = True
     cut = _lose(hand, victim)
+    is_removed = yield from _await_removal(hand, victim, apart=victim)
+    yield from hand.take_away(victim, cut) if is_removed else _return(hand, victim, cut)
+    hand.release(victim)
+
+
+def _await_removal(hand: Hand, victim: Machine, apart: Machine) -> tasks.Script[bool]:
+    """Wait a limited time until some node but ``apart`` has removed the victim, and return whether one has."""
     for _ in range(MOVE_SECONDS_MAX):
         yield hand.wait(1_000, 1_000)
-        if any(not mover.knows(victim.address) for mover in _movers(hand, apart=victim)):
-            yield from hand.take_away(victim, cut)
-            break
-    else:
-        yield from _return(hand, victim, cut)
-    hand.release(victim)
+        if any(not mover.knows(victim.address) for mover in _movers(hand, apart)):
+            return True
+    return False
 
 
 def _machines_min(hand: Hand) -> int:
@@ -285,11 +283,7 @@ def _movers(hand: Hand, apart: Machine | None = None) -> list[Mover]:
     """Return the programs of the running machines, except that of ``apart``."""
     # A running victim may be cut off, with a stale view of the cluster.
     lost = hand.victims if hand.world.hands_over else {}
-    running = [
-        machine.program
-        for machine in hand.world.machines
-        if machine is not apart and machine.is_ready and machine.index not in lost
-    ]
+    running = [one.program for one in hand.world.ready if one is not apart and one.index not in lost]
     return [program for program in running if isinstance(program, Mover)]
 
 

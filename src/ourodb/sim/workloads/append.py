@@ -12,17 +12,7 @@ from typing import Final
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.checkers.lists import check_lists
 from ourodb.sim.history import Outcome
-from ourodb.sim.workloads.stage import (
-    KEYSPACE,
-    LIST,
-    Reply,
-    Script,
-    Stage,
-    bigint,
-    from_list,
-    perform,
-    set_up_tables,
-)
+from ourodb.sim.workloads.stage import KEYSPACE, LIST, Reply, Script, Stage, from_list, perform, set_up_tables
 
 CREATE: Final = (
     f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.lists (id bigint PRIMARY KEY, last bigint, elements list<bigint>)"
@@ -78,21 +68,18 @@ class AppendWorkload:
     def _append(self, number: int, key: int) -> Script[None]:
         self._elements += 1
         element = self._elements
-        values = [LIST.encode([element]), bigint(key)]
-        if is_serial(key):
-            values = [values[0], bigint(element), values[1], bigint(NOBODY)]
-        operation = self._stage.history.invoke(number, kind_of("append", key), key, element)
-        reply = yield from perform(
-            self._stage, operation, SERIAL_APPEND if is_serial(key) else APPEND, values
+        added = LIST.encode([element])
+        statement, values = (
+            (SERIAL_APPEND, (added, element, key, NOBODY)) if is_serial(key) else (APPEND, (added, key))
         )
+        operation = self._stage.history.invoke(number, kind_of("append", key), key, element)
+        reply = yield from perform(self._stage, operation, statement, values)
         if reply.outcome is Outcome.DONE and is_serial(key):
             assert reply.is_applied, reply
 
     def _read(self, number: int, key: int, level: Consistency, *, insists: bool = False) -> Script[None]:
         read = self._stage.history.invoke(number, kind_of("read", key), key)
-        yield from perform(
-            self._stage, read, READ, (bigint(key),), _elements, insists=insists, consistency=level
-        )
+        yield from perform(self._stage, read, READ, (key,), _elements, insists=insists, consistency=level)
 
 
 def _elements(reply: Reply) -> tuple[int, ...]:

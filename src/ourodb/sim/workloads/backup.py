@@ -19,17 +19,7 @@ from ourodb.errors import OuroError
 from ourodb.sim.backups import Backup, Operator
 from ourodb.sim.checkers.backups import check_restored
 from ourodb.sim.machine import Machine
-from ourodb.sim.workloads.stage import (
-    KEYSPACE,
-    NeverDone,
-    Script,
-    Stage,
-    bigint,
-    from_bigint,
-    perform,
-    read_all,
-    set_up_tables,
-)
+from ourodb.sim.workloads.stage import KEYSPACE, NeverDone, Script, Stage, perform, read_all, set_up_tables
 from ourodb.sim.world import World
 
 TABLE: Final = "elements"
@@ -68,7 +58,7 @@ class BackupWorkload:
             kind, statement, element = "insert", insert, len(stage.history)
             if self._inserted and stage.random.one_in(3):
                 kind, statement, element = "delete", DELETE, self._inserted.pop(0)
-            values = bigint(element % PARTITIONS), bigint(element)
+            values = element % PARTITIONS, element
             reply = yield from perform(stage, stage.history.invoke(number, kind, element), statement, values)
             if kind == "insert" and reply.error is None:
                 self._inserted.append(element)
@@ -82,17 +72,15 @@ class BackupWorkload:
             yield self._world.sleep(self._chance.below(300 * (len(self._times) + 1)) / 1000)
 
     def _any_machine(self) -> Script[Machine]:
-        while not (ready := [machine for machine in self._world.machines if machine.is_ready]):
+        while not (ready := self._world.ready):
             yield self._world.sleep(0.1)
         return self._chance.choice(ready)
 
     def _back_up_and_restore(self) -> Script[OuroError | None]:
         world, operator = self._world, self._operator
         machine = yield from self._any_machine()
-        began_ns, preferred = (
-            world.loop.now_ns,
-            self._chance.shuffled(list(machine.program.node.view.members)),
-        )
+        began_ns = world.loop.now_ns
+        preferred = self._chance.shuffled(list(machine.program.node.view.members))
         backup = yield from operator.take(machine, preferred=tuple(preferred))
         if isinstance(backup, OuroError):
             world.tell("operator", f"a backup fails: {backup}")
@@ -121,12 +109,8 @@ class BackupWorkload:
         for name, times in self._times.items():
             # A fault may have kept any restore but the last from beginning.
             if name in tables or times == max(self._times.values()):
-                _, rows = yield from read_all(
-                    stage, f"SELECT id FROM {KEYSPACE}.{name}", consistency=stage.level
-                )
-                self._problems += check_restored(
-                    stage.history, *times, {from_bigint(id) or 0 for (id,) in rows}
-                )
+                reply = yield from read_all(stage, f"SELECT id FROM {KEYSPACE}.{name}", stage.level)
+                self._problems += check_restored(stage.history, *times, reply.ids())
 
     def problems(self) -> list[str]:
         return self._problems

@@ -11,16 +11,7 @@ from typing import Final
 
 from ourodb.sim.checkers.elements import check_batches
 from ourodb.sim.workloads.sides import final_reads, judged
-from ourodb.sim.workloads.stage import (
-    KEYSPACE,
-    Script,
-    Stage,
-    bigint,
-    from_bigint,
-    perform,
-    read_all,
-    set_up_tables,
-)
+from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, perform, read_all, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.batched (id bigint PRIMARY KEY, number bigint)"
 INSERT: Final = f"INSERT INTO {KEYSPACE}.batched (id, number) VALUES (?, ?);"
@@ -54,7 +45,7 @@ class BatchWorkload:
         while not stage.is_over:
             batch, self._next = self._next, self._next + 1
             operation = stage.history.invoke(number, "batch", batch)
-            values = [bigint(value) for part in range(PARTS) for value in (batch * PARTS + part, batch)]
+            values = [value for part in range(PARTS) for value in (batch * PARTS + part, batch)]
             yield from perform(stage, operation, BATCH, values, consistency=stage.level)
             yield stage.sleep(stage.random.below(40) / 1000)
 
@@ -63,8 +54,8 @@ class BatchWorkload:
         for _ in range(REPLAY_SECONDS_MAX):
             # A scan isn't atomic: it may overlap the replay of a batch.
             for side, level, name in final_reads(self._stage):
-                _, rows = yield from read_all(self._stage, READ_ALL, consistency=level, number=side)
-                self.found[name] = Counter(map(_batch_of, rows))
+                reply = yield from read_all(self._stage, READ_ALL, level, side)
+                self.found[name] = Counter(map(_batch_of, reply.numbers()))
             if not self.problems():
                 break
             yield self._stage.sleep(1.0)
@@ -73,7 +64,7 @@ class BatchWorkload:
         return judged(self._stage, lambda seen, found: check_batches(seen, found, PARTS), self.found)
 
 
-def _batch_of(row: list[bytes | None]) -> int:
-    batch = from_bigint(row[1])
+def _batch_of(row: tuple[int | None, ...]) -> int:
+    _, batch = row
     assert batch is not None, row
     return batch

@@ -14,7 +14,7 @@ from ourodb.cql.types.names import parse_type
 from ourodb.errors import InvalidRequest
 from ourodb.sim.checkers.columns import DROP, SWAP, Found, check_columns
 from ourodb.sim.history import NEVER, Operation, Outcome
-from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, insist, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, execute, insist, set_up_tables
 
 SET: Final = "set<bigint>"
 TABLE: Final = f"{KEYSPACE}.remade"
@@ -68,10 +68,10 @@ class ColumnsWorkload:
     def finish(self) -> Script[None]:
         for column, type_ in REMADE.items():
             statement = f"ALTER TABLE {TABLE} ADD IF NOT EXISTS {column} {type_}"
-            yield from insist(self._stage, statement, (), is_prepared=False)
+            yield from insist(self._stage, statement, is_prepared=False)
         for row in self._written[-ROWS_AT_THE_END:]:
             operation = self._stage.history.invoke(0, "read", row)
-            reply = yield from insist(self._stage, READ, (bigint(row),))
+            reply = yield from insist(self._stage, READ, (row,))
             self._complete(operation, reply, _found(reply))
 
     def problems(self) -> list[str]:
@@ -111,21 +111,21 @@ class ColumnsWorkload:
         }[kind]
         operation = self._stage.history.invoke(number, kind, row)
         self._written.append(row)
-        values = [*(bigint(each) for each in (row, row, row, -row, row)), _SET.encode({row})]
+        values = (row, row, row, -row, row, _SET.encode({row}))
         # A statement with markers can be run without being prepared as well.
         is_prepared = self._stage.random.below(4) > 0
-        reply: Reply = yield self._stage.client(number).execute(statement, values, is_prepared=is_prepared)
+        reply = yield from execute(self._stage.client(number), statement, values, is_prepared=is_prepared)
         self._complete(operation, reply)
 
     def _read(self, number: int, row: int) -> Script[None]:
         operation = self._stage.history.invoke(number, "read", row)
-        reply: Reply = yield self._stage.client(number).execute(READ, (bigint(row),))
+        reply = yield from execute(self._stage.client(number), READ, (row,))
         self._complete(operation, reply, _found(reply))
 
     def _judge(self, number: int, row: int) -> Script[None]:
         """Run an update with a condition on column x."""
         operation = self._stage.history.invoke(number, "condition", row)
-        reply: Reply = yield self._stage.client(number).execute(CONDITION, [bigint(row)] * 3)
+        reply = yield from execute(self._stage.client(number), CONDITION, [row] * 3)
         found: Found | None = {}
         if reply.error is None and reply.rows and reply.is_applied:
             found = {"x": row}
@@ -140,7 +140,7 @@ class ColumnsWorkload:
             operation.epochs = reply.epochs
         if isinstance(reply.error, InvalidRequest):
             # The column isn't there at the moment.
-            is_known = "ndefined column" in str(reply.error) or "nknown" in str(reply.error)
+            is_known = reply.is_invalid("ndefined column", "nknown")
             outcome, result = (Outcome.DONE if is_known else Outcome.REFUSED), False
         self._stage.history.complete(operation, outcome, result, reply.error_name)
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from ourodb.sim.checkers.counters import check_counter_reads, check_counters
 from ourodb.sim.workloads.sides import final_value, judged
-from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, perform, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.counters (id bigint PRIMARY KEY, total counter)"
 ADD: Final = f"UPDATE {KEYSPACE}.counters SET total = total + ? WHERE id = ?"
@@ -43,10 +43,10 @@ class CounterWorkload:
             if stage.random.below(READ_ONE_IN):
                 delta = stage.random.below(7) - 2
                 operation = history.invoke(number, "add", key, delta)
-                yield from perform(stage, operation, ADD, (bigint(delta), bigint(key)), consistency=level)
+                yield from perform(stage, operation, ADD, (delta, key), consistency=level)
             else:
                 operation = history.invoke(number, "read", key)
-                yield from perform(stage, operation, READ, (bigint(key),), _total, consistency=level)
+                yield from perform(stage, operation, READ, (key,), _total, consistency=level)
             yield stage.sleep(stage.random.below(20) / 1000)
 
     def finish(self) -> Script[None]:

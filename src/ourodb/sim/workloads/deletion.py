@@ -16,7 +16,7 @@ from ourodb.sim.checkers.elements import check_deletions
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.set import is_found
 from ourodb.sim.workloads.sides import final_elements, judged
-from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, perform, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.deleted (id bigint PRIMARY KEY, value bigint)"
 INSERT: Final = f"INSERT INTO {KEYSPACE}.deleted (id, value) VALUES (?, ?) USING TIMESTAMP 1"
@@ -58,21 +58,21 @@ class DeletionWorkload:
             if drawn == 0 or not inserted:
                 element, self._next = self._next, self._next + 1
                 operation = history.invoke(number, "put", element)
-                values = (bigint(element), bigint(number))
+                values = (element, number)
                 reply = yield from perform(stage, operation, insert, values, consistency=level)
                 if reply.outcome is Outcome.DONE or not is_led:
                     inserted.append(element)
             elif drawn == 1:
                 element = inserted.pop(stage.random.below(len(inserted)))
                 operation = history.invoke(number, "delete", element)
-                reply = yield from perform(stage, operation, delete, (bigint(element),), consistency=level)
+                reply = yield from perform(stage, operation, delete, (element,), consistency=level)
                 if reply.outcome is Outcome.DONE:
                     self._deleted.append(element)
             else:
                 recent = self._deleted[-REMEMBERED:]
                 element = stage.random.choice(recent) if recent else inserted[0]
                 operation = history.invoke(number, "look for", element)
-                yield from perform(stage, operation, LOOK_UP, (bigint(element),), is_found, consistency=level)
+                yield from perform(stage, operation, LOOK_UP, (element,), is_found, consistency=level)
             yield stage.sleep(stage.random.below(20) / 1000)
 
     def finish(self) -> Script[None]:

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import count
 from typing import Any, Final
 
 from ourodb.base.ports import MICROS
@@ -30,7 +32,7 @@ from ourodb.sim.workloads.stage import (
     NeverDone,
     Script,
     Stage,
-    bigint,
+    Values,
     from_bigint,
     insist,
     perform,
@@ -89,7 +91,8 @@ class FeedWorkload:
         self._amounts: dict[Key, list[Effect]] = {}
         self._of_operator = History(lambda: world.loop.now_ns)
         """These operations don't count towards the share that has to succeed."""
-        self._number = self._clients = 0
+        self._numbers = count(1)
+        self._clients = 0
         self._expired_us = 0
         """By then every TTL has run out."""
         self._has_lost_names = False
@@ -100,17 +103,17 @@ class FeedWorkload:
         stage = self._stage
         yield from set_up_tables(stage, CREATE)
         for p in (*STILL, *FADING):
-            ttl, number = FADING_S if p in FADING else 0, self._next()
+            ttl, number = FADING_S if p in FADING else 0, next(self._numbers)
             operation = self._of_operator.invoke(OPERATOR, "insert", p)
             self._note(operation, [(p, 0)], number, ttl)
             text = f"INSERT INTO {ROWS} (p, c, v) VALUES (?, 0, ?) {self._using(ttl)}"
-            values = [*map(bigint, (p, number)), *self._timestamp(number)]
+            values = [p, number, *self._timestamp(number)]
             reply = yield from insist(stage, text, values, consistency=Consistency.ALL)
             self._of_operator.complete(operation, reply.outcome)
         self._note_ttl(FADING_S)
         text = f"UPDATE {ROWS} {self._using(0)} SET doomed = 1 WHERE p = {DOOMED} AND c = 0"
-        yield from insist(stage, text, self._timestamp(self._next()), consistency=Consistency.ALL)
-        yield from insist(stage, f"ALTER TABLE {ROWS} WITH cdc = true", (), is_prepared=False)
+        yield from insist(stage, text, self._timestamp(next(self._numbers)), consistency=Consistency.ALL)
+        yield from insist(stage, f"ALTER TABLE {ROWS} WITH cdc = true", is_prepared=False)
         for follower in (self._rows, self._counts):
             self._world.spawn(follower.run(lambda: self._is_finished))
         self._world.spawn(self._operate())
@@ -137,51 +140,42 @@ class FeedWorkload:
             yield self._world.sleep((BEAT_MS * MS - self._world.loop.now_ns % (BEAT_MS * MS)) / S)
 
     def _insert(self, client: int, p: int, c: int) -> Script[None]:
-        number, ttl = self._next(), self._drawn_ttl(5)
+        number, ttl = next(self._numbers), self._drawn_ttl(5)
         operation = self._begin(client, "insert", [(p, c)], number, ttl)
         text = f"INSERT INTO {ROWS} (p, c, v) VALUES (?, ?, ?) {self._using(ttl)}"
-        yield from self._perform(
-            operation, text, [*map(bigint, (p, c, number)), *self._timestamp(number)], ttl
-        )
+        yield from self._perform(operation, text, [p, c, number, *self._timestamp(number)], ttl)
 
     def _update_others(self, client: int, p: int, c: int) -> Script[None]:
         """Give the row a cell or an element that may expire at a time of its own."""
-        number, ttl = self._next(), self._drawn_ttl(2)
-        change, value = self._stage.random.choice(
-            (("w = ?", bigint(number)), ("tags = tags + ?", TAGS.encode([number % 4])))
-        )
+        number, ttl = next(self._numbers), self._drawn_ttl(2)
+        changes: dict[str, int | bytes] = {"w = ?": number, "tags = tags + ?": TAGS.encode([number % 4])}
+        change, value = self._stage.random.choice(list(changes.items()))
         operation = self._stage.history.invoke(client, "update", p)
         text = f"UPDATE {ROWS} {self._using(ttl)} SET {change} WHERE p = ? AND c = ?"
-        yield from self._perform(
-            operation, text, [*self._timestamp(number), value, bigint(p), bigint(c)], ttl
-        )
+        yield from self._perform(operation, text, [*self._timestamp(number), value, p, c], ttl)
 
     def _update_static(self, client: int, p: int, c: int) -> Script[None]:
-        number, ttl = self._next(), self._drawn_ttl(4)
+        number, ttl = next(self._numbers), self._drawn_ttl(4)
         operation = self._begin(client, "update", [(p, None)], number, ttl)
         text = f"UPDATE {ROWS} {self._using(ttl)} SET s = ? WHERE p = ?"
-        yield from self._perform(operation, text, [*self._timestamp(number), bigint(number), bigint(p)], ttl)
+        yield from self._perform(operation, text, [*self._timestamp(number), number, p], ttl)
 
     def _update_if(self, client: int, p: int, c: int) -> Script[None]:
         """The condition always holds."""
-        number, p = self._next(), CONDITIONAL[p % len(CONDITIONAL)]
+        number, p = next(self._numbers), CONDITIONAL[p % len(CONDITIONAL)]
         operation = self._begin(client, "condition", [(p, c)], number)
         text = f"UPDATE {ROWS} SET v = ? WHERE p = ? AND c = ? IF v != 0"
-        yield from self._perform(operation, text, [*map(bigint, (number, p, c))])
+        yield from self._perform(operation, text, [number, p, c])
 
     def _write_two(self, client: int, p: int, c: int) -> Script[None]:
         """Write rows of two partitions: in a transaction, or on the ring in a logged batch."""
-        number, other = self._next(), (p + 1 + self._stage.random.below(PARTITIONS - 1)) % PARTITIONS
+        number, other = next(self._numbers), (p + 1 + self._stage.random.below(PARTITIONS - 1)) % PARTITIONS
         operation = self._begin(client, "two", [(p, c), (other, c)], number)
         one = f"UPDATE {ROWS} {self._using(0)} SET v = ? WHERE p = ? AND c = ?;"
         text = f"BEGIN BATCH {one} {one} APPLY BATCH"
         if self._is_led:
             text = f"BEGIN TRANSACTION {one} {one} COMMIT TRANSACTION"
-        values = [
-            value
-            for each in (p, other)
-            for value in (*self._timestamp(number), *map(bigint, (number, each, c)))
-        ]
+        values = [value for each in (p, other) for value in (*self._timestamp(number), number, each, c)]
         yield from self._perform(operation, text, values)
 
     def _delete(self, client: int, p: int, c: int) -> Script[None]:
@@ -193,9 +187,9 @@ class FeedWorkload:
             ("", (None, *range(CLUSTERINGS))),
         )
         where, hit = self._stage.random.choice(choices)
-        number = self._next()
+        number = next(self._numbers)
         operation = self._begin(client, "delete", [(p, each) for each in hit], None)
-        values = [*self._timestamp(number), bigint(p), *([bigint(c)] if where else [])]
+        values = [*self._timestamp(number), p, *([c] if where else [])]
         yield from self._perform(
             operation, f"DELETE FROM {ROWS} {self._using(0)} WHERE p = ? {where}", values
         )
@@ -205,11 +199,7 @@ class FeedWorkload:
         operation = self._stage.history.invoke(client, "add", p, c + 1)
         self._amounts.setdefault((p, None), []).append(Effect(operation, c + 1))
         text = f"UPDATE {COUNTS} SET n = n + ? WHERE p = ?"
-        yield from self._perform(operation, text, [bigint(c + 1), bigint(p)])
-
-    def _next(self) -> int:
-        self._number += 1
-        return self._number
+        yield from self._perform(operation, text, [c + 1, p])
 
     def _drawn_ttl(self, one_in: int) -> int:
         random = self._stage.random
@@ -219,8 +209,8 @@ class FeedWorkload:
         parts = ([f"TTL {ttl}"] if ttl else []) + ([] if self._is_led else ["TIMESTAMP ?"])
         return f"USING {' AND '.join(parts)}" if parts else ""
 
-    def _timestamp(self, number: int) -> list[bytes]:
-        return [] if self._is_led else [bigint(number)]
+    def _timestamp(self, number: int) -> list[int]:
+        return [] if self._is_led else [number]
 
     def _begin(self, client: int, kind: str, keys: list[Key], value: int | None, ttl: int = 0) -> Operation:
         operation = self._stage.history.invoke(client, kind, keys[0][0], (keys, value, ttl))
@@ -231,7 +221,7 @@ class FeedWorkload:
         for key in keys:
             self._effects.setdefault(key, []).append(Effect(operation, value, expires=bool(ttl)))
 
-    def _perform(self, operation: Operation, text: str, values: list[bytes], ttl: int = 0) -> Script[None]:
+    def _perform(self, operation: Operation, text: str, values: Values, ttl: int = 0) -> Script[None]:
         self._note_ttl(ttl)
         yield from perform(self._stage, operation, text, values)
         self._note_ttl(ttl)
@@ -242,7 +232,7 @@ class FeedWorkload:
             self._expired_us = max([self._expired_us, *(now_us + (ttl + 1) * MICROS for now_us in clocks)])
 
     def _nodes(self) -> list[Any]:
-        return [machine.program.member for machine in self._world.machines if machine.is_ready]
+        return [machine.program.member for machine in self._world.ready]
 
     # The operator
 
@@ -324,7 +314,7 @@ class FeedWorkload:
         for follower in followers:
             follower.is_restless = False
         yield from self._until("the operator doesn't finish", lambda: not self._is_operating)
-        yield from insist(stage, f"ALTER TABLE {ROWS} WITH cdc = true", (), is_prepared=False)
+        yield from insist(stage, f"ALTER TABLE {ROWS} WITH cdc = true", is_prepared=False)
         yield from self._until("TTLs don't run out, or batches aren't replayed", self._is_at_rest)
         if self._has_lost_names or self._world.gone:
             # An unacknowledged write may be on one replica, and in no index. A read spreads it.
@@ -351,23 +341,18 @@ class FeedWorkload:
     def _until_marked(self, moment_ns: int) -> Script[None]:
         for follower in (self._rows, self._counts):
             yield from self._until(
-                f"the follower of {follower.table} gets no mark", follower.is_past, moment_ns
+                f"the follower of {follower.table} gets no mark", partial(follower.is_past, moment_ns)
             )
 
-    def _until(self, failure: str, holds: Callable[..., bool], *arguments: int) -> Script[None]:
-        end_ns = self._world.loop.now_ns + WAIT_SECONDS_MAX * S
-        while not holds(*arguments):
-            if self._world.loop.now_ns > end_ns:
-                raise NeverDone(failure)
-            yield self._world.sleep(0.1)
+    def _until(self, failure: str, holds: Callable[[], bool]) -> Script[None]:
+        if not (yield from self._world.poll(holds, WAIT_SECONDS_MAX, 0.1)):
+            raise NeverDone(failure)
 
     def _tables(self) -> Script[list[dict[Key, Columns]]]:
         """Read both tables at ALL, and return their rows as events have them."""
         rows: dict[Key, Columns] = {}
-        _, found = yield from read_all(
-            self._stage, f"SELECT p, c, s, v, w, tags FROM {ROWS}", consistency=Consistency.ALL
-        )
-        for *numbers, tags in found:
+        found = yield from read_all(self._stage, f"SELECT p, c, s, v, w, tags FROM {ROWS}", Consistency.ALL)
+        for *numbers, tags in found.rows:
             p, c, s, v, w = map(from_bigint, numbers)
             assert p is not None
             if s is not None:
@@ -375,9 +360,8 @@ class FeedWorkload:
             if c is not None:
                 elements = None if tags is None else sorted(TAGS.decode(tags))
                 rows[p, c] = {"p": p, "c": c, "v": v, "w": w, "tags": elements}
-        _, found = yield from read_all(self._stage, f"SELECT p, n FROM {COUNTS}", consistency=Consistency.ALL)
-        counts = [(from_bigint(p) or 0, from_bigint(n)) for p, n in found]
-        return [rows, {(p, None): {"p": p, "n": n} for p, n in counts}]
+        found = yield from read_all(self._stage, f"SELECT p, n FROM {COUNTS}", Consistency.ALL)
+        return [rows, {(p or 0, None): {"p": p, "n": n} for p, n in found.numbers()}]
 
     def problems(self) -> list[str]:
         problems = check_marks(self._rows.marks, self._effects)

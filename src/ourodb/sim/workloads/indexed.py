@@ -9,24 +9,12 @@ At the end a full read at ALL repairs all replicas. Then indexes and view must r
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.history import Outcome
-from ourodb.sim.workloads.stage import (
-    KEYSPACE,
-    Reply,
-    Script,
-    Stage,
-    bigint,
-    from_bigint,
-    insist,
-    perform,
-    read_all,
-    set_up_tables,
-)
+from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, insist, perform, read_all, set_up_tables
 
 TABLE: Final = f"{KEYSPACE}.items"
 VIEW: Final = f"{KEYSPACE}.by_weight"
@@ -89,16 +77,15 @@ class IndexedWorkload:
 
     def finish(self) -> Script[None]:
         stage = self._stage
-        yield from insist(stage, LATE, (), is_prepared=False)
-        _, rows = yield from read_all(stage, f"{COLUMNS} FROM {TABLE}", consistency=Consistency.ALL)
-        there = {_decoded(row) for row in rows}
+        yield from insist(stage, LATE, is_prepared=False)
+        there = (yield from read_all(stage, f"{COLUMNS} FROM {TABLE}", Consistency.ALL)).numbers()
         for level in (Consistency.ONE, Consistency.QUORUM):
             for value in range(VALUES):
                 for statement, column in ((BY_COLOUR, 2), (BY_WEIGHT, 3), (IN_VIEW, 3)):
                     asked = statement.replace("?", str(value))
-                    _, rows = yield from read_all(stage, asked, consistency=level, number=value)
+                    reply = yield from read_all(stage, asked, level, number=value)
                     expected = [row for row in there if row[column] == value]
-                    self._compare(f"{asked}, at the end at {level.name}", expected, map(_decoded, rows))
+                    self._compare(f"{asked}, at the end at {level.name}", expected, reply.numbers())
 
     def problems(self) -> list[str]:
         return self._problems
@@ -148,7 +135,7 @@ class IndexedWorkload:
         statement = text.format(using="" if self._is_led else f" USING TIMESTAMP {self._timestamp}")
         number = self._connection(items)
         operation = stage.history.invoke(number, "write", items.owner, statement)
-        reply = yield from perform(stage, operation, statement, tuple(map(bigint, values)), is_prepared=False)
+        reply = yield from perform(stage, operation, statement, values, is_prepared=False)
         if reply.outcome is Outcome.REFUSED:
             return
         for item, row in after.items():
@@ -167,24 +154,13 @@ class IndexedWorkload:
         page_rows = random.below(3) * 4
         number = self._connection(items)
         operation = stage.history.invoke(number, "look", value)
-        rows: list[Found] = []
-        state: bytes | None = None
-        while True:
-            reply: Reply = yield stage.client(number).execute(
-                statement, tuple(map(bigint, asked)), page_size=page_rows, paging_state=state
-            )
-            rows += map(_decoded, reply.rows)
-            state = reply.paging_state
-            if state is None:
-                break
-        stage.history.complete(operation, reply.outcome, None, reply.error_name)
+        reply = yield from perform(stage, operation, statement, asked, page_size=page_rows)
         if reply.error is None:
             expected = [row for row in items.all.values() if row[column] == value]
-            own = [row for row in rows if row[0] == items.owner and row[1] not in items.doubtful]
+            own = [row for row in reply.numbers() if row[0] == items.owner and row[1] not in items.doubtful]
             self._compare(f"{statement} with {asked}, page size {page_rows}", expected, own)
 
-    def _compare(self, asked: str, expected: Iterable[Found], rows: Iterable[Found]) -> None:
-        found = list(rows)
+    def _compare(self, asked: str, expected: list[Found], found: list[Found]) -> None:
         missing = sorted(set(expected) - set(found), key=str)
         wrong = sorted(set(found) - set(expected), key=str)
         if missing or wrong:
@@ -210,7 +186,3 @@ class _Items:
         self.owner = owner
         self.all: dict[int, Found] = {}
         self.doubtful: set[int] = set()
-
-
-def _decoded(row: list[bytes | None]) -> Found:
-    return tuple(map(from_bigint, row))

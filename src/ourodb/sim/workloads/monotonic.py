@@ -18,7 +18,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.checkers.monotonic import check_monotonic, check_nearest
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.sides import final_value, judged
-from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, perform, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.versions (id bigint PRIMARY KEY, version bigint)"
 WRITE: Final = f"UPDATE {KEYSPACE}.versions USING TIMESTAMP ? SET version = ? WHERE id = ?"
@@ -50,7 +50,7 @@ class MonotonicWorkload:
             if stage.random.below(3) == 0:
                 version = self._versions[mine] = self._versions[mine] + 1
                 operation = history.invoke(number, "write", mine, version)
-                values = [bigint(version), bigint(mine)]
+                values = [version, mine]
                 statement, values = (PLAIN_WRITE, values) if self._is_led else (WRITE, [values[0], *values])
                 reply = yield from perform(stage, operation, statement, values, consistency=level)
                 if self._is_led and reply.outcome is Outcome.UNKNOWN:
@@ -59,7 +59,7 @@ class MonotonicWorkload:
             else:
                 key = stage.random.choice(sorted(self._versions))
                 operation = history.invoke(number, "read", key)
-                yield from perform(stage, operation, READ, (bigint(key),), version_of, consistency=level)
+                yield from perform(stage, operation, READ, (key,), version_of, consistency=level)
             yield stage.sleep(stage.random.below(20) / 1000)
 
     def finish(self) -> Script[None]:

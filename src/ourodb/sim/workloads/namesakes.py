@@ -10,11 +10,11 @@ from __future__ import annotations
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.errors import AlreadyExists, InvalidRequest
+from ourodb.errors import AlreadyExists
 from ourodb.sim.checkers.elements import check_namesakes
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.schema import CHANGE_SECONDS, CREATE_KEPT
-from ourodb.sim.workloads.stage import Reply, Script, Stage, bigint, from_bigint, insist, set_up_tables
+from ourodb.sim.workloads.stage import Reply, Script, Stage, execute, insist, set_up_tables
 
 NAME: Final = "namesake"
 TABLE: Final = f"{NAME}.elements"
@@ -54,12 +54,9 @@ class NamesakesWorkload:
         yield self._stage.sleep(limits.MOVE_CLEAN_MS / 1000)
         read = self._stage.history.invoke(0, "read", self._generation)
         reply = yield from insist(
-            self._stage,
-            self._select(),
-            (),
-            is_answer=lambda reply: reply.error is None or _is_conflict(reply),
+            self._stage, self._select(), is_answer=lambda reply: reply.error is None or _is_conflict(reply)
         )
-        self._complete(read, reply, _elements(reply))
+        self._complete(read, reply, reply.ids())
 
     def problems(self) -> list[str]:
         return check_namesakes(self._stage.history)
@@ -94,13 +91,13 @@ class NamesakesWorkload:
         if len(elements) > 1:
             statement = f"BEGIN BATCH {statement}; {statement}; APPLY BATCH"
         insert = stage.history.invoke(number, "insert", self._generation, elements)
-        values = [bigint(element) for element in elements for _ in range(2)]
-        self._complete(insert, (yield stage.client(number).execute(statement, values)), True)
+        values = [element for element in elements for _ in range(2)]
+        self._complete(insert, (yield from execute(stage.client(number), statement, values)), True)
 
     def _read(self, number: int) -> Script[None]:
         read = self._stage.history.invoke(number, "read", self._generation)
         reply = yield self._stage.client(number).execute(self._select())
-        self._complete(read, reply, _elements(reply))
+        self._complete(read, reply, reply.ids())
 
     def _select(self) -> str:
         return f"SELECT id, g{self._generation} FROM {TABLE}"
@@ -115,12 +112,4 @@ class NamesakesWorkload:
 
 def _is_conflict(reply: Reply) -> bool:
     """Whether the statement has met another generation than its own, or none."""
-    if isinstance(reply.error, InvalidRequest) and any(
-        text in str(reply.error) for text in ("exist", "Undefined column")
-    ):
-        return True
-    return isinstance(reply.error, AlreadyExists)
-
-
-def _elements(reply: Reply) -> frozenset[int]:
-    return frozenset(element for row in reply.rows if (element := from_bigint(row[0])) is not None)
+    return reply.is_invalid("exist", "Undefined column") or isinstance(reply.error, AlreadyExists)

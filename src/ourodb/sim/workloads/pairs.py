@@ -15,7 +15,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.checkers.monotonic import check_monotonic, check_nearest
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.monotonic import CREATE, KEYS_OF_CLIENT, PLAIN_WRITE, READ, version_of
-from ourodb.sim.workloads.stage import Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import Script, Stage, perform, set_up_tables
 
 WRITE: Final = f"BEGIN TRANSACTION {PLAIN_WRITE}; {PLAIN_WRITE}; COMMIT TRANSACTION"
 
@@ -43,7 +43,7 @@ class PairsWorkload:
             else:
                 self._latest, version = mine, version + 1
                 write = stage.history.invoke(number, "write", mine, version)
-                values = [*map(bigint, (version, 2 * mine, version, 2 * mine + 1))]
+                values = [version, 2 * mine, version, 2 * mine + 1]
                 yield from perform(stage, write, WRITE, values)
                 mine += write.outcome is Outcome.UNKNOWN
             yield stage.sleep(stage.random.below(20) / 1000)
@@ -64,7 +64,7 @@ class PairsWorkload:
         stage = self._stage
         first = stage.random.below(2)
         for half in (first, 1 - first) if self._level == Consistency.ONE else (first,):
-            row = bigint(2 * pair + half)
+            row = 2 * pair + half
             read = stage.history.invoke(number, "read", pair)
             yield from perform(
                 stage, read, READ, (row,), version_of, insists=insists, consistency=self._level

@@ -7,13 +7,14 @@ each history stays short enough to check.
 
 from __future__ import annotations
 
+from itertools import count
 from typing import Final
 
 from ourodb.cql.schema.model import EVENTUAL
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.checkers.linearizability import check_registers
 from ourodb.sim.history import Outcome
-from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, perform, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.registers (id bigint PRIMARY KEY, value bigint)"
 READ: Final = f"SELECT value FROM {KEYSPACE}.registers WHERE id = ?"
@@ -36,7 +37,7 @@ class RegisterWorkload:
         self._stage = stage
         self._is_led = stage.consistency != EVENTUAL
         self._level = Consistency.QUORUM if self._is_led else Consistency.SERIAL
-        self._values = 0
+        self._values = count(1)
         self._started = 0
         self._seen: dict[int, int | None] = {}
         """The value that a client last saw for each key. Compare-and-sets expect it."""
@@ -70,32 +71,26 @@ class RegisterWorkload:
     def _read(self, number: int, key: int, *, insists: bool = False) -> Script[None]:
         stage = self._stage
         read = stage.history.invoke(number, "read", key)
-        yield from perform(
-            stage, read, READ, (bigint(key),), value_of, insists=insists, consistency=self._level
-        )
+        yield from perform(stage, read, READ, (key,), value_of, insists=insists, consistency=self._level)
         if read.outcome is Outcome.DONE:
             self._seen[key] = read.result
 
     def _write(self, number: int, key: int) -> Script[None]:
-        value = self._new_value()
+        value = next(self._values)
         operation = self._stage.history.invoke(number, "write", key, value)
         statement, values = (PLAIN_WRITE, [value, key]) if self._is_led else (WRITE, [value, key, NO_VALUE])
-        reply = yield from perform(self._stage, operation, statement, [*map(bigint, values)])
+        reply = yield from perform(self._stage, operation, statement, values)
         if reply.outcome is Outcome.DONE:
             assert self._is_led or reply.is_applied, reply
             self._seen[key] = value
 
     def _compare_and_set(self, number: int, key: int) -> Script[None]:
-        expected, value = self._seen.get(key), self._new_value()
+        expected, value = self._seen.get(key), next(self._values)
         operation = self._stage.history.invoke(number, "cas", key, (expected, value))
-        values = (bigint(value), bigint(key), None if expected is None else bigint(expected))
+        values = (value, key, expected)
         reply = yield from perform(self._stage, operation, COMPARE_AND_SET, values, _compared)
         if reply.outcome is Outcome.DONE:
             self._seen[key] = value if reply.is_applied else value_of(reply)
-
-    def _new_value(self) -> int:
-        self._values += 1
-        return self._values
 
 
 def value_of(reply: Reply) -> int | None:

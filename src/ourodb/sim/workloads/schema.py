@@ -16,7 +16,7 @@ import re
 from typing import Final
 
 from ourodb.cql.wire.codes import Consistency
-from ourodb.errors import AlreadyExists, InvalidRequest
+from ourodb.errors import AlreadyExists
 from ourodb.sim.checkers.schema import EXISTS, MISSING, NO_COLUMN, OF_KEYSPACES, check_schema
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.stage import (
@@ -25,8 +25,7 @@ from ourodb.sim.workloads.stage import (
     Reply,
     Script,
     Stage,
-    bigint,
-    from_bigint,
+    execute,
     insist,
     read_all,
     set_up_tables,
@@ -148,7 +147,7 @@ class SchemaWorkload:
     def _carry_out(self, operation: Operation, statement: str, *, insists: bool) -> Script[None]:
         """Execute the statement of a change. See ``_change`` for ``insists``."""
         if insists:
-            reply: Reply = yield from insist(self._stage, statement, (), is_prepared=False)
+            reply: Reply = yield from insist(self._stage, statement, is_prepared=False)
         else:
             client = self._stage.client(operation.process)
             reply = yield client.execute(statement, timeout_s=CHANGE_SECONDS, is_prepared=False)
@@ -163,13 +162,13 @@ class SchemaWorkload:
         row = self._rows
         statement = f"INSERT INTO {_named(table)} (id, {column}) VALUES (?, ?)"
         operation = self._stage.history.invoke(number, "insert", table, (row, column))
-        values = (bigint(row), bigint(row))
+        values = (row, row)
         if insists:
             reply: Reply = yield from insist(self._stage, statement, values)
         else:
             # A statement with markers can be run without being prepared as well.
             is_prepared = random.below(4) > 0
-            reply = yield self._stage.client(number).execute(statement, values, is_prepared=is_prepared)
+            reply = yield from execute(self._stage.client(number), statement, values, is_prepared=is_prepared)
         self._complete(operation, reply)
         if operation.outcome is not Outcome.REFUSED and operation.result is None:
             self._known_rows.setdefault(table, []).append(row)
@@ -183,8 +182,8 @@ class SchemaWorkload:
         row = rows[-1 - random.below(min(10, len(rows)))] if random.below(2) else random.choice(rows)
         operation = self._stage.history.invoke(number, "read", table, row)
         statement = f"SELECT * FROM {_named(table)} WHERE id = ?"
-        reply: Reply = yield self._stage.client(number).execute(statement, (bigint(row),))
-        self._complete(operation, reply, _found(reply.columns, reply.rows))
+        reply = yield from execute(self._stage.client(number), statement, (row,))
+        self._complete(operation, reply, _found(reply))
 
     def _look(self, number: int, table: int) -> Script[None]:
         """Record a table's columns as the client's coordinator sees them; None if there is no such table."""
@@ -200,12 +199,11 @@ class SchemaWorkload:
         reply = yield from insist(
             self._stage,
             statement,
-            (),
             number=number,
             is_prepared=False,
-            is_answer=lambda reply: reply.error is None or _is_missing(reply),
+            is_answer=lambda reply: reply.error is None or reply.is_invalid("not found"),
         )
-        shown = None if _is_missing(reply) else _described(reply)
+        shown = _described(reply) if reply.error is None else None
         self._stage.history.complete(operation, Outcome.DONE, shown)
 
     def _scan(self, table: int) -> Script[None]:
@@ -215,10 +213,8 @@ class SchemaWorkload:
         if last.result is None:
             return
         operation = self._stage.history.invoke(0, "scan", table)
-        names, rows = yield from read_all(
-            self._stage, f"SELECT * FROM {_named(table)}", consistency=Consistency.QUORUM
-        )
-        self._stage.history.complete(operation, Outcome.DONE, _found(names, rows))
+        reply = yield from read_all(self._stage, f"SELECT * FROM {_named(table)}", Consistency.QUORUM)
+        self._stage.history.complete(operation, Outcome.DONE, _found(reply))
 
     def _go_through_all(self) -> Script[None]:
         """Run each kind of statement. All must succeed now."""
@@ -245,9 +241,9 @@ class SchemaWorkload:
         outcome = reply.outcome
         if isinstance(error, AlreadyExists) and operation.kind in ("create", "create keyspace"):
             outcome, result = Outcome.DONE, EXISTS
-        elif isinstance(error, InvalidRequest) and "exist" in str(error):
+        elif reply.is_invalid("exist"):
             outcome, result = Outcome.DONE, MISSING
-        elif isinstance(error, InvalidRequest) and "Undefined column" in str(error):
+        elif reply.is_invalid("Undefined column"):
             outcome, result = Outcome.DONE, NO_COLUMN
         elif not reply.is_explained:
             self._undocumented.append(
@@ -290,11 +286,6 @@ def _changes_of_keyspace(kind: str, keyspace: int, argument: str | None, *, idem
     }[kind]
 
 
-def _is_missing(reply: Reply) -> bool:
-    """Whether DESCRIBE reported that the keyspace doesn't exist."""
-    return isinstance(reply.error, InvalidRequest) and "not found" in str(reply.error)
-
-
 def _described(reply: Reply) -> frozenset[str]:
     """Return the tables and settings in a DESCRIBE KEYSPACE, named as in the operations that made them."""
     shown = set()
@@ -309,11 +300,11 @@ def _described(reply: Reply) -> frozenset[str]:
     return frozenset(shown)
 
 
-def _found(names: tuple[str, ...], rows: list[list[bytes | None]]) -> dict[int, tuple[str, ...]]:
+def _found(reply: Reply) -> dict[int, tuple[str, ...]]:
     """Return each row's columns that have a value. A wrong value is reported as a column "name = value"."""
     found = {}
-    for cells in rows:
-        row = dict(zip(names, map(from_bigint, cells), strict=True))
+    for numbers in reply.numbers():
+        row = dict(zip(reply.columns, numbers, strict=True))
         number = row.pop("id")
         assert number is not None
         found[number] = tuple(

@@ -12,7 +12,7 @@ from typing import Final
 from ourodb.sim.checkers.elements import check_set
 from ourodb.sim.history import Outcome
 from ourodb.sim.workloads.sides import SINGLE, final_elements, judged
-from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, perform, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.elements (id bigint PRIMARY KEY, writer bigint)"
 INSERT: Final = f"INSERT INTO {KEYSPACE}.elements (id, writer) VALUES (?, ?)"
@@ -47,11 +47,11 @@ class SetWorkload:
             if looks_up and self._acknowledged and stage.random.below(4) == 0:
                 element = stage.random.choice(self._acknowledged)
                 operation = history.invoke(number, "look up", element)
-                yield from perform(stage, operation, LOOK_UP, (bigint(element),), is_found, consistency=level)
+                yield from perform(stage, operation, LOOK_UP, (element,), is_found, consistency=level)
             else:
                 element, self._next = self._next, self._next + 1
                 operation = history.invoke(number, "insert", element)
-                values = (bigint(element), bigint(number))
+                values = (element, number)
                 reply = yield from perform(stage, operation, INSERT, values, consistency=level)
                 if reply.outcome is Outcome.DONE:
                     self._acknowledged.append(element)

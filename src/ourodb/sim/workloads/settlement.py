@@ -17,7 +17,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.checkers.settlement import check_settled
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.workloads.register import NO_VALUE, value_of
-from ourodb.sim.workloads.stage import KEYSPACE, NoAnswer, Script, Stage, bigint, perform, set_up_tables
+from ourodb.sim.workloads.stage import KEYSPACE, NoAnswer, Script, Stage, perform, set_up_tables
 
 CREATE: Final = f"CREATE TABLE IF NOT EXISTS {KEYSPACE}.settled (id bigint PRIMARY KEY, value bigint)"
 READ: Final = f"SELECT value FROM {KEYSPACE}.settled WHERE id = ?"
@@ -53,7 +53,7 @@ class SettlementWorkload:
         while not stage.is_over:
             value += 1
             operation = stage.history.invoke(number, "write", key, value)
-            values = (bigint(value), bigint(key), bigint(NO_VALUE))
+            values = (value, key, NO_VALUE)
             reply = yield from perform(stage, operation, WRITE, values, timeout_s=PATIENCE_S)
             looks = LOOKS if reply.outcome is Outcome.UNKNOWN else 1
             if isinstance(reply.error, NoAnswer):
@@ -79,14 +79,14 @@ class SettlementWorkload:
             if stage.random.below(2):
                 yield from self._read(look)
             else:
-                values = (bigint(NO_VALUE), bigint(key), bigint(NO_VALUE))
+                values = (NO_VALUE, key, NO_VALUE)
                 reply = yield from perform(stage, look, FAIL, values, value_of)
                 assert reply.error is not None or reply.cell("[applied]") == b"\x00", reply
             outcome = look.outcome
             yield stage.sleep(stage.random.below(40) / 1000)
 
     def _read(self, look: Operation, *, insists: bool = False) -> Script[None]:
-        values, level = (bigint(look.key),), Consistency.SERIAL
+        values, level = (look.key,), Consistency.SERIAL
         yield from perform(self._stage, look, READ, values, value_of, insists=insists, consistency=level)
 
     def _new_key(self) -> int:

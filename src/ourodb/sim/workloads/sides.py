@@ -20,7 +20,7 @@ from typing import Final, TypeVar
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.history import NEVER, Operation, Outcome
-from ourodb.sim.workloads.stage import Reply, Script, Stage, bigint, from_bigint, perform, read_all
+from ourodb.sim.workloads.stage import Reply, Script, Stage, perform, read_all
 
 F = TypeVar("F")
 
@@ -50,8 +50,7 @@ def final_elements(stage: Stage, statement: str) -> Script[dict[str, set[int]]]:
     """Make the final reads of a table's ids, and return what each found, by its name."""
     found = {}
     for side, level, name in final_reads(stage):
-        _, rows = yield from read_all(stage, statement, consistency=level, number=side)
-        found[name] = {element for row in rows if (element := from_bigint(row[0])) is not None}
+        found[name] = (yield from read_all(stage, statement, level, side)).ids()
     return found
 
 
@@ -59,9 +58,7 @@ def final_value(stage: Stage, statement: str, key: int, value: Callable[[Reply],
     """Make the final reads of one key. Return the last one's value: at ALL, it includes the writes of every side."""
     for side, level, _ in final_reads(stage):
         read = stage.history.invoke(side, "read", key)
-        reply = yield from perform(
-            stage, read, statement, (bigint(key),), value, insists=True, consistency=level
-        )
+        reply = yield from perform(stage, read, statement, (key,), value, insists=True, consistency=level)
     return value(reply)
 
 

@@ -12,17 +12,7 @@ from typing import Final
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.checkers.snapshots import PAGED, check_snapshots
-from ourodb.sim.workloads.stage import (
-    KEYSPACE,
-    Reply,
-    Script,
-    Stage,
-    bigint,
-    from_bigint,
-    insist,
-    perform,
-    set_up_tables,
-)
+from ourodb.sim.workloads.stage import KEYSPACE, Reply, Script, Stage, execute, insist, perform, set_up_tables
 
 ROWS: Final = 6
 MARKED: Final = 2
@@ -85,19 +75,17 @@ class SnapshotWorkload:
     def finish(self) -> Script[None]:
         for p in range(PARTITIONS):
             read = self._stage.history.invoke(0, "read", p, ROWS)
-            yield from perform(self._stage, read, READ, (bigint(p),), _versions, insists=True)
+            yield from perform(self._stage, read, READ, (p,), _versions, insists=True)
 
     def problems(self) -> list[str]:
         return check_snapshots(self._stage.history, is_led=self._is_led)
 
-    def _write(self, p: int, version: int) -> tuple[str, list[bytes]]:
+    def _write(self, p: int, version: int) -> tuple[str, list[int]]:
         """Return the statement and its values."""
-        values = [
-            bigint(value) for c in range(ROWS) for value in (version, (c + version) % (ROWS // MARKED), p)
-        ]
+        values = [value for c in range(ROWS) for value in (version, (c + version) % (ROWS // MARKED), p)]
         if self._is_led:
             return self._stage.random.choice(LED_WRITES), values
-        return BATCH, [bigint(1 + version), *values]
+        return BATCH, [1 + version, *values]
 
     def _read(self, number: int, p: int) -> Script[None]:
         stage = self._stage
@@ -106,16 +94,10 @@ class SnapshotWorkload:
         if self._is_led:
             level, page_size = stage.random.choice(((level, 0), (level, count // 2), (Consistency.ONE, 0)))
         read = stage.history.invoke(number, PAGED if page_size else kind, p, count)
-        versions: list[int | None] = []
-        state = None
-        while True:
-            reply: Reply = yield stage.client(number).execute(
-                statement, (bigint(p),), consistency=level, page_size=page_size, paging_state=state
-            )
-            versions += _versions(reply)
-            state = reply.paging_state
-            if state is None:
-                break
+        reply = yield from execute(
+            stage.client(number), statement, (p,), consistency=level, page_size=page_size
+        )
+        versions = _versions(reply)
         if level == Consistency.ONE and all(version is None for version in versions):
             # The node may not have the first write yet.
             read.argument, versions = 0, []
@@ -123,4 +105,4 @@ class SnapshotWorkload:
 
 
 def _versions(reply: Reply) -> list[int | None]:
-    return [from_bigint(cell) for row in reply.rows for cell in row]
+    return [version for row in reply.numbers() for version in row]

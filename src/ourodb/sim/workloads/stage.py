@@ -6,8 +6,8 @@ stage decides what that object is: a promise on virtual time, or the value itsel
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Generator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from ourodb.cql.schema.model import EVENTUAL
@@ -15,6 +15,7 @@ from ourodb.cql.types.names import parse_type
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     CasWriteUnknown,
+    InvalidRequest,
     IsBootstrapping,
     OuroError,
     Overloaded,
@@ -26,12 +27,13 @@ from ourodb.errors import (
     WriteFailure,
     WriteTimeout,
 )
-from ourodb.errors import InvalidRequest as _Invalid
 from ourodb.sim.chance import Chance
 from ourodb.sim.history import History, Operation, Outcome
 
 T = TypeVar("T")
 Script = Generator[Any, Any, T]
+Values = Sequence[int | bytes | None]
+"""The bound values of a statement: a number stands for a bigint, and bytes are in wire format."""
 
 KEYSPACE: Final = "sim"
 """The keyspace in which workloads create their tables."""
@@ -104,13 +106,25 @@ class Reply:
         """A bigint of the first row; None as for ``cell``, or if there is no row."""
         return from_bigint(self.cell(column)) if self.rows else None
 
+    def numbers(self) -> list[tuple[int | None, ...]]:
+        """The rows of a result whose columns are all bigints."""
+        return [tuple(map(from_bigint, row)) for row in self.rows]
+
+    def ids(self) -> set[int]:
+        """The bigints in the first column."""
+        return {number for row in self.rows if (number := from_bigint(row[0])) is not None}
+
+    def is_invalid(self, *texts: str) -> bool:
+        """Whether the node rejected the statement as invalid, with one of these texts in its message."""
+        return isinstance(self.error, InvalidRequest) and any(text in str(self.error) for text in texts)
+
     @property
     def is_applied(self) -> bool:
         """Whether a conditional statement's condition held. The statement must have succeeded."""
         return self.cell("[applied]") == b"\x01"
 
 
-_REFUSALS = (NotSent, Unavailable, IsBootstrapping, _Invalid)
+_REFUSALS = (NotSent, Unavailable, IsBootstrapping, InvalidRequest)
 _OF_FAULTS = (
     NotSent,
     NoAnswer,
@@ -226,14 +240,14 @@ def set_up_tables(stage: Stage, tables: Sequence[str]) -> Script[None]:
     if stage.consistency != EVENTUAL:
         keyspace += f" AND consistency = '{stage.consistency}'"
     for statement in (keyspace, *tables):
-        yield from insist(stage, statement, (), is_prepared=False)
+        yield from insist(stage, statement, is_prepared=False)
 
 
 def perform(
     stage: Stage,
     operation: Operation,
     statement: str,
-    values: Sequence[bytes | None] = (),
+    values: Values = (),
     result: Callable[[Reply], Any] = lambda reply: None,
     *,
     insists: bool = False,
@@ -249,7 +263,7 @@ def perform(
     if insists:
         reply: Reply = yield from insist(stage, statement, values, number=operation.process, **options)
     else:
-        reply = yield stage.client(operation.process).execute(statement, values, **options)
+        reply = yield from execute(stage.client(operation.process), statement, values, **options)
     stage.history.complete(operation, reply.outcome, result(reply), reply.error_name)
     return reply
 
@@ -257,51 +271,56 @@ def perform(
 def insist(
     stage: Stage,
     statement: str,
-    values: Sequence[bytes | None],
+    values: Values = (),
     *,
     number: int = 0,
+    client: Client | None = None,
     is_answer: Callable[[Reply], bool] = lambda reply: reply.error is None,
-    attempts: Iterator[int] | None = None,
     **options: Any,
 ) -> Script[Reply]:
-    """Retry an idempotent statement until it succeeds, and return its reply.
+    """Retry an idempotent statement until it succeeds, and return its reply. A scan goes on at the page that failed.
 
     Args:
+        client: by default the stage's client with this ``number``.
         is_answer: decides which replies count as success; it may accept some errors.
-        attempts: one is taken at each failure; the pages of a scan share theirs.
         options: for ``Client.execute``.
 
     Raises:
         NeverDone: every attempt failed, although the cluster is healthy.
     """
-    client = stage.client(number)
-    attempts = attempts or iter(range(1, TRIES_MAX))
-    while True:
-        reply: Reply = yield client.execute(statement, values, **options)
+    client = client or stage.client(number)
+    reply = Reply()
+    for attempt in range(TRIES_MAX):
+        if attempt:
+            yield stage.sleep(0.5)
+        reply = yield from execute(client, statement, values, reply, **options)
         if is_answer(reply):
             return reply
-        if next(attempts, None) is None:
-            raise NeverDone(f"{statement}: {reply.error_name}: {reply.error}")
-        yield stage.sleep(0.5)
+    raise NeverDone(f"{statement}: {reply.error_name}: {reply.error}")
 
 
-def read_all(
-    stage: Stage, statement: str, *, consistency: int, number: int = 0, page_size: int = 500
-) -> Script[tuple[tuple[str, ...], list[list[bytes | None]]]]:
-    """Read all pages of a SELECT, with retries, and return its columns and rows.
+def execute(
+    client: Client, statement: str, values: Values = (), earlier: Reply | None = None, **options: Any
+) -> Script[Reply]:
+    """Run a statement once, and return one reply with the rows of all its pages, up to the first that fails.
 
-    Raises:
-        NeverDone: it kept failing, although the cluster is healthy.
+    Args:
+        earlier: such a reply of an attempt that failed; this one goes on from there.
     """
-    rows: list[list[bytes | None]] = []
-    options: dict[str, Any] = {"consistency": consistency, "page_size": page_size}
-    attempts = iter(range(TRIES_MAX))
+    cells = [bigint(value) if isinstance(value, int) else value for value in values]
+    rows, state = ([], None) if earlier is None else (earlier.rows, earlier.paging_state)
     while True:
-        reply = yield from insist(stage, statement, (), number=number, attempts=attempts, **options)
-        rows += reply.rows
-        if reply.paging_state is None:
-            return reply.columns, rows
-        options["paging_state"] = reply.paging_state
+        page: Reply = yield client.execute(statement, cells, paging_state=state, **options)
+        if page.error is None:
+            rows += page.rows
+            state = page.paging_state
+        if page.error is not None or state is None:
+            return replace(page, rows=rows, paging_state=state)
+
+
+def read_all(stage: Stage, statement: str, consistency: int, number: int = 0) -> Script[Reply]:
+    """Read a whole table or index page by page; see ``insist``."""
+    return insist(stage, statement, number=number, consistency=consistency, page_size=500)
 
 
 class NeverDone(OuroError):

@@ -5,7 +5,7 @@ outcome until it is acknowledged. So their content is always known, whatever the
 partitions whole, in slices and several at once, and sometimes those of other clients. Scans read whole tables page by
 page, possibly through a different node for each page. No write starts during a scan.
 
-The final reads fetch everything: at ONE, which may be stale ("look": see ``stale``), at QUORUM, at ALL, which repairs
+The final reads fetch everything: at ONE, which may be stale ("look"), at QUORUM, at ALL, which repairs
 all replicas, and at ONE again, which must now be current.
 """
 
@@ -107,10 +107,6 @@ class TableWorkload:
 
     def problems(self) -> list[str]:
         return self._refused + self.judgement().problems
-
-    def stale(self) -> list[str]:
-        """Return the stale results of the first final read, at ONE. These are no violation by themselves."""
-        return self.judgement().stale
 
     def judgement(self) -> Judgement:
         return check_tables(self._stage.history, {shape.name: shape for shape in self.shapes})

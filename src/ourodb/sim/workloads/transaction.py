@@ -19,8 +19,6 @@ from ourodb.sim.workloads.stage import (
     Reply,
     Script,
     Stage,
-    bigint,
-    from_bigint,
     from_list,
     insist,
     perform,
@@ -74,7 +72,7 @@ class TransactionWorkload:
     def set_up(self) -> Script[None]:
         yield from set_up_tables(self._stage, TABLES)
         for account in range(ACCOUNTS):
-            yield from insist(self._stage, OPEN, (bigint(account), bigint(BALANCE)))
+            yield from insist(self._stage, OPEN, (account, BALANCE))
         # So that there is a past.
         yield self._stage.sleep(1)
 
@@ -93,11 +91,11 @@ class TransactionWorkload:
             yield stage.sleep(stage.random.below(30) / 1000)
 
     def finish(self) -> Script[None]:
-        reply = yield from insist(self._stage, ALL, ())
+        reply = yield from insist(self._stage, ALL)
         operation = self._stage.history.invoke(0, "total", 0)
         self._stage.history.complete(operation, reply.outcome, _total(reply))
         for key in range(self._elements // APPENDS_PER_LIST + LISTS + 1):
-            reply = yield from insist(self._stage, READ, (bigint(key),))
+            reply = yield from insist(self._stage, READ, (key,))
             self._last |= _lists([key], reply) or {}
 
     def problems(self) -> list[str]:
@@ -137,7 +135,7 @@ class TransactionWorkload:
         stage = self._stage
         key = self._elements // APPENDS_PER_LIST + stage.random.below(LISTS)
         operation = stage.history.invoke(number, "transaction", key, {})
-        yield from perform(stage, operation, READ, (bigint(key),), partial(_lists, [key]))
+        yield from perform(stage, operation, READ, (key,), partial(_lists, [key]))
 
     def _transfer(self, number: int) -> Script[None]:
         stage = self._stage
@@ -147,11 +145,11 @@ class TransactionWorkload:
         self._transfers += 1
         operation = stage.history.invoke(number, "transfer", payer, payee)
         if self._wide.one_in(5):
-            accounts = [bigint((payer + step) % ACCOUNTS) for step in range(ACCOUNTS)]
+            accounts = [(payer + step) % ACCOUNTS for step in range(ACCOUNTS)]
             yield from perform(stage, operation, PAY_ALL, accounts)
             return
         values = (payer, amount, amount, payer, amount, payee, self._transfers, amount)
-        yield from perform(stage, operation, TRANSFER, [*map(bigint, values)])
+        yield from perform(stage, operation, TRANSFER, values)
 
     def _look_at_all(self, number: int) -> Script[None]:
         statement = self._stage.random.choice((ALL, PLAIN, PLAIN, BEFORE))
@@ -161,10 +159,7 @@ class TransactionWorkload:
 
 
 def _total(reply: Reply) -> int | None:
-    if reply.error is not None:
-        return None
-    column = reply.columns.index("balance")
-    return sum(from_bigint(row[column]) or 0 for row in reply.rows)
+    return sum(balance or 0 for _, balance in reply.numbers()) if reply.error is None else None
 
 
 def _lists(keys: Sequence[int], reply: Reply) -> dict[int, tuple[int, ...]] | None:
