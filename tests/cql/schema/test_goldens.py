@@ -14,7 +14,7 @@ from tests.cql.schema.script import SIMPLE, Script
 
 HERE = Path(__file__).parent
 RECORDED = HERE / "goldens"
-SHARED = HERE.parent / "goldens"
+SHARED = HERE.parents[1] / "goldens"
 
 DIFFERS = {
     # Schemas of Cassandra 4 and before have it.
