@@ -50,7 +50,9 @@ class Backup:
         """A keyspace's definition; with leaders as of a moment."""
         view = decode_view(self.cut.view)
         found = view.schema.keyspaces[name]
-        return keyspace_at(view, name, at_us) if found.has_leaders else found
+        then = keyspace_at(view, name, at_us) if found.has_leaders else found
+        assert then is not None, f"the history of {name} begins after {at_us}"
+        return then
 
     def chunks(self, table: Table, spans: Sequence[Span], at_us: int) -> Iterator[Chunk]:
         """As ``BackupReader.chunks``."""
