@@ -1,21 +1,20 @@
-"""The quick way into the rows that most entries of a log take, against the one that takes all of them.
+"""The entries of a log leave the same rows and old values, applied whole or one mutation at a time.
 
 If this fails, copies of a range differ by how their entries were applied.
 """
 
 from __future__ import annotations
 
-from dataclasses import replace
 from random import Random
 
 import pytest
-from tests.storage.tables import KEY_VALUE, PLAIN
+from tests.storage.tables import PLAIN
 
 from ourodb.base.ports import MICROS
 from ourodb.storage.engine.families import DATA, PAST
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.records.keys import TableKeys
-from ourodb.storage.records.mutation import Mutation, MutationBuilder
+from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.record import UniformShape
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.past import Past
@@ -46,8 +45,8 @@ def row(key: int, at_us: int, columns: list[int], value: int, *, marker: bool) -
 def test_both_ways_leave_the_same(seed: int) -> None:
     """Rows written anew, over others, in part, twice in an entry, late, and once more after a restart."""
     random = Random(seed)
-    quick, quick_store = rows_of_one_node()
-    general, general_store = rows_of_one_node()
+    whole, whole_store = rows_of_one_node()
+    singly, singly_store = rows_of_one_node()
     at_us = START_US
     applied: list[list[Mutation]] = []
     for _ in range(60):
@@ -67,33 +66,10 @@ def test_both_ways_leave_the_same(seed: int) -> None:
             )
         applied.append(entry)
         for again in (entry, *(applied[-3:] if random.random() < 0.1 else ())):
-            assert quick.apply_plain_keeping_past(again)
-            assert general.apply_keeping_past(again, at_us // MICROS) is None
+            assert whole.apply_keeping_past(again, at_us // MICROS) is None
+            for mutation in again:
+                assert singly.apply_keeping_past([mutation], at_us // MICROS) is None
     for family in (DATA, PAST):
-        found = list(quick_store.scan(family, b"", b"\xff"))
-        assert found == list(general_store.scan(family, b"", b"\xff"))
+        found = list(whole_store.scan(family, b"", b"\xff"))
+        assert found == list(singly_store.scan(family, b"", b"\xff"))
         assert len(found) >= 12
-
-
-def test_what_isnt_plain_is_left_alone() -> None:
-    """All of the entry is, also what came before it."""
-    rows, store = rows_of_one_node()
-    plain = row(1, START_US, [1, 2], 5, marker=True)
-    builder = MutationBuilder(TableKeys(PLAIN), position(1), START_US, START_US // MICROS)
-    builder.row([b"\x00\x00\x00\x01"]).cell(PLAIN.columns["v"], b"\x00\x00\x00\x01", ttl=60)
-    expiring = builder.build()
-    builder.delete_partition()
-    deleting = builder.build()
-    assert expiring is not None
-    assert deleting is not None
-    unknown = Mutation(9_999, plain.position, plain.writes)
-    for other in (expiring, deleting, unknown):
-        assert not rows.apply_plain_keeping_past([plain, other])
-    # Nobody keeps what rows of this table were.
-    rows.register(replace(KEY_VALUE, keyspace="other"))
-    assert not rows.apply_plain_keeping_past(
-        [plain, Mutation(KEY_VALUE.incarnation, plain.position, plain.writes)]
-    )
-    assert list(store.scan(DATA, b"", b"\xff")) == []
-    assert rows.apply_plain_keeping_past([plain])
-    assert len(list(store.scan(DATA, b"", b"\xff"))) == 1

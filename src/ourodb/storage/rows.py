@@ -67,7 +67,7 @@ from ourodb.storage.records.record import (
     decode_header,
     decode_row,
 )
-from ourodb.storage.write.apply import TableUse, UnknownIncarnation, apply_all, apply_all_plain
+from ourodb.storage.write.apply import TableUse, UnknownIncarnation, apply_all
 from ourodb.storage.write.gather import AtomicWrite
 from ourodb.storage.write.past import Past, split_at_range_tombstones
 from ourodb.storage.write.range_deletion import RangeDeletion
@@ -306,21 +306,6 @@ class Rows:
             if wait is not None:
                 return wait
         return None
-
-    def apply_plain_keeping_past(self, mutations: Sequence[Mutation]) -> bool:
-        """The fast path of ``apply_keeping_past``: rows without TTLs or tombstones, in tables without indexes.
-
-        Returns whether the mutations are applied; if not, none of them is.
-        """
-        changes = []
-        for mutation in mutations:
-            rows = self._tables.get(mutation.incarnation)
-            if rows is None:
-                return False
-            changes.append((rows.use, mutation))
-        self.check_open(mutations)
-        # The time only decides which later writes needn't read, and in these tables all do.
-        return apply_all_plain(self.store, changes, 0, keeps_past=True)
 
     def follow_past(self, keyspace: str, past: Past) -> None:
         """Keep the old values of a keyspace's tables from now on."""

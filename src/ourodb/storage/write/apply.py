@@ -9,9 +9,6 @@ RocksDB syncs the logs that hold its rows before it writes the file.
 
 Most writes needn't read: a row that has every column that was ever written in its table, and is newer than all under
 its key, is the result of any merge. The mark bounds what was stored before the node started, and ``recent`` the rest.
-
-Nearly all writes are rows without TTL or tombstones, which ``apply_all_plain`` handles. ``apply_all`` takes any
-mutations, of any tables.
 """
 
 from __future__ import annotations
@@ -22,7 +19,6 @@ from typing import Final
 
 from ourodb.base.checksum import crc32
 from ourodb.base.limits import (
-    CHUNK_BYTES_MAX,
     FETCHES_AT_ONCE_MAX,
     MARK_LAG_US_MAX,
     RECENT_AHEAD_S_MAX,
@@ -224,10 +220,6 @@ def apply_all(
     Returns:
         None if they are applied. Wait if none was: fetch the key and call again.
     """
-    if least is Space.AMPLE and apply_all_plain(
-        store, changes, now_s, keeps_past=keeps_past, copied_us=copied_us
-    ):
-        return None
     merged = Merged(store, now_s, keeps_past=keeps_past)
     for use, mutation in changes:
         merged.add(use, mutation, mutation.writes)
@@ -245,72 +237,6 @@ def apply_all(
         apply_with_reserve(store, writes, min(needed, least))
     merged.applied(changes)
     return None
-
-
-def apply_all_plain(
-    store: Store,
-    changes: Sequence[tuple[TableUse, Mutation]],
-    now_s: int,
-    *,
-    keeps_past: bool,
-    copied_us: int | None = None,
-) -> bool:
-    """The fast path of ``apply_all``: the mutations are rows without TTL or tombstones, in tables without indexes.
-
-    Returns whether the mutations are applied; if not, none of them is.
-    """
-    keys: list[bytes] = []
-    asked: list[bytes] = []
-    has_cdc = False
-    for use, mutation in changes:
-        # An index, the purge or a large write may need to know which rows change.
-        if use.indexes is not None or use.watched is not None or use.gathered:
-            return False
-        if keeps_past and use.past is None:
-            return False
-        if use.changes is not None:
-            has_cdc = True
-        for suffix, record in mutation.writes:
-            if suffix[0] != ROW or not (is_plain(record) or is_of_counters(record)):
-                return False
-            key = use.incarnation + mutation.position + suffix
-            keys.append(key)
-            if not use.note(key, suffix, record, now_s):
-                asked.append(key)
-    found = store.get_all(DATA, asked, CHUNK_BYTES_MAX)
-    if len(found) < len(asked):
-        return False
-    known: dict[bytes, bytes] = {}
-    for at, value in enumerate(found):
-        if isinstance(value, bytes):
-            known[asked[at]] = value
-        elif value is not None:
-            return False
-    writes: list[Write] = []
-    at = 0
-    for use, mutation in changes:
-        past = use.past if keeps_past else None
-        at_us = 0 if past is None else latest_of(mutation)
-        for _, record in mutation.writes:
-            key = keys[at]
-            stored = known.get(key)
-            at += 1
-            merged = record if stored is None else merge(stored, record)
-            if merged != stored:
-                known[key] = merged
-                writes.append((DATA, key, merged))
-                use.is_written = True
-                if past is not None:
-                    writes.append(past.before(key, stored, at_us))
-    if has_cdc:
-        writes.extend(_named(changes, copied_us))
-    if writes:
-        writes.extend(_marks(changes))
-        if keeps_past:
-            apply_with_reserve(store, writes)
-        else:
-            store.apply(writes)
-    return True
 
 
 def _named(changes: Sequence[tuple[TableUse, Mutation]], copied_us: int | None) -> list[Write]:
@@ -385,9 +311,11 @@ class Merged:
         foreign = mutation.stamped_at != arrived_s
         due_s = FAR
         for suffix, record in writes:
-            if foreign:
-                record = restamp(record, arrived_s)
-            due_s = min(due_s, first_due(record, use.purged_after_s, now_s))
+            may_delete = not (is_plain(record) or is_of_counters(record))
+            if may_delete:
+                if foreign:
+                    record = restamp(record, arrived_s)
+                due_s = min(due_s, first_due(record, use.purged_after_s, now_s))
             key = prefix + suffix
             is_blind = use.note(key, suffix, record, now_s)
             if record[0] == RANGE_FORMAT:
@@ -418,7 +346,7 @@ class Merged:
                 if merged == stored and not keeps_all:
                     continue
                 pending[key] = merged
-                if len(merged) < len(stored):
+                if may_delete and len(merged) < len(stored):
                     use.dead_bytes += len(stored) - len(merged)
             if past is not None:
                 self._before.append(past.before(key, stored, at_us))

@@ -813,12 +813,11 @@ class RangeReplica:
         merged = self.intents.others(mutations)
         if merged and len(merged) < len(mutations):
             self.intents.mark_commits(mutations, merged, self._now_ms)
-        if not self._rows.apply_plain_keeping_past(merged):
-            wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
-            if wait is not None:
-                self.is_midway = len(split_at_range_tombstones(merged)) > 1
-                self._ports.store.fetch(DATA, wait.key, self._driver.pause())
-                return False
+        wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
+        if wait is not None:
+            self.is_midway = len(split_at_range_tombstones(merged)) > 1
+            self._ports.store.fetch(DATA, wait.key, self._driver.pause())
+            return False
         self.is_midway = False
         has_resolved = len(merged) < len(mutations) and self.intents.follow(mutations)
         if head.epoch > self.epoch_applied or head.epoch < self.range.since:
