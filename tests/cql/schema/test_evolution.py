@@ -19,7 +19,6 @@ from ourodb.cql.schema.changes import AddColumns, ColumnSpec, CreateTable, decod
 from ourodb.cql.schema.evolution import apply
 from ourodb.cql.schema.snapshot import decode_schema, encode_schema
 from ourodb.cql.schema.system import initial_schema
-from ourodb.cql.schema.types import type_parser
 from ourodb.errors import InvalidRequest, RequestError, StoreDamaged
 
 ROOT = Path(__file__).parents[3]
@@ -110,13 +109,12 @@ def test_numbers_that_name_stored_bytes_are_never_given_twice(lines: list[str]) 
 def test_user_types_inside_columns_are_those_of_the_keyspace(lines: list[str]) -> None:
     """A column that kept an old version of its type couldn't read what was written with the new one."""
     keyspace = played(lines).schema.keyspaces["app"]
-    parse = type_parser(keyspace.types.get)
     for table in keyspace.tables.values():
         for column in table.columns.values():
-            assert parse(column.type.cql_name) == column.type
+            assert keyspace.parse_type(column.type.cql_name) == column.type
     for user_type in keyspace.types.values():
         for part in user_type.components:
-            assert parse(part.cql_name) == part
+            assert keyspace.parse_type(part.cql_name) == part
 
 
 @pytest.mark.slow

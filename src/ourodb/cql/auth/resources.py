@@ -15,7 +15,6 @@ from typing import Final
 from ourodb.cql.schema.model import Keyspace, Schema
 from ourodb.cql.schema.names import meant_keyspace
 from ourodb.cql.schema.type_names import types_of
-from ourodb.cql.schema.types import type_parser
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import parse_class_name
 from ourodb.errors import InvalidRequest
@@ -78,8 +77,7 @@ def of_function(keyspace: Keyspace, name: str, types: Sequence[str]) -> str:
     Args:
         types: of its arguments, as in ``system_schema``.
     """
-    parse = type_parser(keyspace.types.get)
-    classes = "^".join(parse(text).class_name for text in types)
+    classes = "^".join(keyspace.parse_type(text).class_name for text in types)
     return f"{FUNCTIONS}/{keyspace.name}/{name}[{classes}]"
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from types import MappingProxyType
 
 from ourodb.cql.schema.changes import (
     Absent,
@@ -21,7 +20,16 @@ from ourodb.cql.schema.changes import (
     SchemaChangeEvent,
 )
 from ourodb.cql.schema.keyspaces import existing_keyspace
-from ourodb.cql.schema.model import Keyspace, Schema, Signature, UserAggregate, UserFunction, recast
+from ourodb.cql.schema.model import (
+    Keyspace,
+    Schema,
+    Signature,
+    UserAggregate,
+    UserFunction,
+    recast,
+    with_entries,
+    without_entry,
+)
 from ourodb.errors import InvalidRequest
 
 
@@ -48,7 +56,7 @@ def create_function(schema: Schema, change: CreateFunction) -> Outcome:
             )
         if known == made:
             return schema, ()
-    functions = MappingProxyType({**keyspace.functions, made.signature: made})
+    functions = with_entries(keyspace.functions, {made.signature: made})
     event = _event("CREATED" if known is None else "UPDATED", "FUNCTION", keyspace, made.signature)
     return schema.with_keyspace(replace(keyspace, functions=functions)), (event,)
 
@@ -59,7 +67,7 @@ def create_aggregate(schema: Schema, change: CreateAggregate) -> Outcome:
     known = keyspace.aggregates.get(made.signature)
     if made.signature in keyspace.functions:
         raise InvalidRequest(f"Aggregate '{made.name}' cannot replace a function")
-    step = keyspace.functions.get((made.state_function, (made.state_type, *made.argument_types)))
+    step = keyspace.functions.get(made.state_signature)
     if step is None:
         types = ", ".join((made.state_type, *made.argument_types))
         raise InvalidRequest(f"State function {made.state_function}({types}) doesn't exist")
@@ -73,7 +81,7 @@ def create_aggregate(schema: Schema, change: CreateAggregate) -> Outcome:
             f"Cannot create aggregate '{made.name}' without INITCOND because state function {made.state_function} does "
             "not accept 'null' arguments"
         )
-    if made.final_function and (made.final_function, (made.state_type,)) not in keyspace.functions:
+    if made.final_function and made.final_signature not in keyspace.functions:
         raise InvalidRequest(f"Final function {made.final_function}({made.state_type}) doesn't exist")
     if known is not None:
         if change.if_not_exists:
@@ -82,7 +90,7 @@ def create_aggregate(schema: Schema, change: CreateAggregate) -> Outcome:
             raise InvalidRequest(f"Aggregate '{made.name}' already exists")
         if known == made:
             return schema, ()
-    aggregates = MappingProxyType({**keyspace.aggregates, made.signature: made})
+    aggregates = with_entries(keyspace.aggregates, {made.signature: made})
     event = _event("CREATED" if known is None else "UPDATED", "AGGREGATE", keyspace, made.signature)
     return schema.with_keyspace(replace(keyspace, aggregates=aggregates)), (event,)
 
@@ -93,8 +101,7 @@ def drop_function(schema: Schema, change: DropFunction) -> Outcome:
     if used:
         text = shown(change.keyspace, change.function, change.argument_types)
         raise InvalidRequest(f"Function '{text}' is still referenced by aggregates {', '.join(used)}")
-    left = {other: function for other, function in keyspace.functions.items() if other != signature}
-    after = schema.with_keyspace(replace(keyspace, functions=MappingProxyType(left)))
+    after = schema.with_keyspace(replace(keyspace, functions=without_entry(keyspace.functions, signature)))
     return after, (_event("DROPPED", "FUNCTION", keyspace, signature),)
 
 
@@ -102,14 +109,12 @@ def drop_aggregate(schema: Schema, change: DropAggregate) -> Outcome:
     keyspace, signature = _named(
         schema, change.keyspace, change.aggregate, change.argument_types, "AGGREGATE"
     )
-    left = {other: aggregate for other, aggregate in keyspace.aggregates.items() if other != signature}
-    after = schema.with_keyspace(replace(keyspace, aggregates=MappingProxyType(left)))
+    after = schema.with_keyspace(replace(keyspace, aggregates=without_entry(keyspace.aggregates, signature)))
     return after, (_event("DROPPED", "AGGREGATE", keyspace, signature),)
 
 
 def _uses(aggregate: UserAggregate, signature: Signature) -> bool:
-    step = aggregate.state_function, (aggregate.state_type, *aggregate.argument_types)
-    return signature in (step, (aggregate.final_function, (aggregate.state_type,)))
+    return signature in (aggregate.state_signature, aggregate.final_signature)
 
 
 def _named(
@@ -134,5 +139,4 @@ def _named(
 
 
 def _event(change: str, target: str, keyspace: Keyspace, signature: Signature) -> SchemaChangeEvent:
-    name, types = signature
-    return SchemaChangeEvent(change, target, keyspace.name, name, types)
+    return SchemaChangeEvent(change, target, keyspace.name, *signature)

@@ -12,8 +12,17 @@ from itertools import count
 from ourodb.cql.schema.changes import Absent, CreateIndex, DropIndex, Outcome, table_event
 from ourodb.cql.schema.index_classes import check_options
 from ourodb.cql.schema.keyspaces import existing_keyspace
-from ourodb.cql.schema.model import Column, ColumnKind, Index, Keyspace, Schema, Table, frozen_map
-from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.model import (
+    Column,
+    ColumnKind,
+    Index,
+    Keyspace,
+    Schema,
+    Table,
+    frozen_map,
+    without_entry,
+)
+from ourodb.cql.schema.names import find_column
 from ourodb.cql.schema.types import holders_of_durations
 from ourodb.cql.types import UserType
 from ourodb.cql.types.collection import MapType
@@ -42,10 +51,7 @@ def create_index(schema: Schema, change: CreateIndex) -> Outcome:
         raise InvalidRequest(f"Index '{change.index}' already exists")
     if table.is_counter:
         raise InvalidRequest("Secondary indexes on counter tables aren't supported")
-    column = table.columns.get(change.column)
-    if column is None:
-        shown = qualified(table.keyspace, table.name)
-        raise InvalidRequest(f"Undefined column name {quote_identifier(change.column)} in table {shown}")
+    column = find_column(table, change.column)
     part = _part(column, change.part)
     _check_target(table, column, part)
     index = Index(
@@ -72,8 +78,7 @@ def drop_index(schema: Schema, change: DropIndex) -> Outcome:
     table = None if keyspace is None else _holder(keyspace, change.index)
     if keyspace is None or table is None:
         raise Absent(f"Index '{change.keyspace}.{change.index}' doesn't exist'")
-    left = {name: index for name, index in table.indexes.items() if name != change.index}
-    altered = replace(table, indexes=frozen_map(left))
+    altered = replace(table, indexes=without_entry(table.indexes, change.index))
     return schema.with_keyspace(keyspace.with_table(altered)), (table_event("UPDATED", altered),)
 
 

@@ -16,7 +16,7 @@ from ourodb.cql.schema.changes import (
     Outcome,
     SchemaChangeEvent,
 )
-from ourodb.cql.schema.model import GLOBAL, Keyspace, Replication, Schema, Sharding, frozen_map
+from ourodb.cql.schema.model import GLOBAL, Keyspace, Replication, Schema, Sharding, frozen_map, without_entry
 from ourodb.cql.schema.names import SYSTEM_KEYSPACES, check_keyspace_name
 from ourodb.errors import AlreadyExists, InvalidRequest
 
@@ -88,16 +88,9 @@ def alter_keyspace(schema: Schema, change: AlterKeyspace) -> Outcome:
     if change.strategy is not None and change.replication is not None:
         replication = Replication(change.strategy, frozen_map(change.replication))
         altered = replace(altered, replication=replication)
-    if change.durable_writes is not None:
-        altered = replace(altered, durable_writes=change.durable_writes)
-    if change.history_seconds is not None:
-        altered = replace(altered, history_seconds=change.history_seconds)
-    if change.takes_wishes is not None:
-        altered = replace(altered, takes_wishes=change.takes_wishes)
-    if change.leaders is not None:
-        altered = replace(altered, leaders=change.leaders)
-    if change.spans is not None:
-        altered = replace(altered, spans=change.spans)
+    for option in ("durable_writes", "history_seconds", "takes_wishes", "leaders", "spans"):
+        if (value := getattr(change, option)) is not None:
+            altered = replace(altered, **{option: value})
     if (change.leaders and not keyspace.has_leaders) or (
         change.spans and change.sharding != keyspace.sharding
     ):
@@ -116,5 +109,4 @@ def drop_keyspace(schema: Schema, change: DropKeyspace) -> Outcome:
     events = [SchemaChangeEvent("DROPPED", "TABLE", keyspace.name, name) for name in sorted(keyspace.tables)]
     events += [SchemaChangeEvent("DROPPED", "TYPE", keyspace.name, name) for name in sorted(keyspace.types)]
     events.append(SchemaChangeEvent("DROPPED", "KEYSPACE", keyspace.name))
-    kept = {name: other for name, other in schema.keyspaces.items() if name != keyspace.name}
-    return replace(schema, keyspaces=frozen_map(kept)), tuple(events)
+    return replace(schema, keyspaces=without_entry(schema.keyspaces, keyspace.name)), tuple(events)

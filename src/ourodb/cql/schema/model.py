@@ -27,7 +27,7 @@ from uuid import UUID
 
 import msgspec
 
-from ourodb.cql.types import CqlType, UserType
+from ourodb.cql.types import CqlType, UserType, parse_type
 
 EMPTY: Mapping[str, str] = MappingProxyType({})
 
@@ -59,6 +59,11 @@ def with_entries(entries: Mapping[K, T], more: Mapping[K, T]) -> Mapping[K, T]:
     copy = copy_of(entries)
     copy.update(more)
     return MappingProxyType(copy)
+
+
+def without_entry(entries: Mapping[K, T], key: K) -> Mapping[K, T]:
+    """An unchangeable copy that lacks one entry."""
+    return MappingProxyType({other: value for other, value in entries.items() if other != key})
 
 
 def recast(source: object, kind: type[T], /, **given: Any) -> T:
@@ -349,6 +354,14 @@ class UserAggregate(msgspec.Struct, array_like=True, frozen=True):
     def signature(self) -> Signature:
         return self.name, self.argument_types
 
+    @property
+    def state_signature(self) -> Signature:
+        return self.state_function, (self.state_type, *self.argument_types)
+
+    @property
+    def final_signature(self) -> Signature:
+        return self.final_function, (self.state_type,)
+
 
 @dataclass(frozen=True, slots=True)
 class View:
@@ -492,13 +505,17 @@ class Keyspace:
         """The values of ``tables``."""
         return tuple(self.tables.values())
 
+    def parse_type(self, text: str) -> CqlType:
+        """The type of a text as in ``system_schema``, which may name this keyspace's user types."""
+        return parse_type(text, lambda _, name: self.types.get(name))
+
     def with_table(self, table: Table) -> Keyspace:
         """Return the keyspace with this table added or replaced."""
         return replace(self, tables=with_entries(self.tables, {table.name: table}))
 
     def with_type(self, user_type: UserType) -> Keyspace:
         """Return the keyspace with this user type added or replaced; nothing that uses it is rebuilt."""
-        return replace(self, types=frozen_map({**self.types, user_type.name: user_type}))
+        return replace(self, types=with_entries(self.types, {user_type.name: user_type}))
 
 
 @dataclass(frozen=True)

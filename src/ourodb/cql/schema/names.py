@@ -1,4 +1,4 @@
-"""Names of keyspaces and tables: which are allowed, and which belong to the system.
+"""Names of keyspaces, tables and columns: which are allowed, what they mean, and which belong to the system.
 
 Source: Apache Cassandra 5, ``SchemaConstants``, ``KeyspaceMetadata``, ``TableMetadata``.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from ourodb.cql.schema.model import Column, Table
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.errors import ConfigurationException, InvalidRequest
 
@@ -79,3 +80,16 @@ def check_table_name(keyspace: str, name: str) -> None:
 def qualified(keyspace: str, name: str) -> str:
     """``keyspace.name``, each quoted where CQL needs it."""
     return f"{quote_identifier(keyspace)}.{quote_identifier(name)}"
+
+
+def find_column(table: Table, name: str) -> Column:
+    """The column of that name.
+
+    Raises:
+        InvalidRequest: there is none.
+    """
+    column = table.columns.get(name)
+    if column is None:
+        where = qualified(table.keyspace, table.name)
+        raise InvalidRequest(f"Undefined column name {quote_identifier(name)} in table {where}")
+    return column

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import fields, replace
+from functools import partial
 from types import MappingProxyType
 from typing import Any, Final
 from uuid import UUID
@@ -39,8 +40,8 @@ from ourodb.cql.schema.model import (
 )
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.schema.system import initial_schema
-from ourodb.cql.schema.types import fields_of, type_parser
-from ourodb.cql.types import CqlType, UserType
+from ourodb.cql.schema.types import fields_of
+from ourodb.cql.types import CqlType, UserType, parse_type
 from ourodb.errors import InvalidRequest, StoreDamaged
 
 VERSION: Final = 1
@@ -287,7 +288,7 @@ def _options(options: TableOptions) -> dict[str, Any]:
 
 def _built(written: _Keyspace) -> Keyspace:
     types = _built_types(written)
-    parse = type_parser(types.get)
+    parse = partial(parse_type, udt_resolver=lambda _, name: types.get(name))
     return recast(
         written,
         Keyspace,
@@ -337,20 +338,19 @@ def _built_types(written: _Keyspace) -> Mapping[str, UserType]:
     waiting = {user_type.name: user_type for user_type in written.types}
     built: dict[str, UserType] = {}
 
-    def resolve(name: str) -> UserType | None:
+    def resolve(_: str | None, name: str) -> UserType | None:
         if name not in built:
             # Taken out first, so that a type inside itself isn't found.
             user_type = waiting.pop(name, None)
             if user_type is None:
                 return None
             names = tuple(field for field, _ in user_type.fields)
-            parts = tuple(parse(text) for _, text in user_type.fields)
+            parts = tuple(parse_type(text, resolve) for _, text in user_type.fields)
             built[name] = UserType(written.name, name, names, parts)
         return built[name]
 
-    parse = type_parser(resolve)
     for user_type in written.types:
-        resolve(user_type.name)
+        resolve(None, user_type.name)
     return frozen_map({user_type.name: built[user_type.name] for user_type in written.types})
 
 

@@ -35,11 +35,13 @@ from ourodb.cql.schema.model import (
     arranged_columns,
     frozen_map,
     key_columns,
+    without_entry,
 )
 from ourodb.cql.schema.names import (
     SYSTEM_KEYSPACES,
     check_keyspace_name,
     check_table_name,
+    find_column,
     is_system_keyspace,
     qualified,
 )
@@ -48,12 +50,10 @@ from ourodb.cql.schema.types import (
     can_replace,
     check_nesting,
     statement_text,
-    type_parser,
     without_user_types,
 )
 from ourodb.cql.schema.views import with_added, with_renamed
 from ourodb.cql.types import CqlType, UserType
-from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.errors import AlreadyExists, ConfigurationException, InvalidRequest
 
 
@@ -124,7 +124,6 @@ def _created(schema: Schema, keyspace: Keyspace, table: Table, next_incarnation:
 
 def add_columns(schema: Schema, change: AddColumns) -> Outcome:
     keyspace, table = _existing(schema, change.keyspace, change.table)
-    parse = type_parser(keyspace.types.get)
     columns = dict(table.columns)
     next_id = table.next_column_id
     for spec in change.columns:
@@ -132,7 +131,7 @@ def add_columns(schema: Schema, change: AddColumns) -> Outcome:
             if change.if_not_exists:
                 continue
             raise InvalidRequest(f"Column with name '{spec.name}' already exists")
-        column = _added(table, spec, parse(spec.type), next_id)
+        column = _added(table, spec, keyspace.parse_type(spec.type), next_id)
         columns[spec.name] = column
         next_id += column.id == next_id
     if len(columns) == len(table.columns):
@@ -184,10 +183,8 @@ def rename_columns(schema: Schema, change: RenameColumns) -> Outcome:
     shown = qualified(table.keyspace, table.name)
     columns = dict(table.columns)
     for old, new in change.renames:
-        column = table.columns.get(old)
-        if column is None:
-            # Cassandra says so even with IF EXISTS.
-            raise InvalidRequest(f"Undefined column name {quote_identifier(old)} in table {shown}")
+        # Cassandra refuses a missing column even with IF EXISTS.
+        column = find_column(table, old)
         if column.kind not in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
             raise InvalidRequest(f"Cannot rename non PRIMARY KEY column {old}")
         if new in table.columns or new in columns:
@@ -225,8 +222,7 @@ def drop_table(schema: Schema, change: DropTable) -> Outcome:
         raise InvalidRequest(
             f"Cannot drop a table when materialized views still depend on it ({keyspace.name})"
         )
-    kept = {name: other for name, other in keyspace.tables.items() if name != table.name}
-    after = schema.with_keyspace(replace(keyspace, tables=frozen_map(kept)))
+    after = schema.with_keyspace(replace(keyspace, tables=without_entry(keyspace.tables, table.name)))
     return after, (table_event("DROPPED", table),)
 
 
@@ -272,8 +268,7 @@ def _built(schema: Schema, keyspace: Keyspace, change: CreateTable) -> Table:
     options = new_options(change.properties)
     if change.memtable is not None:
         options = replace(options, memtable=change.memtable)
-    parse = type_parser(keyspace.types.get)
-    types = {spec.name: parse(spec.type) for spec in change.columns}
+    types = {spec.name: keyspace.parse_type(spec.type) for spec in change.columns}
     statics = [spec.name for spec in change.columns if spec.static]
     for part in types.values():
         check_nesting(part, "Non-frozen UDTs with nested non-frozen collections are not supported")

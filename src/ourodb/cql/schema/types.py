@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from ourodb.cql.schema.model import Table
-from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType, VectorType, parse_type
+from ourodb.cql.types import CqlType, ListType, MapType, SetType, TupleType, UserType, VectorType
 from ourodb.errors import InvalidRequest
 
 _READS = frozenset(
@@ -26,18 +26,6 @@ _READS = frozenset(
 """(type, other type whose values it can hold), beside blob, which holds everything that has no fixed length."""
 
 _FIXED_LENGTH = ("bigint", "boolean", "counter", "double", "float", "int", "timestamp", "timeuuid", "uuid")
-
-
-def type_parser(find: Callable[[str], UserType | None]) -> Callable[[str], CqlType]:
-    """A parser of type texts for a keyspace whose user types ``find`` finds by name."""
-
-    def resolve(_: str | None, name: str) -> UserType | None:
-        return find(name)
-
-    def parse(text: str) -> CqlType:
-        return parse_type(text, resolve)
-
-    return parse
 
 
 def fields_of(user_type: UserType) -> list[tuple[str, str]]:

@@ -19,9 +19,9 @@ from ourodb.cql.schema.changes import (
 )
 from ourodb.cql.schema.indexes import reindexed
 from ourodb.cql.schema.keyspaces import existing_keyspace
-from ourodb.cql.schema.model import Keyspace, Schema, Table, frozen_map
+from ourodb.cql.schema.model import Keyspace, Schema, Table, frozen_map, without_entry
 from ourodb.cql.schema.names import qualified
-from ourodb.cql.schema.types import statement_text, type_parser, types_in_keys, with_user_type
+from ourodb.cql.schema.types import statement_text, types_in_keys, with_user_type
 from ourodb.cql.types import UserType
 from ourodb.errors import InvalidRequest
 
@@ -36,8 +36,9 @@ def create_type(schema: Schema, change: CreateType) -> Outcome:
     for index, name in enumerate(names):
         if name in names[:index]:
             raise InvalidRequest(f"Duplicate field name '{name}' in type '{change.type}'")
-    parse = type_parser(keyspace.types.get)
-    created = UserType(keyspace.name, change.type, names, tuple(parse(text) for _, text in change.fields))
+    created = UserType(
+        keyspace.name, change.type, names, tuple(keyspace.parse_type(text) for _, text in change.fields)
+    )
     _check_field_count(created)
     return schema.with_keyspace(keyspace.with_type(created)), (_event("CREATED", created),)
 
@@ -51,7 +52,7 @@ def add_field(schema: Schema, change: AddField) -> Outcome:
         raise InvalidRequest(
             f"Cannot add field {change.field} to type {shown}: a field with name {change.field} already exists"
         )
-    added = type_parser(keyspace.types.get)(change.field_type)
+    added = keyspace.parse_type(change.field_type)
     adding = f"Cannot add new field {change.field} of type {statement_text(added)} to user type {shown}"
     if added.references_udt(keyspace.name, user_type.name):
         raise InvalidRequest(f"{adding} as it would create a circular reference")
@@ -121,8 +122,7 @@ def drop_type(schema: Schema, change: DropType) -> Outcome:
     tables = [table.name for table in _by_name(holder) if _uses(table, user_type)]
     if tables:
         raise InvalidRequest(f"{in_use} tables {', '.join(tables)}")
-    kept = {name: other for name, other in holder.types.items() if name != change.type}
-    after = schema.with_keyspace(replace(holder, types=frozen_map(kept)))
+    after = schema.with_keyspace(replace(holder, types=without_entry(holder.types, change.type)))
     return after, (_event("DROPPED", user_type),)
 
 
@@ -131,12 +131,11 @@ def check_no_function_uses(schema: Schema, change: DropType) -> None:
     holder = schema.keyspaces.get(change.keyspace)
     if holder is None or change.type not in holder.types:
         return
-    parse = type_parser(holder.types.get)
     functions = [
         f"{holder.name}.{function.name} : ({', '.join(function.argument_types)}) -> {function.return_type}"
         for function in holder.functions.values()
         if any(
-            parse(text).references_udt(holder.name, change.type)
+            holder.parse_type(text).references_udt(holder.name, change.type)
             for text in (*function.argument_types, function.return_type)
         )
     ]

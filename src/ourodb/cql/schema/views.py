@@ -20,12 +20,12 @@ from ourodb.cql.schema.model import (
     arranged_columns,
     frozen_map,
     key_columns,
+    without_entry,
 )
-from ourodb.cql.schema.names import check_table_name, qualified
+from ourodb.cql.schema.names import check_table_name, find_column
 from ourodb.cql.schema.options import altered_options, new_options
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
-from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.errors import AlreadyExists, InvalidRequest
 
 NO_TTL: Final = (
@@ -112,8 +112,8 @@ def alter_view(schema: Schema, change: AlterView) -> Outcome:
 
 def drop_view(schema: Schema, change: DropView) -> Outcome:
     keyspace, base, view = _existing(schema, change.keyspace, change.view)
-    left = {name: other for name, other in base.views.items() if name != change.view}
-    after = schema.with_keyspace(keyspace.with_table(replace(base, views=frozen_map(left))))
+    left = without_entry(base.views, change.view)
+    after = schema.with_keyspace(keyspace.with_table(replace(base, views=left)))
     return after, (table_event("DROPPED", view.table),)
 
 
@@ -162,11 +162,7 @@ def _renamed(view: View, renames: Mapping[str, str]) -> View:
 
 
 def _selected(base: Table, change: CreateView) -> list[str]:
-    for name in change.columns:
-        if name not in base.columns:
-            shown = qualified(base.keyspace, base.name)
-            raise InvalidRequest(f"Undefined column name {quote_identifier(name)} in table {shown}")
-    selected = list(change.columns or base.columns)
+    selected = [find_column(base, name).name for name in change.columns or base.columns]
     for name in selected:
         if base.columns[name].kind is ColumnKind.STATIC:
             raise InvalidRequest(

@@ -324,7 +324,7 @@ def _functions(schema: Schema, _: NodeState) -> Iterator[Values]:
 def _aggregates(schema: Schema, _: NodeState) -> Iterator[Values]:
     for keyspace in _of_kind(schema, virtual=False):
         for aggregate in keyspace.aggregates.values():
-            final = keyspace.functions.get((aggregate.final_function, (aggregate.state_type,)))
+            final = keyspace.functions.get(aggregate.final_signature)
             yield {
                 "keyspace_name": keyspace.name,
                 "aggregate_name": aggregate.name,

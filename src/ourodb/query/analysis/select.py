@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ourodb.cql.schema.model import Column, ColumnKind, Index, Table
+from ourodb.cql.schema.names import find_column
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
 from ourodb.cql.types.vector import VectorType
@@ -18,7 +19,6 @@ from ourodb.query.analysis.restrictions.relations import Kind
 from ourodb.query.analysis.restrictions.statement import SELECT, Restrictions
 from ourodb.query.analysis.selection.clause import SelectClause, select
 from ourodb.query.analysis.selection.selectable import Selectable
-from ourodb.query.analysis.tables import find_column
 from ourodb.query.analysis.terms import prepare
 from ourodb.storage.indexes.entries import is_of_vectors
 from ourodb.storage.records.keys import TableKeys

@@ -1,11 +1,10 @@
-"""From the name of a table or column in a statement to the thing itself."""
+"""From the name of a table in a statement to the table."""
 
 from __future__ import annotations
 
-from ourodb.cql.schema.model import Column, Table
-from ourodb.cql.schema.names import meant_keyspace, qualified
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import meant_keyspace
 from ourodb.cql.syntax.ast import QualifiedName
-from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.errors import InvalidRequest, Unauthorized
 from ourodb.query.analysis.bound import Context
 
@@ -40,16 +39,3 @@ def modifiable_table(name: QualifiedName, context: Context) -> Table:
             raise Unauthorized(f"{table.keyspace} keyspace is not user-modifiable.")
         raise InvalidRequest(f"Modification is not supported by table {table.keyspace}.{table.name}")
     return table
-
-
-def find_column(table: Table, name: str) -> Column:
-    """The column of that name.
-
-    Raises:
-        InvalidRequest: there is none.
-    """
-    column = table.columns.get(name)
-    if column is None:
-        where = qualified(table.keyspace, table.name)
-        raise InvalidRequest(f"Undefined column name {quote_identifier(name)} in table {where}")
-    return column

@@ -9,11 +9,13 @@ import msgspec
 
 from ourodb.base.ports import Functions
 from ourodb.cql.schema.model import Keyspace, Schema, UserAggregate, UserFunction
-from ourodb.cql.schema.types import type_parser
+from ourodb.cql.syntax import parser
 from ourodb.cql.wire.primitives import Value
 from ourodb.errors import InvalidRequest, OuroError, RequestError
+from ourodb.query.analysis.bound import ColumnSpec, Constant, Context
 from ourodb.query.analysis.functions.user import Calls
 from ourodb.query.analysis.operations import ListCellIds
+from ourodb.query.analysis.terms import prepare
 from ourodb.query.plan.modification import Changes, ModificationPlan
 from ourodb.query.plan.options import ExecuteOptions
 from ourodb.query.session.answer import Answer
@@ -139,19 +141,18 @@ def _question(keyspace: Keyspace, calls: Calls) -> list[Any]:
 
 def _definition(keyspace: Keyspace, called: UserFunction | UserAggregate) -> dict[str, Any]:
     """A function's definition for the sandbox. Types go by their class names, which include user types' fields."""
-    parse = type_parser(keyspace.types.get)
     if isinstance(called, UserFunction):
         return {
             "name": called.name,
             "names": called.argument_names,
-            "types": [parse(text).class_name for text in called.argument_types],
-            "returns": parse(called.return_type).class_name,
+            "types": [keyspace.parse_type(text).class_name for text in called.argument_types],
+            "returns": keyspace.parse_type(called.return_type).class_name,
             "called_on_null": called.called_on_null,
             "body": called.body,
         }
-    state = parse(called.state_type)
-    step = keyspace.functions[called.state_function, (called.state_type, *called.argument_types)]
-    final = keyspace.functions.get((called.final_function, (called.state_type,)))
+    state = keyspace.parse_type(called.state_type)
+    step = keyspace.functions[called.state_signature]
+    final = keyspace.functions.get(called.final_signature)
     return {
         "step": _definition(keyspace, step),
         "final": None if final is None else _definition(keyspace, final),
@@ -160,11 +161,7 @@ def _definition(keyspace: Keyspace, called: UserFunction | UserAggregate) -> dic
 
 
 def _literal(type_: Any, text: str, keyspace: Keyspace) -> bytes | None:
-    from ourodb.cql.syntax.parser import parse
-    from ourodb.query.analysis.bound import ColumnSpec, Constant, Context
-    from ourodb.query.analysis.terms import prepare
-
-    statement: Any = parse(f"INSERT INTO t (v) VALUES ({text})")
+    statement: Any = parser.parse(f"INSERT INTO t (v) VALUES ({text})")
     schema = Schema(keyspaces={keyspace.name: keyspace})
     term = prepare(
         statement.values[0], ColumnSpec(keyspace.name, "", "", type_), Context(schema, keyspace.name)

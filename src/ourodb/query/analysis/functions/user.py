@@ -7,14 +7,12 @@ calls takes one more run. The output of a run that still lacked results is disca
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
 from ourodb.base import limits
 from ourodb.cql.schema.model import Keyspace, UserAggregate, UserFunction
-from ourodb.cql.schema.types import type_parser
-from ourodb.cql.types.base import CqlType
 from ourodb.errors import FunctionFailure, InvalidRequest
 from ourodb.query.analysis.functions.core import Aggregate, Environment, Function
 
@@ -118,34 +116,31 @@ def _result(
 
 def functions_named(keyspace: Keyspace, name: str) -> list[Function | Aggregate]:
     """All functions and aggregates of that name in a keyspace."""
-    parse = type_parser(keyspace.types.get)
     found: list[Function | Aggregate] = [
-        _function(keyspace.name, function, parse)
-        for function in keyspace.functions.values()
-        if function.name == name
+        _function(keyspace, function) for function in keyspace.functions.values() if function.name == name
     ]
     for aggregate in keyspace.aggregates.values():
         if aggregate.name == name:
-            final = keyspace.functions.get((aggregate.final_function, (aggregate.state_type,)))
-            returns = aggregate.state_type if final is None else final.return_type
-            types = [parse(text) for text in aggregate.argument_types]
+            final = keyspace.functions.get(aggregate.final_signature)
+            returns = keyspace.parse_type(aggregate.state_type if final is None else final.return_type)
+            types = [keyspace.parse_type(text) for text in aggregate.argument_types]
             rows = partial(_Rows, keyspace.name, aggregate)
-            found.append(
-                Aggregate(name, types, parse(returns), rows, keyspace=keyspace.name, definition=aggregate)
-            )
+            found.append(Aggregate(name, types, returns, rows, keyspace=keyspace.name, definition=aggregate))
     return found
 
 
-def _function(keyspace: str, function: UserFunction, parse: Callable[[str], CqlType]) -> Function:
+def _function(keyspace: Keyspace, function: UserFunction) -> Function:
+    holder = keyspace.name
+
     def execute(arguments: Sequence[bytes | None], environment: Environment) -> bytes | None:
         if None in arguments and not function.called_on_null:
             return None
-        return _result(environment, keyspace, function, (tuple(arguments),))
+        return _result(environment, holder, function, (tuple(arguments),))
 
-    types = [parse(text) for text in function.argument_types]
-    returns = parse(function.return_type)
+    types = [keyspace.parse_type(text) for text in function.argument_types]
+    returns = keyspace.parse_type(function.return_type)
     return Function(
-        function.name, types, returns, execute, is_pure=False, keyspace=keyspace, definition=function
+        function.name, types, returns, execute, is_pure=False, keyspace=holder, definition=function
     )
 
 

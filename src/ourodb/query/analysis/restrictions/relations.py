@@ -13,6 +13,7 @@ from typing import TypeAlias
 
 from ourodb.cql.schema.index_classes import IndexKind, kind_of
 from ourodb.cql.schema.model import Column, ColumnKind, Index, Table
+from ourodb.cql.schema.names import find_column
 from ourodb.cql.schema.types import holders_of_durations
 from ourodb.cql.syntax import ast
 from ourodb.cql.types.collection import CollectionType, ListType, MapType
@@ -21,7 +22,6 @@ from ourodb.cql.wire.primitives import UNSET, UnsetType, Value
 from ourodb.errors import InvalidRequest, NotSupported
 from ourodb.query.analysis.bound import BoundTerm, ColumnSpec, Context, column_spec, required
 from ourodb.query.analysis.functions.core import Environment
-from ourodb.query.analysis.tables import find_column
 from ourodb.query.analysis.terms import prepare
 from ourodb.storage.indexes.texts import is_divided, words_of
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from ourodb.cql.schema.model import Column, ColumnKind, Index, Table
+from ourodb.cql.schema.names import find_column
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import BIGINT
 from ourodb.cql.wire.primitives import Value
@@ -39,7 +40,6 @@ from ourodb.query.analysis.restrictions.relations import (
     one_value,
     restrict,
 )
-from ourodb.query.analysis.tables import find_column
 from ourodb.query.analysis.terms import prepare
 from ourodb.storage.indexes.entries import is_of_vectors
 from ourodb.storage.indexes.search import Probe

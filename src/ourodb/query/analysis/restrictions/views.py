@@ -7,12 +7,12 @@ key of the view has no place in it.
 from __future__ import annotations
 
 from ourodb.cql.schema.model import Schema, View
+from ourodb.cql.schema.names import find_column
 from ourodb.cql.schema.views import columns_in, conditions_of
 from ourodb.cql.syntax import ast
 from ourodb.query.analysis.bound import Context
 from ourodb.query.analysis.restrictions.filters import RowFilter, compile_filter
 from ourodb.query.analysis.restrictions.relations import restrict
-from ourodb.query.analysis.tables import find_column
 
 
 def check_new_view(schema: Schema, view: View) -> None:

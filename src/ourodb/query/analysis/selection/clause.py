@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from ourodb.cql.schema import type_names
 from ourodb.cql.schema.model import Column, ColumnKind, Table
+from ourodb.cql.schema.names import find_column
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
@@ -45,7 +46,6 @@ from ourodb.query.analysis.row_values import key_type, row_value
 from ourodb.query.analysis.selection import cells
 from ourodb.query.analysis.selection.cells import CellPath
 from ourodb.query.analysis.selection.selectable import Selectable, aggregate, call, of_term
-from ourodb.query.analysis.tables import find_column
 from ourodb.query.analysis.terms import prepare
 
 _SELECTION_NODES = (

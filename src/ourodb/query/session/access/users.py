@@ -118,10 +118,9 @@ class User:
             if isinstance(definition, UserFunction):
                 signatures = [definition.signature]
             elif isinstance(definition, UserAggregate):
-                step = definition.state_function, (definition.state_type, *definition.argument_types)
-                signatures = [definition.signature, step]
+                signatures = [definition.signature, definition.state_signature]
                 if definition.final_function:
-                    signatures.append((definition.final_function, (definition.state_type,)))
+                    signatures.append(definition.final_signature)
             for signature in signatures:
                 self.check(EXECUTE, resources.of_function(keyspace, *signature))
 
