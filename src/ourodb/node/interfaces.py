@@ -14,7 +14,8 @@ from ourodb.cluster.identity import (
 )
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.config import Config
-from ourodb.cql.schema.virtual import ClientInfo
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.virtual import ClientInfo, Row
 from ourodb.errors import OuroError
 from ourodb.replication.address_book import AddressBook, ChangeOfAddress
 from ourodb.replication.detours import Detours
@@ -51,6 +52,9 @@ class Runtime(Protocol):
 
     def client_infos(self) -> list[ClientInfo]:
         """List the connected clients."""
+
+    def monitoring_rows(self, table: Table) -> list[Row] | None:
+        """Return the rows of a virtual table that shows metrics; None for other tables."""
 
     def load_bytes(self) -> int:
         """Return the store's size."""

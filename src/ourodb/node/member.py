@@ -100,6 +100,7 @@ from ourodb.replication.ring.streaming.receiver import StreamReceiver
 from ourodb.replication.ring.streaming.salvage import Salvage, noted
 from ourodb.replication.ring.streaming.source import StreamSource
 from ourodb.storage.changes.node_indexes import ChangeIndexes
+from ourodb.storage.indexes.builder import is_built
 from ourodb.storage.purge.upkeep import Upkeep, drop_leftovers
 from ourodb.storage.read.tombstones import TombstoneBounds
 from ourodb.storage.rows import Rows
@@ -251,7 +252,10 @@ class Member:
         clock, random = ports.clock, ports.random
         paging_key = hashlib.blake2s(secret, digest_size=32, person=b"paging").digest()
         seal = PagingSeal(paging_key, lambda: self.view.feature_level >= RELEASE_2)
-        virtual = VirtualTables(self.view.schema, config.settings(), self.infos, self.runtime.client_infos)
+        runtime, settings, built = self.runtime, config.settings(), partial(is_built, ports.store)
+        virtual = VirtualTables(
+            self.view.schema, settings, self.infos, runtime.client_infos, built, runtime.monitoring_rows
+        )
         estimates = Estimates(ports, self.slicer, peers.me, lambda: self.view, self.runtime.stored_keys)
         sources = RowSources(coordinator, self.paxos, self.truncated, random)
         self.reads = Reads(ports, self.rows, virtual, estimates, seal, coordinator, sources)

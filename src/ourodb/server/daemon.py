@@ -41,7 +41,8 @@ from ourodb.cluster.peer.faults import NoTls, PeerFault, Refused
 from ourodb.cluster.peer.handshake import PeerIdentity
 from ourodb.config import HOST_NAME, Config, expanded
 from ourodb.cql.auth.demands import demands, lacking, refusal
-from ourodb.cql.schema.virtual import ClientInfo
+from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.virtual import ClientInfo, Row
 from ourodb.errors import ConfigurationProblem, OuroError, YetToHandOver
 from ourodb.node.member import Member
 from ourodb.node.node import Node
@@ -292,7 +293,7 @@ class Daemon:
         self.overview = Overview(node)
         self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
         self.gate = Gate(node, self._secret, self.admin_port, asks_all=self.config.auth == "password")
-        node.reads.monitor(Monitoring(node, self.store).rows)
+        self._monitoring = Monitoring(node, self.store)
         self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
         node.serve(self.calls)
@@ -513,6 +514,9 @@ class Daemon:
 
     def audit(self, entry: Mapping[str, Any]) -> None:
         self._audit_file.write(entry)
+
+    def monitoring_rows(self, table: Table) -> list[Row] | None:
+        return self._monitoring.rows(table)
 
     def load_bytes(self) -> int:
         return self.store.size_bytes()

@@ -91,6 +91,7 @@ class OuroProgram:
     # A simulated machine has no files to measure or to write, and no connections to list or to drain.
     on_cluster_known = on_leaving = on_caught_up = audit = check_disk = staticmethod(lambda *_: None)
     load_bytes = stored_keys = staticmethod(lambda *_: 0)
+    monitoring_rows = staticmethod(lambda *_: None)
     client_infos = staticmethod(list[Any])
 
     @property

@@ -16,8 +16,8 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId
 from ourodb.base.time_slices import SlicedWork, computing
 from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import qualified
 from ourodb.cql.types.civil import date_text, time_text
-from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.errors import OuroError, Outdated, RequestError
 from ourodb.query.feed.basis import basis_of, is_supported
 from ourodb.query.feed.context import FeedContext, Waiter
@@ -50,12 +50,8 @@ class Refused(OuroError):
         self.retry = retry
 
 
-def name_of(keyspace: str, table: str) -> str:
-    return f"{quote_identifier(keyspace)}.{quote_identifier(table)}"
-
-
 def without_cdc(table: Table) -> Refused:
-    name = name_of(table.keyspace, table.name)
+    name = qualified(table.keyspace, table.name)
     return Refused(f"{name} keeps no index of its changes; switch it on: ALTER TABLE {name} WITH cdc = true")
 
 
@@ -84,6 +80,9 @@ class Feed:
         position: Position,
         receive: Receive,
         ended: Callable[[Feed], None],
+        follower: str,
+        lacked: Callable[[], str],
+        idle_ms: Callable[[], int],
         *,
         scans: bool,
         waits: bool,
@@ -96,9 +95,9 @@ class Feed:
         self._waiter = Waiter(context)
         self.position = position
         self.outlet = Outlet(context, self._waiter, receive, partial(ended, self))
-        self.follower = ""
-        self.lacked: Callable[[], str] = str
-        self.idle_ms: Callable[[], int] = lambda: limits.FEED_IDLE_MS
+        self.follower = follower
+        self.lacked = lacked
+        self.idle_ms = idle_ms
         self.opened_us = context.now_us()
         self.events = 0
         self._context = context
@@ -229,7 +228,7 @@ class Feed:
             Refused: there is none, or it has no index.
         """
         position, tries = self.position, 0
-        name = name_of(position.keyspace, position.table)
+        name = qualified(position.keyspace, position.table)
         while True:
             table = self._context.view.schema.table(position.keyspace, position.table)
             if table is not None and table.options.cdc:

@@ -12,9 +12,10 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS, Timer
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import qualified
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.query.feed.context import Ended, FeedContext
-from ourodb.query.feed.feed import Feed, Refused, name_of, time_of, without_cdc
+from ourodb.query.feed.feed import Feed, Refused, time_of, without_cdc
 from ourodb.query.feed.lines import shape_of
 from ourodb.query.feed.outlet import Receive
 from ourodb.query.feed.position import NOW, Position, decode_position
@@ -69,8 +70,10 @@ class Feeds:
             raise Refused("this node is stopping", retry=True)
         if len(self._open) >= limits.FEEDS_MAX:
             raise Refused(f"this node serves {limits.FEEDS_MAX} feeds, and no more: ask another", retry=True)
-        feed = Feed(context, position, receive, self._ended, scans=since != NOW, waits=waits)
-        feed.follower, feed.lacked, feed.idle_ms = follower, lacked, self._idle_ms
+        scans = since != NOW
+        feed = Feed(
+            context, position, receive, self._ended, follower, lacked, self._idle_ms, scans=scans, waits=waits
+        )
         self._open[feed] = None
         context.coordinator.slicer.add(feed.running(), partial(self._failed, feed))
         if self._timer is None:
@@ -104,9 +107,11 @@ class Feeds:
         view = self._context.view
         table = view.schema.table(keyspace, name)
         if table is None:
-            raise Refused(f"there is no table {name_of(keyspace, name)}")
+            raise Refused(f"there is no table {qualified(keyspace, name)}")
         if table.view_of:
-            raise Refused(f"{name_of(keyspace, name)} is a view: follow {name_of(keyspace, table.view_of)}")
+            raise Refused(
+                f"{qualified(keyspace, name)} is a view: follow {qualified(keyspace, table.view_of)}"
+            )
         if not table.options.cdc:
             raise without_cdc(table)
         if view.feature_level < RELEASE_3:
@@ -128,7 +133,7 @@ class Feeds:
             raise Refused(f"the position is of another cluster: {advice}")
         if (position.keyspace, position.table) != (table.keyspace, table.name):
             raise Refused(
-                f"the position is of the table {name_of(position.keyspace, position.table)}: {advice}"
+                f"the position is of the table {qualified(position.keyspace, position.table)}: {advice}"
             )
         return position
 

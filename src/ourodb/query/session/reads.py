@@ -17,7 +17,6 @@ from ourodb.base.time_slices import SlicedWork, Slicer, T, computing
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.describe import Description
 from ourodb.cql.schema.model import Table
-from ourodb.cql.schema.virtual import Row
 from ourodb.cql.syntax import ast
 from ourodb.cql.wire.columns import RowsMetadata, encode_row
 from ourodb.cql.wire.primitives import Value
@@ -41,7 +40,6 @@ from ourodb.replication.consistency import misuse
 from ourodb.replication.read_permits import Permit
 from ourodb.replication.replica.reads import RowCommand
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.indexes.builder import is_built
 from ourodb.storage.read.chunk import finding_row, live_row
 from ourodb.storage.read.row import LiveRow, Wait
 from ourodb.storage.read.tombstones import TombstoneWatch, TooManyTombstones
@@ -73,18 +71,13 @@ class Reads:
         self._address = coordinator.peers.packed_address(coordinator.peers.me)
         self._ports = ports
         self._rows = rows
-        self._store = store = ports.store
+        self._store = ports.store
         self._virtual = virtual
-        virtual.is_built = lambda index: is_built(store, index)
         self._estimates = estimates
         self._seal = seal
         self.moments = ReadMoments(coordinator, seal)
         self._under_way: dict[Read, int] = {}
         """The running reads of several steps, each with the epoch in which it chose its replicas."""
-
-    def monitor(self, rows_of: Callable[[Table], Sequence[Row] | None]) -> None:
-        """Set the source of the virtual tables that show metrics."""
-        self._virtual.monitored = rows_of
 
     def began_before(self, epoch: int) -> bool:
         """Whether a read that began before this epoch is still running."""

@@ -105,23 +105,24 @@ class VirtualTables:
         settings: Mapping[str, str],
         infos: Callable[[], tuple[NodeInfo, list[NodeInfo]]],
         clients: Callable[[], Sequence[ClientInfo]],
+        is_built: Callable[[int], bool],
+        monitored: Callable[[Table], Sequence[Row] | None],
     ) -> None:
         """Args:
         infos: describes this node and the others.
         clients: lists the connected clients.
+        is_built: whether an index, by its incarnation, is complete on this node.
+        monitored: the rows of a table that shows metrics, or None for other tables.
         """
         self.schema = schema
         self._infos = infos
         self._settings = settings
         self._clients = clients
+        self._is_built = is_built
+        self._monitored = monitored
         self._access = Access()
         self._kept: dict[int, TableRows] = {}
         self._of_schema: dict[str, SchemaRows] = {}
-        self.is_built: Callable[[int], bool] = lambda index: True
-        """Whether an index, by its incarnation, is complete on this node. ``Reads`` sets it."""
-
-        self.monitored: Callable[[Table], Sequence[Row] | None] = lambda table: None
-        """The rows of a table that shows metrics, or None for other tables. ``Reads.monitor`` sets it."""
 
     def schema_changed(self, schema: Schema, access: Access) -> None:
         """Drop the cached tables that a change of the schema, the members or the roles outdates."""
@@ -143,7 +144,7 @@ class VirtualTables:
         if table.keyspace == "system_auth":
             found = list(auth_rows(table.name, self._access))
         else:
-            found = list(self.monitored(table) or rows(table, self.schema, self._state(table)))
+            found = list(self._monitored(table) or rows(table, self.schema, self._state(table)))
         made = Rows(MemoryStore()).of(table)
         put_rows(made, found, now_s)
         if follows_schema_only(table):
@@ -166,7 +167,7 @@ class VirtualTables:
         return self._of_schema[table.name]
 
     def _state(self, table: Table) -> NodeState:
-        built = set(filter(self.is_built, self.schema.index_incarnations if table.name in OF_BUILDS else ()))
+        built = set(filter(self._is_built, self.schema.index_incarnations if table.name in OF_BUILDS else ()))
         return NodeState(*self._infos(), self._settings, tuple(self._clients()), built)
 
 

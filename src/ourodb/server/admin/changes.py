@@ -12,8 +12,9 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.cql.auth.resources import SELECT, of_table
+from ourodb.cql.schema.names import qualified
 from ourodb.node.member import Member
-from ourodb.query.feed.feed import Feed, Refused, name_of
+from ourodb.query.feed.feed import Feed, Refused
 from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.net.gate import Admitted, Refusal
 
@@ -98,4 +99,4 @@ def _lacked(node: Member, who: Admitted, keyspace: str, table: str) -> str:
         return f"{who.role} may not log in any more"
     if access.may(who.role, SELECT, of_table(keyspace, table)):
         return ""
-    return f"{who.role} has no SELECT permission on {name_of(keyspace, table)}"
+    return f"{who.role} has no SELECT permission on {qualified(keyspace, table)}"
