@@ -23,6 +23,7 @@ from ourodb.cql.schema.changes import (
     DropColumns,
     TruncateTable,
 )
+from ourodb.errors import InvalidRequest
 
 
 def level_of(change: Change) -> tuple[int, str]:
@@ -44,6 +45,14 @@ def level_of(change: Change) -> tuple[int, str]:
     if isinstance(change, CreateView):
         return RELEASE_2, "Materialized views"
     return 0, ""
+
+
+def needs_upgrade(feature: str, members: list[str]) -> InvalidRequest:
+    """The refusal of a feature, named in the plural, that these members may lack."""
+    return InvalidRequest(
+        f"{feature} need a version of OuroDB that not all nodes are known to have; upgrade {', '.join(members)}"
+        " first, or start what is down"
+    )
 
 
 def as_all_know(

@@ -24,6 +24,7 @@ from ourodb.query.plan.batch import BatchPlan
 from ourodb.query.plan.modification import ModificationPlan
 from ourodb.query.plan.transaction import TransactionPlan
 from ourodb.query.session.access.roles import ROLE_STATEMENTS
+from ourodb.query.session.changes import needs_upgrade
 from ourodb.query.session.plans import (
     DDL_STATEMENTS,
     DdlPlan,
@@ -138,10 +139,7 @@ class Compiler:
         ):
             return
         if former := self.members_without(RELEASE_3):
-            raise InvalidRequest(
-                "Rows without their last clustering values need a version of OuroDB that not all nodes are known to"
-                f" have; upgrade {', '.join(former)} first, or start what is down"
-            )
+            raise needs_upgrade("Rows without their last clustering values", former)
 
     def _compile(self, statement: Any, text: str, keyspace: str | None) -> Plan:
         if isinstance(statement, ast.Insert | ast.InsertJson | ast.Update | ast.Delete):

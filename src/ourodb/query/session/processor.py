@@ -54,7 +54,7 @@ from ourodb.query.session.access.roles import RoleStatements
 from ourodb.query.session.access.users import User
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.bundles import Bundles
-from ourodb.query.session.changes import as_all_know, level_of, put_off
+from ourodb.query.session.changes import as_all_know, level_of, needs_upgrade, put_off
 from ourodb.query.session.compiler import Compiler, against_schema, is_long
 from ourodb.query.session.events import Listeners
 from ourodb.query.session.long_statements import LongStatements
@@ -470,10 +470,7 @@ class QueryProcessor:
                 answer.will_come()
                 self.scheduler.after(LOOK_MS, again)
                 return
-            raise InvalidRequest(
-                f"{what} need a version of OuroDB that not all nodes are known to have; upgrade {', '.join(former)}"
-                " first, or start what is down"
-            )
+            raise needs_upgrade(what, former)
         answer.will_come()
         now_us = self._timestamps.next_us()
         change, lacks = as_all_know(change, self.compiler.members_without, now_us)

@@ -33,6 +33,7 @@ from ourodb.errors import CqlSyntaxError, InvalidRequest, NotSupported, OuroErro
 from ourodb.query.session.access.logins import Logins
 from ourodb.query.session.access.users import AnonymousUser, User
 from ourodb.query.session.answer import Answer
+from ourodb.query.session.changes import needs_upgrade
 from ourodb.replication.replica.writes import as_request_error
 
 ROLE_STATEMENTS: Final = (
@@ -124,10 +125,7 @@ class RoleStatements:
     def _submit(self, change: AccessChange, answer: Answer) -> None:
         former = self.members_without(RELEASE_2)
         if former:
-            raise InvalidRequest(
-                f"Roles need a version of OuroDB that not all nodes are known to have; upgrade {', '.join(former)}"
-                " first, or start what is down"
-            )
+            raise needs_upgrade("Roles", former)
 
         def done(outcome: Applied | OuroError) -> None:
             if isinstance(outcome, OuroError):
