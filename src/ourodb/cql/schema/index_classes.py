@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final
 
-from ourodb.cql.schema.model import Column, ColumnKind, Index, Table
+from ourodb.cql.schema.model import Column, Index, Table
 from ourodb.cql.types import native
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.collection import CollectionType, MapType
@@ -150,7 +150,7 @@ def _check_attached(table: Table, index: Index) -> None:
     column = table.columns[index.column]
     type_ = indexed_type(column, index.part)
     analyzing = [name for name in ANALYZING if name in options]
-    if analyzing and column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+    if analyzing and column.is_key:
         raise InvalidRequest(f"Cannot specify index analyzer on primary key column: {index.column}")
     for name in analyzing:
         if options[name].lower() not in ("true", "false"):

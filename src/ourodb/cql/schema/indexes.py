@@ -130,7 +130,7 @@ def _check_target(table: Table, column: Column, part: str) -> None:
     if type_.references_duration:
         raise InvalidRequest(f"Secondary indexes are not supported on {holders_of_durations(type_)}")
     if table.compact_storage:
-        if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+        if column.is_key:
             raise InvalidRequest(
                 "Secondary indexes are not supported on PRIMARY KEY columns in COMPACT STORAGE tables"
             )

@@ -98,6 +98,11 @@ class Column:
     id: int = 0
     descending: bool = False
 
+    @property
+    def is_key(self) -> bool:
+        """Whether it is part of the primary key."""
+        return self.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING)
+
 
 @dataclass(frozen=True, slots=True)
 class Index:

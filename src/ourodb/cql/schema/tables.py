@@ -46,12 +46,7 @@ from ourodb.cql.schema.names import (
     qualified,
 )
 from ourodb.cql.schema.options import altered_options, new_options
-from ourodb.cql.schema.types import (
-    can_replace,
-    check_nesting,
-    statement_text,
-    without_user_types,
-)
+from ourodb.cql.schema.types import can_replace, check_nesting, statement_text, without_user_types
 from ourodb.cql.schema.views import with_added, with_renamed
 from ourodb.cql.types import CqlType, UserType
 from ourodb.errors import AlreadyExists, ConfigurationException, InvalidRequest
@@ -154,7 +149,7 @@ def drop_columns(schema: Schema, change: DropColumns) -> Outcome:
             raise InvalidRequest(
                 f"Column {name} was not found in table '{qualified(table.keyspace, table.name)}'"
             )
-        if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+        if column.is_key:
             raise InvalidRequest(f"Cannot drop PRIMARY KEY column {name}")
         if table.views:
             raise InvalidRequest(
@@ -185,7 +180,7 @@ def rename_columns(schema: Schema, change: RenameColumns) -> Outcome:
     for old, new in change.renames:
         # Cassandra refuses a missing column even with IF EXISTS.
         column = find_column(table, old)
-        if column.kind not in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+        if not column.is_key:
             raise InvalidRequest(f"Cannot rename non PRIMARY KEY column {old}")
         if new in table.columns or new in columns:
             raise InvalidRequest(

@@ -35,25 +35,16 @@ def fields_of(user_type: UserType) -> list[tuple[str, str]]:
 
 def mapped(part: CqlType, change: Callable[[CqlType], CqlType]) -> CqlType:
     """A type with ``change`` applied to each type directly inside it; the type itself when that changes nothing."""
-    frozen = not part.is_multicell
-    if isinstance(part, UserType | TupleType):
-        before = part.components
-        after = tuple(change(component) for component in before)
-        if after == before:
-            return part
-        if isinstance(part, UserType):
-            return UserType(part.keyspace, part.name, part.field_names, after, frozen=frozen)
-        return TupleType(after)
-    if isinstance(part, MapType):
-        key, value = change(part.key), change(part.element)
-        return part if (key, value) == (part.key, part.element) else MapType(key, value, frozen=frozen)
-    if isinstance(part, ListType | SetType):
-        element = change(part.element)
-        return part if element == part.element else type(part)(element, frozen=frozen)
+    inner, frozen = tuple(map(change, part.parts)), not part.is_multicell
+    if inner == part.parts:
+        return part
+    if isinstance(part, UserType):
+        return UserType(part.keyspace, part.name, part.field_names, inner, frozen=frozen)
+    if isinstance(part, ListType | SetType | MapType):
+        return type(part)(*inner, frozen=frozen)
     if isinstance(part, VectorType):
-        element = change(part.element)
-        return part if element == part.element else VectorType(element, part.dimension)
-    return part
+        return VectorType(inner[0], part.dimension)
+    return TupleType(inner) if isinstance(part, TupleType) else part
 
 
 def with_user_type(part: CqlType, updated: UserType) -> CqlType:
@@ -177,10 +168,8 @@ def _sorts_like(new: CqlType, dropped: CqlType) -> bool:
         return len(new.components) >= len(dropped.components) and all(
             map(_sorts_like, new.components, dropped.components)
         )
-    if isinstance(new, MapType) and isinstance(dropped, MapType):
-        return _sorts_like(new.key, dropped.key) and _sorts_like(new.element, dropped.element)
-    if isinstance(new, ListType | SetType) and type(new) is type(dropped):
-        return _sorts_like(new.element, dropped.element)
+    if new.is_collection and type(new) is type(dropped):
+        return all(map(_sorts_like, new.parts, dropped.parts))
     return new == dropped or (new.cql_name, dropped.cql_name) in (
         ("text", "ascii"),
         ("blob", "ascii"),

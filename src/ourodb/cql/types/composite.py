@@ -114,6 +114,10 @@ class _ComponentsType(CqlType):
                 parts.append(part)
         return join_components(parts), offset
 
+    def _literals(self, value: bytes) -> list[str]:
+        parts = zip(self.components, self.split(value), strict=False)
+        return ["null" if part is None else component.literal(part) for component, part in parts]
+
     def _decode_components(self, value: bytes) -> list[Any]:
         parts = self.split(value)
         objects = [
@@ -161,11 +165,7 @@ class TupleType(_ComponentsType):
         return tuple(self._decode_components(value)) if value else None
 
     def literal(self, value: bytes) -> str:
-        parts = [
-            "null" if part is None else component.literal(part)
-            for component, part in zip(self.components, self.split(value), strict=False)
-        ]
-        return "(" + ", ".join(parts) + ")"
+        return "(" + ", ".join(self._literals(value)) + ")"
 
 
 class UserType(_ComponentsType):
@@ -234,13 +234,8 @@ class UserType(_ComponentsType):
         return dict(zip(self.field_names, self._decode_components(value), strict=True)) if value else None
 
     def literal(self, value: bytes) -> str:
-        fields = [
-            f"{quote_identifier(field)}: {'null' if part is None else component.literal(part)}"
-            for field, component, part in zip(
-                self.field_names, self.components, self.split(value), strict=False
-            )
-        ]
-        return "{" + ", ".join(fields) + "}"
+        fields = zip(self.field_names, self._literals(value), strict=False)
+        return "{" + ", ".join([f"{quote_identifier(field)}: {text}" for field, text in fields]) + "}"
 
     def _component_name(self, index: int) -> str:
         return f"{index}th field {self.field_names[index]}"

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ourodb.cql.schema.model import Column, ColumnKind, Table
+from ourodb.cql.schema.model import Column, Table
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import Operator
 from ourodb.cql.types import INT, CqlType, ListType, MapType, SetType, UserType
@@ -72,7 +72,7 @@ def prepare_condition(condition: ast.Condition, table: Table, context: Context) 
     target = condition.target
     assert isinstance(target, ast.ColumnOrPart)
     column = column_of(table, target.name if isinstance(target, ast.ColumnRef) else target.column)
-    if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+    if column.is_key:
         raise InvalidRequest(f"PRIMARY KEY column '{column.name}' cannot have IF conditions")
     if column.type.is_counter:
         raise InvalidRequest("Conditions on counters are not supported")

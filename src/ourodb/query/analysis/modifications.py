@@ -222,7 +222,7 @@ def _insert(statement: ast.Insert, table: Table, context: Context) -> Modificati
     for name, value in zip(statement.columns, statement.values, strict=True):
         column = column_of(table, name)
         spec = column_spec(table, column)
-        if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+        if column.is_key:
             keys[name] = prepare(value, spec, context)
         else:
             operations.append(set_value(column, spec, value, context))
@@ -249,14 +249,9 @@ def _inserted(
     missing = [column.name for column in table.partition_key if column.name not in keys]
     if missing:
         raise InvalidRequest(f"Some partition key parts are missing: {', '.join(missing)}")
-    only_statics = (
-        bool(operations)
-        and all(operation.column.kind is ColumnKind.STATIC for operation in operations)
-        and bool(table.clustering)
-        and not any(column.name in keys for column in table.clustering)
-    )
+    names_row = not table.clustering or any(column.name in keys for column in table.clustering)
     clustering = None
-    if not only_statics:
+    if names_row or not _touches_only_statics(operations, ()):
         clustering = tuple(keys[column.name] for column in _clustering_given(table, keys))
     kind = ModificationKind.INSERT
     if table.compact_storage and table.regulars:

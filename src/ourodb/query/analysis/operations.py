@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from ourodb.base.ports import Clock
-from ourodb.cql.schema.model import Column, ColumnKind, Table
+from ourodb.cql.schema.model import Column, Table
 from ourodb.cql.syntax import ast
 from ourodb.cql.types import INT, CqlType, ListType, MapType, SetType, UserType
 from ourodb.cql.types.collection import split_collection
@@ -186,7 +186,7 @@ def prepare_assignment(assignment: ast.Assignment, table: Table, context: Contex
         InvalidRequest: with Cassandra's text.
     """
     column = column_of(table, assignment.column)
-    if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+    if column.is_key:
         raise InvalidRequest(f"PRIMARY KEY part {column.name} found in SET part")
     spec = column_spec(table, column)
     match assignment:
@@ -209,7 +209,7 @@ def prepare_deletion(deletion: ast.ColumnOrPart, table: Table, context: Context)
         InvalidRequest: with Cassandra's text.
     """
     column = column_of(table, deletion.name if isinstance(deletion, ast.ColumnRef) else deletion.column)
-    if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+    if column.is_key:
         raise InvalidRequest(
             f"Invalid identifier {column.name} for deletion (should not be a PRIMARY KEY part)"
         )

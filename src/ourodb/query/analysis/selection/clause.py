@@ -481,6 +481,6 @@ def _select_property(expression: ast.CellPropertySelection, table: Table, contex
     else:
         selected, part = select(operand, table, context), CellPath()
     (column,) = selected.columns
-    if column.kind in (ColumnKind.PARTITION_KEY, ColumnKind.CLUSTERING):
+    if column.is_key:
         raise InvalidRequest(f"Cannot use selection function {property} on PRIMARY KEY part {column.name}")
     return cells.cell_property(property, column, part, selected.name)
