@@ -39,7 +39,7 @@ def copy(ring: Distant, fate=lambda message: PASS) -> tuple[float, int]:
     ring.seconds_until(lambda: times and ring.now_s > times[-1] + 15)
     assert ring.stored(1) == ring.stored(0)
     node = ring.node(1)
-    for shared in (node.stream_receiver._pipelines, node.range_store._snapshot_fetches.pipelines):
+    for shared in (node.stream_receiver._pipelines, node.range_store._context.pipelines):
         assert shared.windows.of(ring.id(0)).in_flight == 0
     return times[-1] - times[0], max(trips)
 

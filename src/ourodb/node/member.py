@@ -21,9 +21,7 @@ from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
 from ourodb.cluster.gossip.gossip import Gossip, exchange_space
 from ourodb.cluster.gossip.gossip import Output as GossipOutput
 from ourodb.cluster.gossip.state import ASKS, COPYING, HANDS_OVER, HINTS, RESTORED
-from ourodb.cluster.identity import (
-    renew_counter_incarnation,
-)
+from ourodb.cluster.identity import renew_counter_incarnation
 from ourodb.cluster.metadata.commands import NodeCopied
 from ourodb.cluster.metadata.peers import Reports
 from ourodb.cluster.metadata.upgrade import Upgrade
@@ -65,6 +63,7 @@ from ourodb.query.session.rate import RequestRate
 from ourodb.query.session.reads import Reads
 from ourodb.query.session.transactions import TransactionStatements
 from ourodb.query.session.virtual_tables import VirtualTables
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.change_server import ChangeServer
 from ourodb.replication.latency import Latencies
 from ourodb.replication.pace import Pace
@@ -164,20 +163,17 @@ class Member:
         self.latencies = Latencies()
         self.coordinator = Coordinator(view, peers, store, self.writes, self.hints, clock, self.latencies)
         self.pace = Pace(clock, ports.scheduler)
+        self._bulk = BulkContext(ports, peers, self.rows, self.writes, self.pace)
         self.serve(self.replica, self.coordinator.fetches.surveys)
 
     def _build_ranges(self, view: ClusterView) -> None:
         ports, peers = self.ports, self.peers
         self.range_store = RangeStore(
             view,
-            ports,
-            self.rows,
-            peers,
+            self._bulk,
             self.replica,
             self.runtime.stored_keys,
             lambda: self.view.epoch,
-            self.writes,
-            self.pace,
             self.foundation.range_logs,
             self.truncated,
             lambda command, done: self.metadata.submit_member(command, done),
@@ -193,31 +189,19 @@ class Member:
         store, clock, random = ports.store, ports.clock, ports.random
         self.acceptor = Acceptor(self.rows, store, self.writes, peers, clock, self.replica)
         self.paxos = PaxosContext(ports, self.acceptor, self.coordinator.writing, self.foundation.generation)
-        self.stream_source = StreamSource(
-            lambda: self.view, self.rows, self.acceptor, peers, clock, self.pace
-        )
+        self.stream_source = StreamSource(self._bulk, lambda: self.view, self.acceptor)
         self.stream_receiver = StreamReceiver(
-            ports,
-            self.writes,
+            self._bulk,
             self.acceptor,
-            peers,
-            self.pace,
             lambda: self.shards.renew(renew_counter_incarnation(store, clock.wall_us() // MICROS)),
             self._tell_copied,
             config.stream_bytes_per_s,
         )
         self.cleanup = Cleanup(
-            ports, self.acceptor, self.coordinator, self.pace, lambda epoch: self.reads.began_before(epoch)
+            self._bulk, self.acceptor, self.coordinator, lambda epoch: self.reads.began_before(epoch)
         )
         self.repairs = Repairs(
-            ports,
-            self.writes,
-            peers,
-            self.pace,
-            lambda: self.view,
-            self._missed,
-            self.members_without,
-            config.repair_every,
+            self._bulk, lambda: self.view, self._missed, self.members_without, config.repair_every
         )
         self.shards = Shards(self.rows, clock, self.identity.host_id.bytes, self.identity.counter_incarnation)
         self.counters = Counters(self.shards, self.coordinator.writing, self.rows, self.replica)
@@ -286,7 +270,7 @@ class Member:
             self.native,
             self.infos,
             TransactionStatements(evaluator, self.transactions),
-            (self.truncated, Salvage(ports, self.rows, coordinator, self.pace)),
+            (self.truncated, Salvage(self._bulk, coordinator)),
             RoleStatements(self.metadata, logins, self.members_without, are_open=config.auth == "optional"),
             Journal(clock, config.audit, config.slow_ms, self.runtime.audit),
             Tallies(clock.monotonic_ns, config.tables_measured),

@@ -16,19 +16,17 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import DATA, URGENT, Link, NodeId, Ports, Timer
+from ourodb.base.ports import DATA, URGENT, Link, NodeId, Timer
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.messages import Message, decode_message, encode_message, is_ordered
-from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.difference import changed, difference
 from ourodb.cql.schema.model import HISTORY_SECONDS, Table
 from ourodb.errors import OuroError, ProtocolError
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import Aborted, NotLeading
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Pipelines
 from ourodb.replication.ranges.placement.auto_merge import AutoMerge
 from ourodb.replication.ranges.placement.auto_split import AutoSplit
@@ -49,7 +47,7 @@ from ourodb.replication.ranges.replica.census import (
     take_census,
 )
 from ourodb.replication.ranges.replica.contention import Contention
-from ourodb.replication.ranges.replica.epoch_wait import EpochWait
+from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.full_disks import FullDisks
 from ourodb.replication.ranges.replica.intents import LEDGERS, Intents, ledger_keys, ledger_table
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState
@@ -59,13 +57,11 @@ from ourodb.replication.ranges.replica.quiescence import Quiescence
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.scrub import Scrub
 from ourodb.replication.ranges.replica.seals import Seals
-from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetches, mark_unfinished
+from ourodb.replication.ranges.replica.snapshot_fetch import mark_unfinished
 from ourodb.replication.ranges.replica.snapshot_source import SnapshotSource
 from ourodb.replication.ranges.replica.split_replicas import SplitReplicas
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.replica.replica import Handler, Replica
-from ourodb.replication.replica.writes import Writes
-from ourodb.storage.rows import Rows
 from ourodb.storage.spans import uncovered
 from ourodb.storage.tokens import FIRST_BOUND, PositionRange
 from ourodb.storage.write.past import Past
@@ -105,14 +101,10 @@ class RangeStore:
     def __init__(
         self,
         view: ClusterView,
-        ports: Ports,
-        rows: Rows,
-        peers: Peers,
+        bulk: BulkContext,
         replica: Replica,
         stored_keys: Callable[..., int],
         epoch: Callable[[], int],
-        writes: Writes,
-        pace: Pace,
         logs: LogBudget,
         truncated: Truncated,
         submit: Submit,
@@ -122,8 +114,8 @@ class RangeStore:
         Args:
             stored_keys: estimates how many keys the store has between two keys.
             epoch: returns the applied epoch of the metadata log, entries that changed nothing included.
-            pace: throttles the rows that replicas send to each other.
         """
+        ports, rows, peers = bulk.ports, bulk.rows, bulk.peers
         self.replicas: dict[int, RangeReplica] = {}
         self.is_past_held = False
         self._logs = logs
@@ -163,34 +155,31 @@ class RangeStore:
         self._timer: Timer | None = None
         self._early: dict[int, list[tuple[NodeId, int, Message]]] = {}
         """The last few Raft messages for each range whose replica hasn't started here yet."""
-        self._snapshot_fetches = SnapshotFetches(
-            rows,
-            ports.store,
-            writes,
-            peers,
-            ports.clock,
-            ports.scheduler,
-            pace,
+        self.memory = Memory(is_lost=is_restored)
+        self.contention = Contention(peers.now_ms)
+        pipelines = Pipelines(peers, Verb.REFILL)
+        self._context = ReplicaContext(
+            bulk,
             epoch,
-            Pipelines(peers, Verb.REFILL),
-            Memory(is_lost=is_restored),
+            logs,
+            self._full_disks,
+            self.contention,
+            pipelines,
+            self.memory,
             self._may_be_absorbed,
         )
         self.quiescence = Quiescence(self.replicas, peers, ports)
-        self.memory = self._snapshot_fetches.memory
         self._on_caught_up: Callable[[], None] | None = None
-        self.contention = Contention(peers.now_ms)
         self._followed = blank_view()
         """The view that the replicas, ledgers and histories follow."""
         self._held: dict[int, Range] = {}
         """The ranges of which this node has a replica, or is to get one."""
-        self._epoch_waits: dict[EpochWait, None] = {}
         self._ledgers: dict[str, Table] = {}
         """The table of intents and transaction records of each keyspace with leaders."""
         self._pasts: dict[str, Past] = {}
         """The history of the rows of each such keyspace."""
-        self._snapshot_source = SnapshotSource(self.replicas.get, epoch, rows, peers, ports.clock, pace)
-        self.scrub = Scrub(self.replicas, lambda: self._view, rows, peers, ports, pace)
+        self._snapshot_source = SnapshotSource(bulk, self.replicas.get, epoch)
+        self.scrub = Scrub(bulk, self.replicas, lambda: self._view)
         ports.store.follow_batches(self._batch_ended)
 
     @property
@@ -231,29 +220,17 @@ class RangeStore:
         for number, each in held.items():
             self._leftovers.hold(each, view.epoch)
             if number not in self.replicas:
-                replica = RangeReplica(
+                self.replicas[number] = self._starting[number] = RangeReplica(
                     each,
-                    me,
-                    self._ports,
-                    self._rows,
-                    self._applied_epoch,
-                    self._send,
-                    self._arm,
-                    self._logs,
-                    self._snapshot_fetches,
-                    self.quiescence.changed,
+                    self._context,
                     Intents(self._ledgers[each.keyspace]),
                     self._pasts[each.keyspace],
+                    self._send,
+                    self._arm,
+                    self.quiescence.changed,
+                    self._split_replicas.start_ready,
+                    partial(self._split_replicas.awaits, number),
                 )
-                self.replicas[number] = replica
-                replica.locks.on_wait = partial(self.contention.note, each.keyspace)
-                replica.timing = Timing(round_trips=self._peers.round_trips)
-                replica.epoch_wait.waiting = self._epoch_waits
-                replica.on_split = self._split_replicas.start_ready
-                replica.is_awaited = partial(self._split_replicas.awaits, number)
-                replica.full_disks = self._full_disks
-                replica.has_forgotten = self.memory.is_lost
-                self._starting[number] = replica
                 self.loads.begin(number)
             else:
                 self._follow_range(self.replicas[number], each)
@@ -261,7 +238,7 @@ class RangeStore:
         rules = [[(one.name, one.leaders, one.spans) for one in side if one.is_pinned] for side in (old, new)]
         are_kept = before.members is view.members and rules[0] == rules[1]
         self._follow_ranks(view, list(held if are_kept else self._held))
-        for wait in list(self._epoch_waits):
+        for wait in list(self._context.epoch_waits):
             wait.check()
         if any(each.sealed for each in (*ended, *begun)):
             self.seals.view_changed(view)

@@ -68,13 +68,15 @@ class ChangeEntries:
         on_clear: called before the node deletes the positions [start, end) without naming their rows.
     """
 
-    def __init__(self, store: Store, clock: Clock, keys: TableKeys) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, keys: TableKeys, on_clear: Callable[[bytes, bytes | None], None]
+    ) -> None:
         self.keys = keys
         self.writes_prefix = WRITES + keys.incarnation
         self.expiries_prefix = EXPIRIES + keys.incarnation
         self.last = 0
         self.purged = 0
-        self.on_clear: Callable[[bytes, bytes | None], None] = lambda start, end: None
+        self.on_clear = on_clear
         self._store = store
         self._clock = clock
 

@@ -77,8 +77,7 @@ class ChangeIndex:
         Raises:
             StoreError: the store can't be read.
         """
-        self.entries = ChangeEntries(rows.store, clock, rows.keys)
-        self.entries.on_clear = self._note_cleared
+        self.entries = ChangeEntries(rows.store, clock, rows.keys, self._note_cleared)
         self.is_closed = False
         self._store: Store = rows.store
         self._clock = clock

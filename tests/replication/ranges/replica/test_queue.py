@@ -21,12 +21,19 @@ from ourodb.cluster.raft.messages import (
     VoteReply,
 )
 from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import NotLeading
+from ourodb.replication.peers import Peers
+from ourodb.replication.ranges.replica.amnesia import Memory
+from ourodb.replication.ranges.replica.contention import Contention
+from ourodb.replication.ranges.replica.context import ReplicaContext
+from ourodb.replication.ranges.replica.full_disks import FullDisks
 from ourodb.replication.ranges.replica.intents import Intents, ledger_table
 from ourodb.replication.ranges.replica.locks import Holder, Intent, Locks
 from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ranges.replica.queue import Change, Changes
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.timestamps import Timestamps
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.records.keys import HEADER_BYTE
 from ourodb.storage.records.mutation import Mutation
@@ -76,19 +83,20 @@ def new_replica() -> RangeReplica:
     store: Any = MemoryStore()
     nothing: Any = None
     ports = Ports(world, world, world, store, nothing, lambda: None)
+    peers = Peers(ports, Timestamps(world))
+    peers.me = ME
+    bulk = BulkContext(ports, peers, Rows(store), nothing, nothing)
+    disks, contention = FullDisks(store, peers), Contention(peers.now_ms)
     return RangeReplica(
         Range(1, "bank", b"", None, (ME, OTHER, THIRD)),
-        ME,
-        ports,
-        Rows(store),
-        lambda: 1,
-        lambda node, number, message: None,
-        lambda group: None,
-        LogBudget(),
-        nothing,
-        lambda group: None,
+        ReplicaContext(bulk, lambda: 1, LogBudget(), disks, contention, nothing, Memory(), nothing),
         Intents(ledger_table("bank", 1)),
         Past(store, 1, 600),
+        send=lambda node, number, message: None,
+        arm=lambda group: None,
+        rest_changed=lambda group: None,
+        on_split=lambda: None,
+        is_awaited=lambda position: True,
     )
 
 
@@ -140,7 +148,7 @@ def test_a_change_that_was_cut_off_the_log_holds_nobody_up() -> None:
 
 def test_a_write_waits_for_the_lock_of_a_partition_that_it_has_not_taken() -> None:
     """A gateway of release 2 sends such writes. The other transaction would overwrite one from what it has read."""
-    changes = Changes(Locks(Intents(ledger_table("bank", 1)), lambda: 0))
+    changes = Changes(Locks(Intents(ledger_table("bank", 1)), lambda: 0, lambda position: None))
     changes.locks.take(Holder(b"other", Intent.TAKE, 0, frozenset([POSITION])))
     batch = Holder(b"batch", Intent.TAKE, 0, frozenset([b"list"]))
     changes.locks.take(batch)

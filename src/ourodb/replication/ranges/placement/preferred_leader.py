@@ -146,6 +146,6 @@ def has_claim(replica: RangeReplica, node: NodeId) -> bool:
 
 
 def _is_ready(replica: RangeReplica) -> bool:
-    if replica.full_disks is not None and replica.full_disks.is_full_here:
+    if replica.full_disks.is_full_here:
         return False
     return bool(replica.leader) and replica.unapplied <= ENTRIES_BEHIND_MAX and not replica.hangs

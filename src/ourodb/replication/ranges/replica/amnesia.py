@@ -23,11 +23,11 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import NodeId, Scheduler
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FROM_SNAPSHOT
 from ourodb.cluster.topology.ranges import Range
-from ourodb.replication.peers import Peers
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotRequest, ask_source, decode_given
 
 log = structlog.get_logger()
@@ -75,8 +75,7 @@ class Amnesia:
 
     def __init__(
         self,
-        peers: Peers,
-        scheduler: Scheduler,
+        bulk: BulkContext,
         memory: Memory,
         range_of: Callable[[], Range],
         begin: Callable[[], None],
@@ -88,8 +87,7 @@ class Amnesia:
             begin: called if all other replicas were restored, too.
             fetch: called with the applied index and the id of a leader that wasn't.
         """
-        self._peers = peers
-        self._scheduler = scheduler
+        self._bulk = bulk
         self._memory = memory
         self._range_of = range_of
         self._begin = begin
@@ -101,7 +99,7 @@ class Amnesia:
         """Check which of the two cases holds, and retry until one does."""
         self._run += 1
         self._looks += 1
-        peers, memory, range_ = self._peers, self._memory, self._range_of()
+        peers, memory, range_ = self._bulk.peers, self._memory, self._range_of()
         others = [node for node in range_.nodes if node != peers.me]
         live = [node for node in others if peers.up.get(node)]
         knowing = [node for node in live if not memory.has_announced(FROM_SNAPSHOT, node)]
@@ -131,7 +129,9 @@ class Amnesia:
     def _later(self, run: int) -> None:
         """Schedule the next check, unless this one was cancelled."""
         if run == self._run:
-            self._scheduler.after(limits.REFILL_RETRY_MS, lambda: self.check() if run == self._run else None)
+            self._bulk.ports.scheduler.after(
+                limits.REFILL_RETRY_MS, lambda: self.check() if run == self._run else None
+            )
 
     def _answered(self, run: int, node: NodeId, body: bytes) -> None:
         given = decode_given(body)

@@ -18,8 +18,10 @@ class EpochWait:
         waiting: the waits in progress; the replicas of a node share it.
     """
 
-    def __init__(self, scheduler: Scheduler, epoch: Callable[[], int]) -> None:
-        self.waiting: dict[EpochWait, None] = {}
+    def __init__(
+        self, scheduler: Scheduler, epoch: Callable[[], int], waiting: dict[EpochWait, None]
+    ) -> None:
+        self.waiting = waiting
         self._scheduler = scheduler
         self._epoch = epoch
         self._awaited = 0

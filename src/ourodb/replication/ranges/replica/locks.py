@@ -88,9 +88,9 @@ class Locks:
         tentative: by transaction, the locks of parallel transactions that may still wait in other ranges.
     """
 
-    def __init__(self, intents: Intents, now_ms: Callable[[], int]) -> None:
+    def __init__(self, intents: Intents, now_ms: Callable[[], int], on_wait: Callable[[bytes], None]) -> None:
         self.freed_ms = ENDLESS
-        self.on_wait: Callable[[bytes], None] = lambda position: None
+        self.on_wait = on_wait
         self.tentative: dict[bytes, Holder] = {}
         self._intents = intents
         self.now_ms = now_ms

@@ -24,7 +24,7 @@ import msgspec
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, NodeId, Ports
+from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Persist, Restore, Send
@@ -46,24 +46,19 @@ from ourodb.replication.messages import NotKept, NotLeading
 from ourodb.replication.ranges.replica.amnesia import Amnesia
 from ourodb.replication.ranges.replica.census import UNBORN
 from ourodb.replication.ranges.replica.commit_marks import CommitMark, joined
+from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import BACKDATED, Head, State, changes_of, head_of
 from ourodb.replication.ranges.replica.epoch_wait import EpochWait
-from ourodb.replication.ranges.replica.full_disks import FullDisks
 from ourodb.replication.ranges.replica.group import Group
 from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.known_moments import KnownMoments
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
 from ourodb.replication.ranges.replica.locks import Locks
-from ourodb.replication.ranges.replica.log_retention import LogBudget, LogRetention
+from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
-from ourodb.replication.ranges.replica.snapshot_fetch import (
-    SnapshotFetch,
-    SnapshotFetches,
-    end_of_log,
-    finish,
-)
+from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetch, end_of_log, finish
 from ourodb.replication.ranges.replica.startup import (
     began_late,
     is_untouched,
@@ -73,7 +68,6 @@ from ourodb.replication.ranges.replica.startup import (
     state_of,
 )
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.rows import Rows
 from ourodb.storage.write.past import Past, known_since, merge_known_since, split_at_range_tombstones
 
 log = structlog.get_logger()
@@ -85,57 +79,55 @@ class RangeReplica:
     def __init__(
         self,
         range_: Range,
-        me: NodeId,
-        ports: Ports,
-        rows: Rows,
-        epoch: Callable[[], int],
-        send: Callable[[NodeId, int, Message], None],
-        arm: Callable[[RangeReplica], None],
-        logs: LogBudget,
-        snapshot_fetches: SnapshotFetches,
-        rest_changed: Callable[[RangeReplica], None],
+        context: ReplicaContext,
         intents: Intents,
         past: Past,
+        send: Callable[[NodeId, int, Message], None],
+        arm: Callable[[RangeReplica], None],
+        rest_changed: Callable[[RangeReplica], None],
+        on_split: Callable[[], None],
+        is_awaited: Callable[[bytes], bool],
     ) -> None:
         """
         Args:
-            epoch: returns the epoch of the metadata log that this node has applied.
             send: sends a Raft message to the range's replica on another node.
         """
+        ports, peers, logs = context.bulk.ports, context.bulk.peers, context.logs
         self.range = range_
         self.state = ReplicaState.NEW
-        self._me = me
+        self._me = peers.me
         self._ports = ports
-        self._rows = rows
-        self._epoch = epoch
+        self._rows = context.bulk.rows
+        self._epoch = context.epoch
         self._send = send
         self._arm = arm
-        self._snapshot_fetches = snapshot_fetches
+        self._context = context
+        self._peers = peers
         self._rest_changed = rest_changed
         self.at_index = AtIndex()
-        self.full_disks: FullDisks | None = None
+        self.full_disks = context.full_disks
         self.rests_at: tuple[int, int] | None = None
         """Term and last index while the range rests; None while it is awake."""
         self.began_ms = 0
         self._task: SnapshotFetch | Amnesia | None = None
         """The work of the state FETCHING or RECOVERING."""
-        self.has_forgotten = False
+        self.has_forgotten = context.memory.is_lost
         """The store was restored from a snapshot, so votes and entries may be missing from it."""
         self._log = EntryLog(ports.store, range_.id)
         self._retention = LogRetention(self._log, logs)
         self._windows = logs.windows
-        self.timing = Timing()
+        self.timing = Timing(round_trips=peers.round_trips)
         self._driver = Driver(
             ports, self._write, self._say, self._show, self._drained, self._begin_again, overlaps=True
         )
         self.group = Group(self._driver)
-        self.epoch_wait = EpochWait(ports.scheduler, epoch)
+        self.epoch_wait = EpochWait(ports.scheduler, context.epoch, context.epoch_waits)
         self._trouble = ""
         """The reason of the last restart, which is logged only once."""
         self.intents = intents
         self.read_gate = ReadGate(intents)
         self._past = past
-        self.locks = Locks(intents, lambda: self._now_ms)
+        self.locks = Locks(intents, lambda: self._now_ms, partial(context.contention.note, range_.keyspace))
         self._changes = Changes(self.locks)
         self._recheck: Callable[[], None] = lambda: arm(self)
         self._reads: list[OnCommitted] = []
@@ -151,9 +143,9 @@ class RangeReplica:
         """The rows were fetched without the ranges that were split off up to this epoch."""
         self.forced = 0
         """The ``Range.forced`` that the log follows, or will once the rows are fetched."""
-        self.on_split: Callable[[], None] = lambda: None
+        self.on_split = on_split
         """Called when the rows are complete for a range that was split off from this one."""
-        self.is_awaited: Callable[[bytes], bool] = lambda position: True
+        self.is_awaited = is_awaited
         """Whether a position lies in a range that was split off and is still to start from the rows here."""
         self.applied = 0
         """Index of the last applied entry."""
@@ -229,11 +221,10 @@ class RangeReplica:
     def start(self) -> None:
         """Start from what is on disk, or as a new replica."""
         if self.has_forgotten:
-            node = self._snapshot_fetches
             if_all_forgot = partial(self._begin_with, self._take_part)
             self.state = moved(self.state, ReplicaState.RECOVERING)
             self._task = amnesia = Amnesia(
-                node.peers, node.scheduler, node.memory, lambda: self.range, if_all_forgot, self._catch_up
+                self._context.bulk, self._context.memory, lambda: self.range, if_all_forgot, self._catch_up
             )
             amnesia.check()
         else:
@@ -335,7 +326,7 @@ class RangeReplica:
             windows=self._windows,
             group=self.range.id,
             needs_all=self.has_forgotten
-            or (stamp is not None and self._snapshot_fetches.memory.is_everyones(self.range, self._me)),
+            or (stamp is not None and self._context.memory.is_everyones(self.range, self._me)),
         )
         self._enter(ReplicaState.RUNNING)
         self._driver.start(raft)
@@ -460,7 +451,7 @@ class RangeReplica:
         is_last = self.forced < self.range.forced and self.range.is_left_to(self._me)
         self.forced = self.range.forced
         self._task = fetch = SnapshotFetch(
-            self._snapshot_fetches, self.range, least, source, self._have_rows, is_last=is_last
+            self._context, self.range, least, source, self._have_rows, is_last=is_last
         )
         if self._log.snapshot is not None:
             fetch.had(self.applied_us or state_of(self._log).stamp)
@@ -518,7 +509,7 @@ class RangeReplica:
 
     def _encoded(self, state: State) -> bytes:
         mark = self.intents.mark
-        if mark is not None and self._snapshot_fetches.peers.has_release_4:
+        if mark is not None and self._peers.has_release_4:
             state = state._replace(commit_us=mark.at_us, spans_keyspaces=mark.spans_keyspaces)
         return state.encode()
 
@@ -546,7 +537,7 @@ class RangeReplica:
             # The leader resends the new entries; its commit index is what lets this log be compacted.
             known = tuple(entry for entry in message.entries if entry.index <= self._log.last_index)
             message = msgspec.structs.replace(message, entries=known)
-        if isinstance(message, Append) and message.entries and self.full_disks is not None:
+        if isinstance(message, Append) and message.entries:
             message = self.full_disks.trim(message, raft.voters, self._log.last_index)
         self._driver.feed(raft.step(self._now_ms, sender, message))
 
@@ -634,7 +625,7 @@ class RangeReplica:
             return
         self.locks.follow(raft.term)
         chosen = self._changes.choose()
-        if chosen and self.full_disks is not None:
+        if chosen:
             chosen = self.full_disks.admit(chosen, raft.voters)
             if not chosen:
                 self._arm(self)

@@ -24,7 +24,7 @@ import msgspec
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import BULK, MICROS, URGENT, Link, NodeId, Ports
+from ourodb.base.ports import BULK, MICROS, URGENT, Link, NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import UNEQUAL
@@ -33,14 +33,13 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import encode_failure
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers, RequestClass
+from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.scrub_slices import Place, Slice, cutting, digesting, run
 from ourodb.replication.replica.replica import Handler
 from ourodb.replication.single_request import ask
-from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()
 
@@ -125,13 +124,7 @@ class Scrub:
     """
 
     def __init__(
-        self,
-        replicas: Mapping[int, RangeReplica],
-        view: Callable[[], ClusterView],
-        rows: Rows,
-        peers: Peers,
-        ports: Ports,
-        pace: Pace,
+        self, bulk: BulkContext, replicas: Mapping[int, RangeReplica], view: Callable[[], ClusterView]
     ) -> None:
         """
         Args:
@@ -143,10 +136,10 @@ class Scrub:
         self.unequal: dict[int, Unequal] = {}
         self._replicas = replicas
         self._view = view
-        self._rows = rows
-        self._peers = peers
-        self._ports = ports
-        self._pace = pace
+        self._bulk = bulk
+        self._rows = bulk.rows
+        self._peers = bulk.peers
+        self._ports = bulk.ports
         self._gap_ms = limits.SCRUB_GAP_MS_FIRST
         self._due_ms: int | None = None
         self._round = 0
@@ -245,7 +238,7 @@ class Scrub:
             self._next_table()
             return
         self._is_busy = True
-        run(self._pace, cutting(rows, self._place, range_.end), cut)
+        run(self._bulk.pace, cutting(rows, self._place, range_.end), cut)
 
     def _next_table(self) -> None:
         del self._tables[:1]
@@ -385,7 +378,7 @@ class Scrub:
             except OuroError as error:
                 done(error)
                 return
-            run(self._pace, digesting(rows, asked.slice, asked.now_s), digested)
+            run(self._bulk.pace, digesting(rows, asked.slice, asked.now_s), digested)
 
         def digested(found: bytes | OuroError) -> None:
             if isinstance(found, OuroError):

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -31,21 +31,18 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Clock, NodeId, Scheduler, Store, value_of
+from ourodb.base.ports import MICROS, NodeId, Store, value_of
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, Snapshot
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError, RequestError
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
-from ourodb.replication.pipeline import Pipeline, Pipelines
+from ourodb.replication.pipeline import Pipeline
 from ourodb.replication.range_scan import following
-from ourodb.replication.ranges.replica.amnesia import Memory
 from ourodb.replication.ranges.replica.census import NOT_WHOLE
+from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
-from ourodb.replication.replica.writes import Writes
 from ourodb.replication.single_request import Heard
 from ourodb.storage.changes.entries import ALL_COPIED
 from ourodb.storage.engine.families import METADATA
@@ -54,7 +51,6 @@ from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import Slice
 from ourodb.storage.records.mutation import Mutation, in_pieces
 from ourodb.storage.records.record import CorruptRecord
-from ourodb.storage.rows import Rows
 from ourodb.storage.write.past import past_key
 from ourodb.storage.write.range_deletion import RangeDeletion
 
@@ -119,30 +115,6 @@ def end_of_log(entries: EntryLog, store: Store) -> tuple[int, int]:
     return entries.term_at(entries.last_index) or 0, entries.last_index
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotFetches:
-    """What the fetches of one node share.
-
-    Attributes:
-        epoch: returns the epoch of the metadata log that this node has applied.
-        pace: throttles incoming chunks.
-        memory: whether the store was restored from a snapshot.
-        may_be_absorbed: whether a range's rows may belong to another replica here, by a later view than the node's.
-    """
-
-    rows: Rows
-    store: Store
-    writes: Writes
-    peers: Peers
-    clock: Clock
-    scheduler: Scheduler
-    pace: Pace
-    epoch: Callable[[], int]
-    pipelines: Pipelines
-    memory: Memory
-    may_be_absorbed: Callable[[Range], bool]
-
-
 class SnapshotFetch:
     """One running fetch.
 
@@ -152,7 +124,7 @@ class SnapshotFetch:
 
     def __init__(
         self,
-        shared: SnapshotFetches,
+        shared: ReplicaContext,
         range_: Range,
         least: int,
         source: NodeId,
@@ -172,6 +144,7 @@ class SnapshotFetch:
         self.rows = 0
         self.bytes = 0
         self._shared = shared
+        self._bulk = shared.bulk
         self._pipeline = Pipeline(shared.pipelines)
         self._range = range_
         self._least = least
@@ -199,7 +172,7 @@ class SnapshotFetch:
     def begin(self) -> None:
         """Delete the range's rows here, and fetch them all."""
         self.stop()
-        run, store = self._run, self._shared.store
+        run, store = self._run, self._bulk.ports.store
 
         def marked(error: Exception | None) -> None:
             if run != self._run:
@@ -218,7 +191,7 @@ class SnapshotFetch:
                 self._later(self.begin)
                 return
             if self._is_last:
-                state = State(self._shared.clock.wall_us(), forced=self._range.forced)
+                state = State(self._bulk.ports.clock.wall_us(), forced=self._range.forced)
                 self._done(Snapshot(1, 1, self._range.nodes, state.encode()))
             else:
                 self._ask()
@@ -245,23 +218,23 @@ class SnapshotFetch:
         self._range = range_
 
     def _empty(self) -> None:
-        shared, range_ = self._shared, self._range
-        clearing = RangeDeletion(shared.store)
-        for table, _ in list(shared.rows.registered()):
+        bulk, range_ = self._bulk, self._range
+        clearing = RangeDeletion(bulk.ports.store)
+        for table, _ in list(bulk.rows.registered()):
             if table.keyspace == range_.keyspace:
-                shared.rows.clear(clearing, table, range_.start, range_.end)
+                bulk.rows.clear(clearing, table, range_.start, range_.end)
         clearing.carry_out()
-        self._after, self._seen, self._emptied_at = None, 0, shared.epoch()
+        self._after, self._seen, self._emptied_at = None, 0, self._shared.epoch()
 
     def _later(self, step: Callable[[], None]) -> None:
         self._pipeline.close()
         run = self._run
-        self._shared.scheduler.after(limits.REFILL_RETRY_MS, lambda: step() if run == self._run else None)
+        self._bulk.ports.scheduler.after(limits.REFILL_RETRY_MS, lambda: step() if run == self._run else None)
 
     # Requests
 
     def _ask(self) -> None:
-        peers, range_ = self._shared.peers, self._range
+        peers, range_ = self._bulk.peers, self._range
         least = max(self._least, self._after or 0)
         wanted = SnapshotRequest(range_.id, least, self._after)
         if self._after is not None and self._tables:
@@ -272,7 +245,7 @@ class SnapshotFetch:
         others = [node for node in range_.holders if node != peers.me and peers.up.get(node)]
         if self._source not in others:
             self._source = others[0] if others else NodeId(0)
-        run, pace = self._run, self._shared.pace
+        run, pace = self._run, self._bulk.pace
 
         def heard(reply: Heard) -> None:
             if isinstance(reply, bytes):
@@ -292,7 +265,7 @@ class SnapshotFetch:
             source=self._source,
             reason=why,
         )
-        others = [node for node in self._range.holders if node != self._shared.peers.me]
+        others = [node for node in self._range.holders if node != self._bulk.peers.me]
         if self._source in others:
             self._source = others[(others.index(self._source) + 1) % len(others)]
         self._later(self._ask)
@@ -309,7 +282,7 @@ class SnapshotFetch:
         if given.epoch < max(self._range.forced, self._range.grown):
             self.failed(run, "the source's replica is from before the range was forced or merged")
             return
-        rows = self._shared.rows
+        rows = self._bulk.rows
         if rows.has(wanted.incarnation) and given.epoch < rows.known(wanted.incarnation).table.restored_at:
             self.failed(
                 run, "the source hasn't heard of the end of a restore, and takes its table for dropped"
@@ -341,8 +314,8 @@ class SnapshotFetch:
 
     def _take(self, wanted: SnapshotRequest, given: SnapshotChunk, entries: Sequence[Entry]) -> None:
         """Write a chunk and its entries; if that fails, request them again."""
-        run, rows, writes = self._run, self._shared.rows, self._shared.writes
-        now_s = self._shared.clock.wall_us() // MICROS
+        run, rows, writes = self._run, self._bulk.rows, self._bulk.writes
+        now_s = self._bulk.now_s()
         left: deque[tuple[list[Mutation], int, int | None]] = deque()
         end = None
         try:

@@ -13,12 +13,11 @@ from functools import partial
 from msgspec import structs
 
 from ourodb.base import limits
-from ourodb.base.ports import BULK, MICROS, Clock, Link, NodeId
+from ourodb.base.ports import BULK, Link, NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import encode_failure
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
 from ourodb.replication.pipeline import Cursors
 from ourodb.replication.range_scan import read_chunk, rest_after
 from ourodb.replication.ranges.replica.intents import LEDGERS
@@ -31,7 +30,6 @@ from ourodb.replication.ranges.replica.snapshot_messages import (
 )
 from ourodb.replication.replica.replica import Handler
 from ourodb.storage.read.chunk import Chunk, End
-from ourodb.storage.rows import Rows
 
 
 class NoSnapshot(OuroError):
@@ -42,20 +40,12 @@ class SnapshotSource:
     """Answers the REFILL requests to one node."""
 
     def __init__(
-        self,
-        replica_of: Callable[[int], RangeReplica | None],
-        epoch: Callable[[], int],
-        rows: Rows,
-        peers: Peers,
-        clock: Clock,
-        pace: Pace,
+        self, bulk: BulkContext, replica_of: Callable[[int], RangeReplica | None], epoch: Callable[[], int]
     ) -> None:
         self._replica_of = replica_of
         self._epoch = epoch
-        self._rows = rows
-        self._peers = peers
-        self._clock = clock
-        self._pace = pace
+        self._bulk = bulk
+        self._peers = bulk.peers
         self._cursors: Cursors[SnapshotRequest] = Cursors()
 
     def handlers(self) -> dict[int, Handler]:
@@ -66,7 +56,7 @@ class SnapshotSource:
         wanted, arrived_ms = decode_wanted(body), self._peers.now_ms()
         replica = self._replica_of(wanted.range)
         if not wanted.leads or replica is None:
-            self._pace.add(lambda: self._answer(link, node, request, wanted, arrived_ms))
+            self._bulk.pace.add(lambda: self._answer(link, node, request, wanted, arrived_ms))
             return
 
         def confirmed(error: Exception | None) -> None:
@@ -113,10 +103,10 @@ class SnapshotSource:
             return encode(given), None
         # A table that was dropped has no rows.
         chunk = Chunk([])
-        if self._rows.has(wanted.incarnation):
+        if self._bulk.rows.has(wanted.incarnation):
             if wanted.incarnation >= LEDGERS:
                 replica.save_intents()
-            rows, now_s = self._rows.known(wanted.incarnation), self._clock.wall_us() // MICROS
+            rows, now_s = self._bulk.rows.known(wanted.incarnation), self._bulk.now_s()
             chunk = read_chunk(rows, wanted.start, wanted.end, wanted.slices, now_s, chunk_bytes)
         given.rows = chunk.encode()
         if entries is None:

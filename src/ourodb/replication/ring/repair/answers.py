@@ -9,16 +9,14 @@ from collections.abc import Callable
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.base.ports import BULK, MICROS, Clock, Link, NodeId
+from ourodb.base.ports import BULK, Link, NodeId
 from ourodb.base.time_slices import SlicedWork, waiting
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.range_scan import reading_chunk
 from ourodb.replication.replica.replica import Acknowledgement, Handler, encode_mutations
-from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.repair.messages import (
     Begin,
     ComparePart,
@@ -51,28 +49,14 @@ class Unfit(NotComparable):
 class Answers:
     """Answers the requests of comparisons from this node's rows."""
 
-    def __init__(
-        self,
-        life: int,
-        view: Callable[[], ClusterView],
-        writes: Writes,
-        peers: Peers,
-        clock: Clock,
-        pace: Pace,
-    ) -> None:
-        """
-        Args:
-            life: identifies this process among the node's runs.
-        """
-        self._life = life
+    def __init__(self, bulk: BulkContext, view: Callable[[], ClusterView]) -> None:
+        self._life = bulk.ports.random.below(1 << 62)
+        """Identifies this process among the node's runs."""
         self._written: dict[int, int] = {}
         """For each table: the time, in seconds, since which it is known to be unchanged."""
         self._view = view
-        self._rows = writes.rows
-        self._writes = writes
-        self._peers = peers
-        self._clock = clock
-        self._pace = pace
+        self._bulk = bulk
+        self._rows = bulk.rows
 
     def handlers(self) -> dict[int, Handler]:
         """Return the message handlers by verb."""
@@ -80,12 +64,12 @@ class Answers:
 
     def _on_question(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         question = decode_question(body)
-        answer = Acknowledgement(self._peers, link, Verb.COMPARE, request, BULK)
+        answer = Acknowledgement(self._bulk.peers, link, Verb.COMPARE, request, BULK)
 
         def work() -> SlicedWork[None]:
             answer((yield from self.answering(question)))
 
-        self._pace.add(lambda: self._writes.slicer.add(work(), answer))
+        self._bulk.pace.add(lambda: self._bulk.writes.slicer.add(work(), answer))
 
     def answering(self, question: Question) -> SlicedWork[bytes]:
         """Return the reply to a request from a peer, or from this node.
@@ -119,7 +103,7 @@ class Answers:
         self._stamp_from_now(question.incarnation)
         return Ready(
             self._life,
-            self._now_s(),
+            self._bulk.now_s(),
             rows.given.least_since(*place),
             rows.compared.least_since(*place),
             self._written_s(question.incarnation),
@@ -128,21 +112,18 @@ class Answers:
     def _stamp_from_now(self, incarnation: int) -> None:
         """Stamp new tombstones no earlier than this comparison, even if the clock goes back."""
         use = self._rows.known(incarnation).use
-        use.stamped_from_s = max(use.stamped_from_s, self._now_s() - limits.COMPARED_SKEW_S)
+        use.stamped_from_s = max(use.stamped_from_s, self._bulk.now_s() - limits.COMPARED_SKEW_S)
 
     def _forget_time_to_come(self, question: Finish) -> None:
         """Lower ``stamped_from_s`` if a fast clock left it in the future, where it would delay purges."""
-        use, now_s = self._rows.known(question.incarnation).use, self._now_s()
+        use, now_s = self._rows.known(question.incarnation).use, self._bulk.now_s()
         if question.since_s <= now_s < use.stamped_from_s:
             latest_s = max(now_s, self._rows.given.latest(question.incarnation))
             use.stamped_from_s = latest_s - limits.COMPARED_SKEW_S
 
-    def _now_s(self) -> int:
-        return self._clock.wall_us() // MICROS
-
     def _written_s(self, incarnation: int) -> int:
         """Return the time since which a table is unchanged, as far as this process knows."""
-        use, now_s = self._rows.known(incarnation).use, self._now_s()
+        use, now_s = self._rows.known(incarnation).use, self._bulk.now_s()
         if use.is_written:
             use.is_written = False
             self._written[incarnation] = now_s
@@ -188,7 +169,9 @@ class Answers:
 
     def _syncing(self, question: Finish) -> SlicedWork[bytes]:
         def begin(done: Callable[[bytes | Exception], None]) -> None:
-            self._writes.run(lambda: None, lambda error: done(error or b""), sync=not question.is_everywhere)
+            self._bulk.writes.run(
+                lambda: None, lambda error: done(error or b""), sync=not question.is_everywhere
+            )
 
         return (yield from waiting(begin))
 

@@ -44,16 +44,14 @@ from typing import Final
 from msgspec import structs
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Clock, NodeId
+from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork, waiting
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.tombstone_gc import DISABLED, REPAIR
 from ourodb.errors import OuroError, Overloaded, StoreError
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.range_scan import rest_after
 from ourodb.replication.replica.replica import encode_mutations
-from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.repair.answers import Answers, NotComparable, Unfit, reading_part
 from ourodb.replication.ring.repair.messages import (
     Begin,
@@ -167,17 +165,12 @@ class _RemotePart:
 class Comparisons:
     """Leads the comparisons of one node."""
 
-    def __init__(
-        self, answers: Answers, writes: Writes, peers: Peers, clock: Clock, pace: Pace, tally: Tally
-    ) -> None:
+    def __init__(self, bulk: BulkContext, answers: Answers, tally: Tally) -> None:
         self._answers = answers
-        self._rows = writes.rows
-        self._writes = writes
-        self._peers = peers
-        self._clock = clock
-        self._pace = pace
+        self._bulk = bulk
+        self._peers = bulk.peers
         self._tally = tally
-        self._windows = Windows(peers.now_ms)
+        self._windows = Windows(bulk.peers.now_ms)
         self._parts = 0
         """The parts that are being compared, of all units."""
         self._summary_bytes = 0
@@ -206,7 +199,7 @@ class Comparisons:
                 raise Unfit(f"the clock of node {node} is {ahead_s:+} s off")
         # This node's clock may have been ahead until a moment ago.
         began_s = min(began_s, self._now_s())
-        _check_none_is_from_the_past(known, began_s - self._rows.known(incarnation).use.purged_after_s)
+        _check_none_is_from_the_past(known, began_s - self._bulk.rows.known(incarnation).use.purged_after_s)
         is_known = len(known) == 1 or (not reads_all and _are_resting(known, began_s))
         # As in the purge, a comparison in the future counts as none.
         compared_s = min(
@@ -236,7 +229,7 @@ class Comparisons:
         Args:
             compared_s: the time as of which all replicas know the unit to be compared.
         """
-        group = TaskGroup(self._writes.slicer)
+        group = TaskGroup(self._bulk.writes.slicer)
         place: _Place | None = unit.start, None
         parts = 0
         damage: Unfit | None = None
@@ -273,9 +266,9 @@ class Comparisons:
         self, unit: Unit, moved: int, compared_s: int, place: _Place, up_to: End | None
     ) -> SlicedWork[_LocalPart]:
         """Read this node's rows of the part that begins at ``place``, at most up to ``up_to``."""
-        yield self._pace.add
+        yield self._bulk.pace.add
         self._answers.check(moved)
-        rows, now_s = self._rows.known(unit.incarnation), self._now_s()
+        rows, now_s = self._bulk.rows.known(unit.incarnation), self._now_s()
         age_s = _compared_age_s(rows.use, now_s - compared_s)
         part = ComparePart(unit.incarnation, *place, unit.end, up_to, now_s, age_s, b"")
         chunk = yield from reading_part(rows, part)
@@ -370,7 +363,7 @@ class Comparisons:
             ours.learn(decode_mutations(reply), names)
 
     def _now_s(self) -> int:
-        return self._clock.wall_us() // MICROS
+        return self._bulk.now_s()
 
     # Requests and writes
 
@@ -427,7 +420,7 @@ class Comparisons:
         """Write the rows that this node lacked."""
 
         def write(done: Callable[[None | Exception], None]) -> None:
-            self._writes.mend(mutations, self._now_s(), done)
+            self._bulk.writes.mend(mutations, self._now_s(), done)
 
         return waiting(write)
 

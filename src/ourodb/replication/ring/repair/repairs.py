@@ -18,7 +18,7 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, NodeId, Ports, Timer
+from ourodb.base.ports import NodeId, Timer
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.gossip.gossip import Gossip
@@ -28,9 +28,7 @@ from ourodb.cluster.topology.placement import Placement
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.errors import OuroError
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
-from ourodb.replication.replica.writes import Writes
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.ring.repair.answers import Answers, Unfit
 from ourodb.replication.ring.repair.comparison import Comparisons, Tally, Unit
 from ourodb.replication.ring.repair.missed import Missed
@@ -89,10 +87,7 @@ class Repairs:
 
     def __init__(
         self,
-        ports: Ports,
-        writes: Writes,
-        peers: Peers,
-        pace: Pace,
+        bulk: BulkContext,
         view: Callable[[], ClusterView],
         missed: Missed,
         members_without: Callable[[int], list[str]],
@@ -102,21 +97,19 @@ class Repairs:
         Args:
             every_s: how often each range is compared; 0: only when it is urgent.
         """
-        clock, scheduler = ports.clock, ports.scheduler
         self.tally = Tally()
-        self.answers = Answers(ports.random.below(1 << 62), view, writes, peers, clock, pace)
+        self.answers = Answers(bulk, view)
         self.progress = Progress()
         self.missed = missed
         self.compared_s = 0
         self.waits = self.obstacle = ""
         self.members_without = members_without
-        self._comparing = Comparisons(self.answers, writes, peers, clock, pace, self.tally)
+        self._comparing = Comparisons(bulk, self.answers, self.tally)
         self._view = view
-        self._rows = writes.rows
-        self._slicer = writes.slicer
-        self._peers = peers
-        self._clock = clock
-        self._scheduler = scheduler
+        self._bulk = bulk
+        self._rows = bulk.rows
+        self._slicer = bulk.writes.slicer
+        self._peers = bulk.peers
         self._every_s = every_s
         self._counted_ms = 0
         self._mended_before = 0
@@ -152,7 +145,7 @@ class Repairs:
         """Request a repair on all nodes, including any unfinished earlier request. Empty names mean all."""
         before = self.progress.wish
         # Of two requests within a second, the later one wins.
-        wish = Wish(max(self._now_s(), before.since_s + 1), keyspace, table)
+        wish = Wish(max(self._bulk.now_s(), before.since_s + 1), keyspace, table)
         if not self._is_wish_over:
             wish = wish.joined(before)
         self.ask(wish)
@@ -161,7 +154,7 @@ class Repairs:
     def ask(self, wish: Wish) -> None:
         """Adopt a request if it is newer than the current one, which it replaces."""
         # A request from far in the future comes from a node with a wrong clock.
-        if wish > self.progress.wish and wish.since_s <= self._now_s() + limits.COMPARED_SKEW_S:
+        if wish > self.progress.wish and wish.since_s <= self._bulk.now_s() + limits.COMPARED_SKEW_S:
             self.progress = Progress(wish)
             self._is_wish_over = False
             self._mended_before = self.tally.mended
@@ -207,7 +200,7 @@ class Repairs:
     def _failed(self, error: Exception) -> None:
         log.error("comparing copies stopped, and begins anew", exc_info=error)
         if not self._is_stopped:
-            self._scheduler.after(limits.REPAIR_ROUND_MS, self.start)
+            self._bulk.ports.scheduler.after(limits.REPAIR_ROUND_MS, self.start)
 
     def _working(self) -> SlicedWork[None]:
         while not self._is_stopped:
@@ -216,7 +209,9 @@ class Repairs:
 
     def _wait(self, go_on: Callable[[], None]) -> None:
         self._go_on = go_on
-        self._timer = self._scheduler.after(0 if self._is_called else limits.REPAIR_ROUND_MS, self._wake)
+        self._timer = self._bulk.ports.scheduler.after(
+            0 if self._is_called else limits.REPAIR_ROUND_MS, self._wake
+        )
 
     def _wake(self) -> None:
         go_on, self._go_on = self._go_on, None
@@ -293,7 +288,7 @@ class Repairs:
         """Return the time before which a share's last comparison counts as outdated; 0 if nothing is due."""
         if not self._are_up(share.nodes):
             return 0
-        now_s = self._now_s()
+        now_s = self._bulk.now_s()
         if is_urgent:
             wish = self.progress.wish
             urgent_s = max(map(self.missed.since, share.nodes))
@@ -308,7 +303,7 @@ class Repairs:
     def _first(self, share: Share, before_s: int) -> Unit | None:
         """Return the first part of a share that is due."""
         place = self._rows.compared.first_before(
-            share.table.incarnation, share.start, share.end, before_s, self._now_s()
+            share.table.incarnation, share.start, share.end, before_s, self._bulk.now_s()
         )
         if place is None:
             return None
@@ -333,12 +328,12 @@ class Repairs:
 
     def _counting(self, view: ClusterView) -> SlicedWork[None]:
         """Recompute ``progress`` and ``compared_s``."""
-        if self.progress.wish.since_s > self._now_s() + limits.COMPARED_SKEW_S:
+        if self.progress.wish.since_s > self._bulk.now_s() + limits.COMPARED_SKEW_S:
             # This node's clock was ahead when the repair was requested, so the others ignore the request.
             self.progress = Progress()
         wish, now_ms = self.progress.wish, self._peers.now_ms()
         self._counted_ms = now_ms
-        oldest_s = self._now_s()
+        oldest_s = self._bulk.now_s()
         ranges = done = waiting = 0
         for share in self._held(view):
             yield COUNTED
@@ -357,9 +352,6 @@ class Repairs:
         if self.progress.wish == wish:
             mended = self.tally.mended - self._mended_before
             self.progress = Progress(wish, ranges, done, waiting, mended, is_counted=wish.since_s > 0)
-
-    def _now_s(self) -> int:
-        return self._clock.wall_us() // MICROS
 
     def _are_up(self, nodes: Iterable[NodeId]) -> bool:
         return all(self._peers.up.get(node) for node in nodes)

@@ -18,7 +18,7 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Ports, Store, value_of
+from ourodb.base.ports import Store, value_of
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.moves import LEAVE, Stage
@@ -28,7 +28,7 @@ from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError
-from ourodb.replication.pace import Pace
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.streaming.row_forwarder import RowForwarder, TableRange
@@ -66,26 +66,18 @@ class Cleanup:
     """
 
     def __init__(
-        self,
-        ports: Ports,
-        acceptor: Acceptor,
-        coordinator: Writer,
-        pace: Pace,
-        is_read: Callable[[int], bool],
+        self, bulk: BulkContext, acceptor: Acceptor, coordinator: Writer, is_read: Callable[[int], bool]
     ) -> None:
         """
         Args:
             is_read: whether a read that began before an epoch still uses this node's rows.
         """
         self.is_let_go = False
-        self._rows = coordinator.writing.writes.rows
-        self._store = ports.store
+        self._bulk = bulk
+        self._store = bulk.ports.store
         self._acceptor = acceptor
         self._coordinator = coordinator
-        self._peers = coordinator.peers
-        self._clock = ports.clock
-        self._scheduler = ports.scheduler
-        self._pace = pace
+        self._peers = bulk.peers
         self._is_read = is_read
         self._view: ClusterView | None = None
         self._is_armed = False
@@ -150,7 +142,7 @@ class Cleanup:
     def _arm(self, after_ms: int = limits.MOVE_CLEAN_MS) -> None:
         if not self._is_armed:
             self._is_armed = True
-            self._scheduler.after(after_ms, self._clean)
+            self._bulk.ports.scheduler.after(after_ms, self._clean)
 
     def _mark(self, key: bytes, moved: int) -> None:
         try:
@@ -172,13 +164,13 @@ class Cleanup:
             self._drop(view, lost)
         elif self._forwarder is None or self._forwarder[1] != view.moved:
             run = RowForwarder(
-                self._rows,
-                self._scheduler,
-                self._pace,
+                self._bulk.rows,
+                self._bulk.ports.scheduler,
+                self._bulk.pace,
                 lost,
                 self._write,
                 lambda rows: self._handed_over(view, lost, rows),
-                now_s=lambda: self._clock.wall_us() // MICROS,
+                now_s=self._bulk.now_s,
                 is_current=self._is_current,
             )
             self._forwarder = run, view.moved
@@ -220,7 +212,7 @@ class Cleanup:
         try:
             clearing = RangeDeletion(self._store)
             for table, start, end in lost:
-                drop_range(self._rows, clearing, self._acceptor, table, start, end)
+                drop_range(self._bulk.rows, clearing, self._acceptor, table, start, end)
             clearing.carry_out()
             self._store.apply(((METADATA, CLEANED, view.moved.to_bytes(8, "big")),))
         except OuroError as error:

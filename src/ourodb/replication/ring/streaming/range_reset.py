@@ -22,15 +22,14 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Ports, Timer, value_of
+from ourodb.base.ports import Timer, value_of
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.moves import Move, MovedRange, gone_for_good, sources_in
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import OuroError, Overloaded, RequestError, StoreError, StoreReadOnly
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.replica.replica import encode_mutations
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.paxos.acceptor import Acceptor
@@ -39,7 +38,6 @@ from ourodb.replication.ring.streaming.row_forwarder import RowForwarder, TableR
 from ourodb.replication.single_request import ask_bulk
 from ourodb.storage.engine.families import METADATA
 from ourodb.storage.records.mutation import Mutation
-from ourodb.storage.rows import Rows
 from ourodb.storage.write.range_deletion import RangeDeletion
 
 log = structlog.get_logger()
@@ -57,33 +55,30 @@ class RangeReset:
 
     Attributes:
         view: the newest view of the move; set before ``begin``.
-        on_empty: called when the ranges are empty; again after ``on_closed``. May raise OuroError.
-        on_closed: called with the reason when the ranges refuse writes for now.
     """
 
     def __init__(
         self,
-        ports: Ports,
-        rows: Rows,
+        bulk: BulkContext,
         acceptor: Acceptor,
-        peers: Peers,
-        pace: Pace,
         gains: Callable[[], None],
+        on_empty: Callable[[], None],
+        on_closed: Callable[[str], None],
     ) -> None:
         """
         Args:
             gains: called when this node begins to gain ranges, before any of them is written to.
+            on_empty: called when the ranges are empty; again after ``on_closed``. May raise OuroError.
+            on_closed: called with the reason when the ranges refuse writes for now.
         """
         self.view: ClusterView
-        self.on_empty: Callable[[], None] = lambda: None
-        self.on_closed: Callable[[str], None] = lambda why: None
-        self._rows = rows
-        self._store = ports.store
+        self._on_empty = on_empty
+        self._on_closed = on_closed
+        self._bulk = bulk
+        self._rows = bulk.rows
+        self._store = bulk.ports.store
         self._acceptor = acceptor
-        self._peers = peers
-        self._clock = ports.clock
-        self._scheduler = ports.scheduler
-        self._pace = pace
+        self._peers = bulk.peers
         self._gains = gains
         self._move: Move | None = None
         self._run: RowForwarder | None = None
@@ -91,7 +86,7 @@ class RangeReset:
         self._is_marking = False
         """The mark isn't in the store yet."""
         self._retry: Timer | None = None
-        ports.store.follow_batches(self._batch_ended)
+        self._store.follow_batches(self._batch_ended)
 
     def begin(self, move: Move) -> None:
         """Empty what this node gains in a move, unless that was done before a restart."""
@@ -118,7 +113,7 @@ class RangeReset:
                     return
                 self._empty(mark, gained)
             self._rows.refusal = None
-            self.on_empty()
+            self._on_empty()
         except OuroError as error:
             self._put_off(error)
 
@@ -155,7 +150,7 @@ class RangeReset:
         log.warning("what was here of rows that move to this node can't be deleted yet", reason=str(error))
         self._close(f"its old rows of these ranges can't be deleted: {error}", StoreReadOnly)
         if self._retry is None:
-            self._retry = self._scheduler.after(limits.STREAM_RETRY_MS, self._attempt)
+            self._retry = self._bulk.ports.scheduler.after(limits.STREAM_RETRY_MS, self._attempt)
 
     def _close(self, why: str, kind: Callable[[str], OuroError]) -> None:
         def refusal(incarnation: int, position: bytes) -> OuroError | None:
@@ -164,7 +159,7 @@ class RangeReset:
             return kind(f"this node takes no writes yet for rows that move to it; {why}")
 
         self._rows.refusal = refusal
-        self.on_closed(why)
+        self._on_closed(why)
 
     def _moved(self, table: Table, position: bytes) -> MovedRange | None:
         """The range of a partition, if this node gains it."""
@@ -188,12 +183,12 @@ class RangeReset:
         self._close("it first hands over its old rows of these ranges", Overloaded)
         self._run = RowForwarder(
             self._rows,
-            self._scheduler,
-            self._pace,
+            self._bulk.ports.scheduler,
+            self._bulk.pace,
             held,
             self._give,
             self._handed_over,
-            now_s=lambda: self._clock.wall_us() // MICROS,
+            now_s=self._bulk.now_s,
             is_current=lambda run: run is self._run,
             skips_damage=True,
         )

@@ -31,18 +31,16 @@ import msgspec
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, NodeId, Ports
+from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.moves import Move, MovedRange, Stage, sources_in
 from ourodb.cql.schema.model import Table, recast
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import OuroError, RequestError
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.pipeline import Pipeline, Pipelines
 from ourodb.replication.range_scan import following
-from ourodb.replication.replica.writes import Writes
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.replication.ring.streaming.range_reset import MARK, RangeReset
 from ourodb.replication.ring.streaming.source import Question, StreamRows, StreamStates, decode_states, encode
@@ -179,19 +177,15 @@ class StreamReceiver:
 
     Attributes:
         progress: for operators.
-        pace: paces the writing of incoming chunks.
     """
 
     def __init__(
         self,
-        ports: Ports,
-        writes: Writes,
+        bulk: BulkContext,
         acceptor: Acceptor,
-        peers: Peers,
-        pace: Pace,
         begun: Callable[[], None],
         copied: Copied,
-        bytes_per_second: int = 0,
+        bytes_per_second: int,
     ) -> None:
         """
         Args:
@@ -199,24 +193,20 @@ class StreamReceiver:
             begun: called when this node begins to gain ranges, before any of them is written to.
         """
         self.progress = Progress()
-        self.pace = pace
-        self._rows = writes.rows
-        self._store = ports.store
-        self._writes = writes
+        self._bulk = bulk
+        self._writes = bulk.writes
         self._acceptor = acceptor
-        self._peers = peers
-        self._clock = ports.clock
-        self._scheduler = ports.scheduler
-        self._reset = RangeReset(ports, writes.rows, acceptor, peers, pace, begun)
+        self._peers = bulk.peers
+        self._scheduler = bulk.ports.scheduler
+        self._reset = RangeReset(bulk, acceptor, begun, self._begin, self._wait)
         self._copied = copied
-        self._pipelines = Pipelines(peers, Verb.STREAM)
+        self._pipelines = Pipelines(bulk.peers, Verb.STREAM)
         self._bytes_per_second = bytes_per_second
         self._free_ms = 0.0
         """When the rate limit allows the next chunk."""
         self._session: _Session | None = None
         self._view: ClusterView | None = None
         """The view with the move that this node copies for."""
-        self._reset.on_empty, self._reset.on_closed = self._begin, self._wait
 
     def view_changed(self, view: ClusterView) -> None:
         """Start or stop copying, as the move in a new view requires."""
@@ -276,7 +266,9 @@ class StreamReceiver:
     def _resume(self, move: int, tasks: list[_Task]) -> None:
         """Load the tasks' progress from before a restart."""
         mark = MARK + move.to_bytes(8, "big")
-        notes = dict(self._store.scan(METADATA, mark + b"\x00", MARK + (move + 1).to_bytes(8, "big")))
+        notes = dict(
+            self._bulk.ports.store.scan(METADATA, mark + b"\x00", MARK + (move + 1).to_bytes(8, "big"))
+        )
         for task in tasks:
             note = notes.get(task.key(move))
             if note is None:
@@ -320,9 +312,9 @@ class StreamReceiver:
         """Mark the copied ranges as up to date, so that repair doesn't take them for an old copy."""
         view = self._view
         if view is not None and view.move is not None and view.move.id == move.id:
-            now_s = self._clock.wall_us() // MICROS
+            now_s = self._bulk.now_s()
             for task in self._tasks(view):
-                self._rows.given.note(task.table.incarnation, task.moved.start, task.moved.end, now_s)
+                self._bulk.rows.given.note(task.table.incarnation, task.moved.start, task.moved.end, now_s)
 
     def _synced(self, session: _Session, error: RequestError | None) -> None:
         if error is None:
@@ -367,8 +359,8 @@ class StreamReceiver:
         if isinstance(answer, RequestError):
             self._failed(session, task, str(answer))
             return
-        queue = partial(self.pace.add, partial(self._answered, session, task, answer))
-        now_ms = self._clock.monotonic_ns() / 1_000_000
+        queue = partial(self._bulk.pace.add, partial(self._answered, session, task, answer))
+        now_ms = self._bulk.ports.clock.monotonic_ns() / 1_000_000
         wait_ms = int(self._free_ms - now_ms)
         if self._bytes_per_second:
             self._free_ms = max(self._free_ms, now_ms) + len(answer) * 1000 / self._bytes_per_second
@@ -427,7 +419,7 @@ class StreamReceiver:
             task.start, task.slices = start, slices
 
         written = partial(self._written, session, task, after, is_over=is_over)
-        self._writes.mend(chunk.partitions, self._clock.wall_us() // MICROS, written, is_copy=True)
+        self._writes.mend(chunk.partitions, self._bulk.now_s(), written, is_copy=True)
 
     def _written(
         self,
@@ -440,7 +432,7 @@ class StreamReceiver:
     ) -> None:
         if session is not self._session:
             return
-        if error is not None and self._rows.has(task.table.incarnation):
+        if error is not None and self._bulk.rows.has(task.table.incarnation):
             self._failed(
                 session, task, f"this node can't write the rows from node {task.source} now: {error}"
             )
@@ -474,6 +466,6 @@ class StreamReceiver:
     def _note(self, session: _Session, task: _Task) -> None:
         """Store a task's progress after its rows, so that a crash can't keep the progress and lose the rows."""
         try:
-            self._store.apply(((METADATA, task.key(session.move.id), task.note()),))
+            self._bulk.ports.store.apply(((METADATA, task.key(session.move.id), task.note()),))
         except OuroError as error:
             log.info("a copy isn't noted, and would begin again after a restart", reason=str(error))

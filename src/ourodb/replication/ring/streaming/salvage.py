@@ -20,11 +20,11 @@ from uuid import UUID
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Ports, Store
+from ourodb.base.ports import Store
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import OuroError
-from ourodb.replication.pace import Pace
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.replica.writes import OnWritten
 from ourodb.replication.ring.streaming.row_forwarder import RowForwarder
 from ourodb.replication.ring.writer import Writer
@@ -32,7 +32,6 @@ from ourodb.storage.engine.families import METADATA
 from ourodb.storage.read.unload import renamed_shards
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.timestamp_filter import written_between
-from ourodb.storage.rows import Rows
 
 log = structlog.get_logger()
 
@@ -52,15 +51,14 @@ def noted(store: Store, prefix: bytes = NOTE) -> Iterator[tuple[int, UUID]]:
 class Salvage:
     """Scans the old incarnations of one node in turn."""
 
-    def __init__(self, ports: Ports, rows: Rows, coordinator: Writer, pace: Pace) -> None:
-        self._rows = rows
-        self._store = store = ports.store
+    def __init__(self, bulk: BulkContext, coordinator: Writer) -> None:
+        self._bulk = bulk
+        self._rows = bulk.rows
+        self._store = bulk.ports.store
         self._coordinator = coordinator
-        self._clock = ports.clock
-        self._scheduler = ports.scheduler
-        self._pace = pace
-        self._left = deque(noted(store))
-        self._missed = dict(noted(store, MISSED))
+        self._pace = bulk.pace
+        self._left = deque(noted(self._store))
+        self._missed = dict(noted(self._store, MISSED))
         coordinator.writing.hints.renewed = self._renewed
         if self._left:
             self._pace.add(self._begin)
@@ -70,7 +68,7 @@ class Salvage:
         now = present_table(schema, table.id)
         if now is None:
             return False
-        if self._clock.wall_us() - now.truncated_at_us <= limits.TRUNCATION_LATE_MS * 1_000:
+        if self._bulk.ports.clock.wall_us() - now.truncated_at_us <= limits.TRUNCATION_LATE_MS * 1_000:
             return False
         try:
             notes = [_note(table.incarnation, prefix) for prefix in (NOTE, MISSED)]
@@ -88,7 +86,7 @@ class Salvage:
         """As ``Hints.renewed``."""
         table_id = self._missed.get(mutation.incarnation)
         table = None if table_id is None else present_table(self._coordinator.cluster.schema, table_id)
-        until_us = self._clock.wall_us() + limits.CLOCK_AHEAD_MAX_US
+        until_us = self._bulk.ports.clock.wall_us() + limits.CLOCK_AHEAD_MAX_US
         return None if table is None else salvaged(mutation, table, until_us)
 
     def _begin(self) -> None:
@@ -97,13 +95,13 @@ class Salvage:
         table = present_table(self._coordinator.cluster.schema, table_id)
         RowForwarder(
             self._rows,
-            self._scheduler,
+            self._bulk.ports.scheduler,
             self._pace,
             # The rows of a dropped table go with it.
             [] if table is None else [(replace(table, incarnation=incarnation), b"", None)],
             self._write,
             self._end,
-            now_s=lambda: self._clock.wall_us() // MICROS,
+            now_s=self._bulk.now_s,
             renew=self._renewed,
         ).go_on()
 
@@ -118,7 +116,9 @@ class Salvage:
             self._store.apply(((METADATA, _note(incarnation), None),))
         except OuroError as error:
             log.info("rows from before a truncation can't be deleted yet", reason=str(error))
-            self._scheduler.after(limits.STREAM_RETRY_MS, lambda: self._pace.add(lambda: self._end(saved)))
+            self._bulk.ports.scheduler.after(
+                limits.STREAM_RETRY_MS, lambda: self._pace.add(lambda: self._end(saved))
+            )
             return
         if saved:
             log.info("what was written while this node missed a truncation is kept", rows=saved)

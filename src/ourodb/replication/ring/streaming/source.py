@@ -15,19 +15,17 @@ import msgspec
 from msgspec import structs
 
 from ourodb.base import limits
-from ourodb.base.ports import BULK, MICROS, Clock, Link, NodeId
+from ourodb.base.ports import BULK, Link, NodeId
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
-from ourodb.replication.pace import Pace
-from ourodb.replication.peers import Peers
+from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.pipeline import Cursors, Turn
 from ourodb.replication.range_scan import read_chunk, rest_after
 from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.ring.paxos.acceptor import Acceptor
 from ourodb.storage.read.chunk import Chunk
 from ourodb.storage.records.keys import Slice
-from ourodb.storage.rows import Rows
 
 
 class StreamRows(msgspec.Struct, array_like=True, tag=1):
@@ -67,21 +65,11 @@ _decode_question = msgspec.msgpack.Decoder(Question).decode
 class StreamSource:
     """Serves the stream requests of other nodes."""
 
-    def __init__(
-        self,
-        view: Callable[[], ClusterView],
-        rows: Rows,
-        acceptor: Acceptor,
-        peers: Peers,
-        clock: Clock,
-        pace: Pace,
-    ) -> None:
+    def __init__(self, bulk: BulkContext, view: Callable[[], ClusterView], acceptor: Acceptor) -> None:
         self._view = view
-        self._rows = rows
+        self._bulk = bulk
         self._acceptor = acceptor
-        self._peers = peers
-        self._clock = clock
-        self._pace = pace
+        self._peers = bulk.peers
         self._cursors: Cursors[Question] = Cursors()
 
     def handlers(self) -> dict[int, Handler]:
@@ -92,7 +80,7 @@ class StreamSource:
         question = _decode_question(body)
         answer = Acknowledgement(self._peers, link, Verb.STREAM, request, BULK)
         arrived_ms = self._peers.now_ms()
-        self._pace.add(lambda: answer(self._reply_to(node, question, self._peers.now_ms() - arrived_ms)))
+        self._bulk.pace.add(lambda: answer(self._reply_to(node, question, self._peers.now_ms() - arrived_ms)))
 
     def _reply_to(self, node: NodeId, question: Question, waited_ms: int) -> bytes | OuroError:
         move = self._view().move
@@ -116,8 +104,8 @@ class StreamSource:
         return encode(states), structs.replace(question, start=states[-1][0] + b"\x00")
 
     def _read(self, question: StreamRows, chunk_bytes: int) -> Chunk:
-        if not self._rows.has(question.incarnation):
+        if not self._bulk.rows.has(question.incarnation):
             # Dropped since: there is nothing to give.
             return Chunk([])
-        rows, now_s = self._rows.known(question.incarnation), self._clock.wall_us() // MICROS
+        rows, now_s = self._bulk.rows.known(question.incarnation), self._bulk.now_s()
         return read_chunk(rows, question.start, question.end, question.slices, now_s, chunk_bytes)

@@ -1,0 +1,36 @@
+"""What the range replicas of one node share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.bulk_context import BulkContext
+from ourodb.replication.pipeline import Pipelines
+from ourodb.replication.ranges.replica.amnesia import Memory
+from ourodb.replication.ranges.replica.contention import Contention
+from ourodb.replication.ranges.replica.epoch_wait import EpochWait
+from ourodb.replication.ranges.replica.full_disks import FullDisks
+from ourodb.replication.ranges.replica.log_retention import LogBudget
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaContext:
+    """``RangeStore`` builds it for its replicas and their fetches.
+
+    Attributes:
+        epoch: returns the epoch of the metadata log that this node has applied.
+        memory: whether the store was restored from a snapshot.
+        may_be_absorbed: whether a range's rows may belong to another replica here, by a later view than the node's.
+    """
+
+    bulk: BulkContext
+    epoch: Callable[[], int]
+    logs: LogBudget
+    full_disks: FullDisks
+    contention: Contention
+    pipelines: Pipelines
+    memory: Memory
+    may_be_absorbed: Callable[[Range], bool]
+    epoch_waits: dict[EpochWait, None] = field(default_factory=dict)
