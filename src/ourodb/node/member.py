@@ -14,8 +14,9 @@ from typing import Any
 import structlog
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.observe.metrics import Tallies
-from ourodb.base.ports import MICROS, URGENT, NodeId, Timer
+from ourodb.base.ports import MICROS, URGENT, NodeId
 from ourodb.base.time_slices import Slicer
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
 from ourodb.cluster.gossip.gossip import Gossip, exchange_space
@@ -123,7 +124,7 @@ class Member:
         self.is_restored = node.is_restored
         self.handlers: dict[int, Handler] = {}
         self._members: Mapping[NodeId, model.Member] = {}
-        self._rounds: Timer | None = None
+        self._rounds = Alarm(self.ports.scheduler, self.config.gossip_ms, self._round)
         self._build_storage(self.view)
         self._build_replication(self.view)
         self._build_ranges(self.view)
@@ -373,8 +374,7 @@ class Member:
 
     def stop(self) -> bytes:
         """Announce the shutdown and stop all parts. Return the note for the mark of a clean stop."""
-        if self._rounds is not None:
-            self._rounds.cancel()
+        self._rounds.cancel()
         self.gossiped(self.gossip.stop(self.peers.now_ms()))
         note = self._baselines.note()
         self.feeds.stop()
@@ -436,8 +436,8 @@ class Member:
             # Another member has taken over the address that the log had for this one.
             self.ports.scheduler.soon(self.foundation.address_change.tell)
         self.former_peers.keep()
-        if len(view.members) > 1 and self._rounds is None:
-            self._rounds = self.ports.scheduler.after(self.config.gossip_ms, self._round)
+        if len(view.members) > 1:
+            self._rounds.arm()
 
     def _fetch_restored_rows(self, view: ClusterView, keyspace: Keyspace, gaps: list[PositionRange]) -> None:
         """Get the rows of restored tables that this node hasn't loaded."""
@@ -497,10 +497,9 @@ class Member:
     def _round(self) -> None:
         """Run the periodic work of one gossip round."""
         gossip, peers = self.gossip, self.peers
-        self._rounds = None
         if self.foundation.is_stopped or len(self._members) < 2:
             return
-        self._rounds = self.ports.scheduler.after(self.config.gossip_ms, self._round)
+        self._rounds.arm()
         self.processor.pause_detector.tick(self.config.gossip_ms)
         peers.epoch = self.metadata.epoch
         self.replica.epoch_applied(peers.epoch)

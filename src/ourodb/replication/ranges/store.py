@@ -16,6 +16,7 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import DATA, URGENT, Link, NodeId, Timer
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cluster.metadata.view import ClusterView, blank_view
@@ -148,7 +149,7 @@ class RangeStore:
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
         self._full_disks = FullDisks(ports.store, peers)
         self._is_leaving = False
-        self._is_step_scheduled = False
+        self._next_step = Alarm(ports.scheduler, MOVING_TICK_MS, self._move_on)
         self._starting: dict[int, RangeReplica] = {}
         """Replicas to be started in the next loop passes."""
         self._is_starting = False
@@ -354,7 +355,7 @@ class RangeStore:
         if range_.final_replicas[0] == self._peers.me != before.final_replicas[0]:
             self._preferred_leader.hurry(range_.id)
         if range_.target_replicas and not before.target_replicas:
-            self._schedule_changes()
+            self._next_step.arm()
 
     def fetch_anew(self, view: ClusterView, keyspace: str, gaps: Sequence[PositionRange]) -> None:
         """Have the replicas that lack the rows of some positions fetch theirs. Raises the store's errors.
@@ -445,7 +446,7 @@ class RangeStore:
             self._load_balancer.tick()
             self.scrub.tick()
             if self._replica_changes.is_needed:
-                self._schedule_changes()
+                self._next_step.arm()
 
     def _save_space(self) -> None:
         """Compact the logs of idle ranges, which may hold deleted rows; on a full disk, let other nodes lead."""
@@ -464,18 +465,12 @@ class RangeStore:
                 log.warning("the leader hands over, since its disk is full", range=replica.range.id, node=to)
                 replica.hand_over(to)
 
-    def _schedule_changes(self) -> None:
-        """Schedule the next step of the replica changes in progress."""
-        if not self._is_step_scheduled:
-            self._is_step_scheduled = True
-            self._ports.scheduler.after(MOVING_TICK_MS, self._move_on)
-
     def _move_on(self) -> None:
-        self._is_step_scheduled = False
+        """Take the next step of the replica changes in progress."""
         if not self._is_leaving:
             self._replica_changes.step()
             if self._replica_changes.is_needed:
-                self._schedule_changes()
+                self._next_step.arm()
 
     def _batch_ended(self, error: OuroError | None) -> None:
         if error is not None:

@@ -26,6 +26,7 @@ import structlog
 from msgspec.structs import replace
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId, Scheduler, Store, value_of
 from ourodb.cluster.metadata.restore_rules import holders
 from ourodb.cluster.metadata.view import ClusterView
@@ -83,13 +84,12 @@ class Loaded:
         """
         self._rows = rows
         self._store: Store = rows.store
-        self._scheduler = scheduler
         self._me = me
         self._mend = mend
         self._view: ClusterView | None = None
         self._followed: tuple[Schema, range] | None = None
         """The schema and the reservation that the notes agree with."""
-        self._is_armed = False
+        self._alarm = Alarm(scheduler, limits.RESTORE_LOOK_MS, self._retry)
         self._has_notes = next(self._store.scan(METADATA, NOTE, NOTE + b"\xff" * 5), None) is not None
         self._store.follow_batches(self._batch_ended)
 
@@ -126,7 +126,7 @@ class Loaded:
             self._followed = view.schema, reserved
         except OuroError as error:
             log.error("the rows of a restore can't be settled yet", reason=str(error))
-            self._again()
+            self._alarm.arm()
 
     def _follow(self, view: ClusterView) -> None:
         restored = list(filter(attrgetter("restored_at"), (*view.schema.tables, *self._rows.kept())))
@@ -182,15 +182,9 @@ class Loaded:
         if error is not None and self._has_notes:
             # The lost batch may have closed notes.
             self._followed = None
-            self._again()
-
-    def _again(self) -> None:
-        if not self._is_armed:
-            self._is_armed = True
-            self._scheduler.after(limits.RESTORE_LOOK_MS, self._retry)
+            self._alarm.arm()
 
     def _retry(self) -> None:
-        self._is_armed = False
         if self._view is not None:
             self.view_changed(self._view)
 

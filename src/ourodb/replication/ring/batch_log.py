@@ -31,7 +31,8 @@ from typing import Final, NamedTuple
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import DATA, MICROS, Link, NodeId, Ports, Random, Store, Timer, value_of
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import DATA, MICROS, Link, NodeId, Ports, Random, Store, value_of
 from ourodb.base.time_slices import SlicedWork, finish
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cluster.topology.model import Member
@@ -129,7 +130,7 @@ class Batches:
         self._batches: dict[bytes, Kept] = {}
         """By id, oldest first."""
         self._replaying: dict[bytes, None] = {}
-        self._timer: Timer | None = None
+        self._alarm = Alarm(ports.scheduler, limits.BATCH_LOG_REPLAY_MS // 2, self._check_due)
 
     def recover(self) -> None:
         """Load the stored batches and schedule their replay."""
@@ -281,11 +282,10 @@ class Batches:
     # Replaying
 
     def _arm(self) -> None:
-        if self._timer is None and self._batches:
-            self._timer = self._scheduler.after(limits.BATCH_LOG_REPLAY_MS // 2, self._check_due)
+        if self._batches:
+            self._alarm.arm()
 
     def _check_due(self) -> None:
-        self._timer = None
         self._arm()
         self._replay_next()
 

@@ -17,6 +17,7 @@ import msgspec
 import structlog
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import Scheduler, Store
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.metadata.view import ClusterView
@@ -63,14 +64,13 @@ class Leftovers:
         """
         self._store = store
         self._rows = rows
-        self._scheduler = scheduler
         self._held = held
         self._notes: dict[int, Held] = {
             int.from_bytes(key[len(NOTE) :], "big"): _decode(value)
             for key, value in store.scan(METADATA, NOTE, NOTE + b"\xff" * 5)
         }
         self._refused: dict[int, None] = {}
-        self._is_armed = False
+        self._alarm = Alarm(scheduler, limits.MOVE_CLEAN_MS, self._clean)
         self._epoch = 0
         self._led: set[str] = set()
         """The keyspaces with leaders."""
@@ -96,9 +96,8 @@ class Leftovers:
         if self._notes.keys() <= held.keys():
             return
         self._led = {each.keyspace for each in view.ranges.values()}
-        if not self._is_armed and self._lost(held.values()):
-            self._is_armed = True
-            self._scheduler.after(limits.MOVE_CLEAN_MS, self._clean)
+        if self._lost(held.values()):
+            self._alarm.arm()
 
     def _lost(self, held: Collection[Range]) -> list[int]:
         # The log of an absorbed range shows that its rows are here (``replica.startup``).
@@ -108,7 +107,6 @@ class Leftovers:
         ]
 
     def _clean(self) -> None:
-        self._is_armed = False
         held = self._held()
         lost = self._lost(held)
         clearing = RangeDeletion(self._store)
@@ -126,8 +124,7 @@ class Leftovers:
                 del self._notes[number]
         except OuroError as error:
             log.warning("rows of ranges that moved away can't be deleted yet", reason=str(error))
-            self._is_armed = True
-            self._scheduler.after(limits.MOVE_CLEAN_MS, self._clean)
+            self._alarm.arm()
 
 
 def _key(number: int) -> bytes:

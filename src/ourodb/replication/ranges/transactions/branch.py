@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId
 from ourodb.errors import InvalidRequest
 from ourodb.replication.messages import Aborted, NotLeading
@@ -41,7 +42,7 @@ class Branches:
         self.shared = shared
         self.notices = notices
         self.open: dict[tuple[bytes, int], Branch] = {}
-        self._is_sweeping = False
+        self._alarm = Alarm(self.shared.client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._sweep)
         notices.listeners[Vote] = self._on_vote
 
     def lock(self, replica: RangeReplica, item: Lock, answer: OnAnswer) -> None:
@@ -72,13 +73,11 @@ class Branches:
             branch.count(vote)
 
     def _arm(self) -> None:
-        if self.open and not self._is_sweeping:
-            self._is_sweeping = True
-            self.shared.client.scheduler.after(limits.TRANSACTION_HEARTBEAT_MS, self._sweep)
+        if self.open:
+            self._alarm.arm()
 
     def _sweep(self) -> None:
         """End the branches without a coordinator, also where no request waits for their locks."""
-        self._is_sweeping = False
         horizon_ms = self.shared.client.peers.now_ms() - limits.TRANSACTION_LEASE_MS
         for key, branch in list(self.open.items()):
             if branch.began_ms < horizon_ms and not self.shared.heartbeats.is_alive(key[0]):

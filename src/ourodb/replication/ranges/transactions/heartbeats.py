@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId
 from ourodb.replication.messages import Aborted
 from ourodb.replication.ranges.client.writes import RangeWrites
@@ -37,14 +38,14 @@ class Heartbeats:
         """Of each transaction that was open at the last beat: its leaders, and when each was first sent a heartbeat."""
         self._heard_ms: dict[NodeId, int] = {}
         self._leases_ms: dict[bytes, int] = {}
-        self._is_beating = False
+        self._alarm = Alarm(writes.client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
         notices.listeners[Heartbeat] = self._on_heartbeat
 
     def open(self, transaction: bytes, partitions: Sequence[Place], abort: Abort) -> None:
         """List a transaction until ``close``, or until one of its leaders is silent; then ``abort`` is called."""
         if self._client.peers.has_release_4:
             self._open[transaction] = partitions, abort
-            self._arm()
+            self._alarm.arm()
 
     def close(self, transaction: bytes) -> None:
         self._open.pop(transaction, None)
@@ -56,17 +57,11 @@ class Heartbeats:
     def is_alive(self, transaction: bytes) -> bool:
         return self.lease_ms(transaction) > self._client.peers.now_ms()
 
-    def _arm(self) -> None:
-        if not self._is_beating:
-            self._is_beating = True
-            self._client.scheduler.after(limits.TRANSACTION_HEARTBEAT_MS, self._beat)
-
     def _beat(self) -> None:
-        self._is_beating = False
         now_ms = self._client.peers.now_ms()
         self._leases_ms = {id: until_ms for id, until_ms in self._leases_ms.items() if until_ms > now_ms}
         if self._open or self._leases_ms:
-            self._arm()
+            self._alarm.arm()
         before = self._leaders
         self._leaders = {id: before.get(id, {}) for id in self._open}
         listed: dict[NodeId, list[bytes]] = {}
@@ -107,4 +102,4 @@ class Heartbeats:
                 dict.fromkeys(heartbeat.transactions, now_ms + limits.TRANSACTION_LEASE_MS)
             )
             self._notices.send(node, Heartbeat([]))
-            self._arm()
+            self._alarm.arm()

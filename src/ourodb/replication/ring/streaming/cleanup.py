@@ -18,6 +18,7 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import Store, value_of
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.view import ClusterView
@@ -80,7 +81,7 @@ class Cleanup:
         self._peers = bulk.peers
         self._is_read = is_read
         self._view: ClusterView | None = None
-        self._is_armed = False
+        self._alarm = Alarm(bulk.ports.scheduler, limits.MOVE_CLEAN_MS, self._clean)
         self._is_due = False
         """This node has lost ranges that nobody copied from it, or is about to."""
         self._last: ClusterView | None = None
@@ -110,7 +111,7 @@ class Cleanup:
             self._mark(LIVED_BY, view.moved)
         self._is_due = not is_settled(self._store, view.moved)
         if view.moved > _read(self._store, CLEANED):
-            self._arm()
+            self._alarm.arm()
 
     def _has_lived_by(self, view: ClusterView) -> bool:
         """Whether this node has lived by the move that has just ended, and by all before it."""
@@ -139,11 +140,6 @@ class Cleanup:
             if me in one.losing
         )
 
-    def _arm(self, after_ms: int = limits.MOVE_CLEAN_MS) -> None:
-        if not self._is_armed:
-            self._is_armed = True
-            self._bulk.ports.scheduler.after(after_ms, self._clean)
-
     def _mark(self, key: bytes, moved: int) -> None:
         try:
             self._store.apply(((METADATA, key, moved.to_bytes(8, "big")),))
@@ -151,13 +147,12 @@ class Cleanup:
             log.info("not noted; more is done again after a restart", what=key.decode(), reason=str(error))
 
     def _clean(self) -> None:
-        self._is_armed = False
         view, me = self._view, self._peers.me
         if view is None or view.move is not None or me not in view.members:
             # Nothing is deleted during a move; its end triggers the cleanup.
             return
         if self._is_read(view.moved):
-            self._arm()
+            self._alarm.arm()
             return
         lost = self._lost(view)
         if is_settled(self._store, view.moved):

@@ -22,7 +22,8 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import Timer, value_of
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import value_of
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.moves import Move, MovedRange, gone_for_good, sources_in
@@ -85,7 +86,7 @@ class RangeReset:
         self._is_handed_over = False
         self._is_marking = False
         """The mark isn't in the store yet."""
-        self._retry: Timer | None = None
+        self._retry = Alarm(bulk.ports.scheduler, limits.STREAM_RETRY_MS, self._attempt)
         self._store.follow_batches(self._batch_ended)
 
     def begin(self, move: Move) -> None:
@@ -98,13 +99,10 @@ class RangeReset:
         """Stop, since this node gains nothing (more)."""
         self._move = self._run = self._rows.refusal = None
         self._is_handed_over = False
-        if self._retry is not None:
-            self._retry.cancel()
-            self._retry = None
+        self._retry.cancel()
 
     def _attempt(self) -> None:
         assert self._move is not None
-        self._retry = None
         mark = MARK + self._move.id.to_bytes(8, "big")
         try:
             if value_of(self._store, METADATA, mark) is None:
@@ -149,8 +147,7 @@ class RangeReset:
     def _put_off(self, error: OuroError) -> None:
         log.warning("what was here of rows that move to this node can't be deleted yet", reason=str(error))
         self._close(f"its old rows of these ranges can't be deleted: {error}", StoreReadOnly)
-        if self._retry is None:
-            self._retry = self._bulk.ports.scheduler.after(limits.STREAM_RETRY_MS, self._attempt)
+        self._retry.arm()
 
     def _close(self, why: str, kind: Callable[[str], OuroError]) -> None:
         def refusal(incarnation: int, position: bytes) -> OuroError | None:
