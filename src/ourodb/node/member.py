@@ -542,9 +542,7 @@ class Member:
         for node, is_up in output.changes:
             self._reachable(node, is_up)
         for node, body in output.sends:
-            link = self.peers.links.get(node)
-            if link is not None:
-                link.send(URGENT, self.peers.message(Verb.GOSSIP, body))
+            self.peers.send(node, URGENT, Verb.GOSSIP, body)
 
     def _reachable(self, node: NodeId, is_up: bool) -> None:
         """Handle a member going up or down."""

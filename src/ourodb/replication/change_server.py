@@ -10,9 +10,9 @@ from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
 from ourodb.replication.change_messages import Changes, ChangesRead, decode_changes, decode_changes_read
-from ourodb.replication.messages import encode, encode_failure
+from ourodb.replication.messages import encode
 from ourodb.replication.peers import Peers, RequestClass
-from ourodb.replication.replica.replica import Handler
+from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.single_request import Heard, ask
 from ourodb.storage.changes.node_indexes import ChangeIndexes
 from ourodb.storage.changes.table_index import ChangeIndex
@@ -42,13 +42,11 @@ class ChangeServer:
             peers.later(lambda: done(None))
 
     def _on_request(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
-        def reply(answer: Changes | Exception) -> None:
-            if isinstance(answer, Changes):
-                self._peers.reply(link, Verb.CHANGES, request, encode(answer))
-            else:
-                self._peers.fail(link, Verb.CHANGES, request, encode_failure(answer))
-
-        self._answer(decode_changes_read(body), reply)
+        reply = Acknowledgement(self._peers, link, Verb.CHANGES, request)
+        self._answer(
+            decode_changes_read(body),
+            lambda answer: reply(encode(answer) if isinstance(answer, Changes) else answer),
+        )
 
     def _answer(self, read: ChangesRead, done: Callable[[Changes | Exception], None]) -> None:
         index = self._indexes.get(read.incarnation)

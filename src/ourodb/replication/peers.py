@@ -217,6 +217,11 @@ class Peers:
             epoch = self.epoch
         return HEADER.pack(verb, flags, request, self.timestamps.now_us(), epoch) + body
 
+    def send(self, node: NodeId, lane: int, verb: int, body: bytes, request: int = 0) -> bool:
+        """Send a message to another member; return False if it was dropped."""
+        link = self.links.get(node)
+        return link is not None and link.send(lane, self.message(verb, body, request))
+
     def reply(self, link: Link, verb: int, request: int, body: bytes = b"", lane: int = DATA) -> None:
         flags = self.congestion.reply_flags
         link.send(lane, HEADER.pack(verb, flags, request, self.timestamps.now_us(), self.epoch) + body)

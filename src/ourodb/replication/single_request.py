@@ -38,10 +38,9 @@ def ask(
 ) -> bool:
     """Send a request. Returns False if the node can't be reached; else ``done`` is called once, later."""
     request = peers.begin(kind, _Request(node, done))
-    link = peers.links.get(node)
     if lane is None:
         lane = BULK if kind in ON_BULK else DATA
-    if link is None or not link.send(lane, peers.message(verb, body, request)):
+    if not peers.send(node, lane, verb, body, request):
         peers.end(request)
         return False
     return True

@@ -533,9 +533,7 @@ class RangeStore:
             replica.replicate()
 
     def _ask_to_lead(self, leader: NodeId, number: int) -> None:
-        link = self._peers.links.get(leader)
-        if link is not None:
-            link.send(DATA, self._peers.message(Verb.SUCCEED, _RANGE.pack(number)))
+        self._peers.send(leader, DATA, Verb.SUCCEED, _RANGE.pack(number))
 
     def _on_successor(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         (number,) = self._read_head(_RANGE, body)

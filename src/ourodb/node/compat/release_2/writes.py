@@ -35,7 +35,7 @@ from ourodb.replication.ranges.transactions.recovery import status
 from ourodb.replication.ranges.transactions.server import WriteServer
 from ourodb.replication.ranges.write_messages import Outcome, Restore, Status, WriteAnswer, encode
 from ourodb.replication.replica.reads import decode_command
-from ourodb.replication.replica.replica import Handler, encode_mutations
+from ourodb.replication.replica.replica import Acknowledgement, Handler, encode_mutations
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.mutation import decode_mutations
 from ourodb.storage.rows import Rows
@@ -171,13 +171,7 @@ class OlderWrites:
 
     def _on_message(self, verb: int, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         peers = self._peers
-
-        def reply(answer: bytes | Exception) -> None:
-            if isinstance(answer, Exception):
-                peers.fail(link, verb, request, encode_failure(answer))
-            else:
-                peers.reply(link, verb, request, answer)
-
+        reply = Acknowledgement(peers, link, verb, request)
         if verb == Verb.CARRY:
             reply(_DECLINED)
         elif verb == Verb.TRANSACT:

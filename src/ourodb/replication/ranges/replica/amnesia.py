@@ -26,9 +26,16 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FROM_SNAPSHOT
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.bulk_context import BulkContext
-from ourodb.replication.ranges.replica.snapshot_messages import SnapshotRequest, ask_source, decode_given
+from ourodb.replication.peers import RequestClass
+from ourodb.replication.ranges.replica.snapshot_messages import (
+    SnapshotRequest,
+    decode_given,
+    encode,
+)
+from ourodb.replication.single_request import Heard, ask
 
 log = structlog.get_logger()
 
@@ -117,8 +124,11 @@ class Amnesia:
             )
         if knowing:
             node, run = knowing[self._looks % len(knowing)], self._run
-            wanted = SnapshotRequest(range_.id, 0, leads=True)
-            ask_source(peers, node, wanted, partial(self._answered, run, node), lambda why: self._later(run))
+            body = encode(SnapshotRequest(range_.id, 0, leads=True))
+            if not ask(
+                peers, RequestClass.STREAM, node, Verb.REFILL, body, partial(self._answered, run, node)
+            ):
+                self._later(run)
         else:
             self._later(self._run)
 
@@ -133,9 +143,9 @@ class Amnesia:
                 limits.REFILL_RETRY_MS, lambda: self.check() if run == self._run else None
             )
 
-    def _answered(self, run: int, node: NodeId, body: bytes) -> None:
-        given = decode_given(body)
-        if run == self._run and given.leads and given.epoch >= self._range_of().forced:
+    def _answered(self, run: int, node: NodeId, heard: Heard) -> None:
+        given = decode_given(heard) if isinstance(heard, bytes) else None
+        if run == self._run and given and given.leads and given.epoch >= self._range_of().forced:
             self.stop()
             self._fetch(given.applied, node)
         else:

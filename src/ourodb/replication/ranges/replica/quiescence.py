@@ -121,9 +121,7 @@ class Quiescence:
         return vouching
 
     def _send(self, node: NodeId, message: Vouch | Heard) -> None:
-        link = self._peers.links.get(node)
-        if link is not None:
-            link.send(URGENT, self._peers.message(Verb.VOUCH, encode_vouching(message)))
+        self._peers.send(node, URGENT, Verb.VOUCH, encode_vouching(message))
 
     def _on_message(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         message = decode_vouching(body)

@@ -34,11 +34,10 @@ from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.ranges import Range
 from ourodb.errors import OuroError
 from ourodb.replication.bulk_context import BulkContext
-from ourodb.replication.messages import encode_failure
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.scrub_slices import Place, Slice, cutting, digesting, run
-from ourodb.replication.replica.replica import Handler
+from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.single_request import ask
 
 log = structlog.get_logger()
@@ -335,11 +334,10 @@ class Scrub:
             return
         told = Wrong(number, equal)
         for node in differing:
-            link = self._peers.links.get(node)
             if node == self._peers.me:
                 self._mend(told)
-            elif link is not None:
-                link.send(URGENT, self._peers.message(Verb.SCRUB, encode(told)))
+            else:
+                self._peers.send(node, URGENT, Verb.SCRUB, encode(told))
 
     # A follower's side
 
@@ -349,13 +347,7 @@ class Scrub:
             self._mend(asked)
             return
 
-        def digested(found: bytes | OuroError) -> None:
-            if isinstance(found, OuroError):
-                self._peers.fail(link, Verb.SCRUB, request, encode_failure(found), BULK)
-            else:
-                self._peers.reply(link, Verb.SCRUB, request, found, BULK)
-
-        self._digest(asked, epoch, digested)
+        self._digest(asked, epoch, Acknowledgement(self._peers, link, Verb.SCRUB, request, BULK))
 
     def _digest(self, asked: Compare, epoch: int, done: Callable[[bytes | OuroError], None]) -> None:
         """Call ``done`` with the digest of a slice, or with the reason why there is none.

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
-from ourodb.base.ports import NodeId
-from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.messages import Entry, Snapshot
-from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.pipeline import Turn
-from ourodb.replication.single_request import Heard, ask
 from ourodb.storage.records.keys import Slice
 
 
@@ -64,22 +60,3 @@ class SnapshotChunk(msgspec.Struct, array_like=True):
 encode = msgspec.msgpack.Encoder().encode
 decode_given = msgspec.msgpack.Decoder(SnapshotChunk).decode
 decode_wanted = msgspec.msgpack.Decoder(SnapshotRequest).decode
-
-
-def ask_source(
-    peers: Peers,
-    source: NodeId,
-    wanted: SnapshotRequest,
-    answered: Callable[[bytes], None],
-    failed: Callable[[str], None],
-) -> None:
-    """Send a request; ``failed`` is called at once if the source can't be reached."""
-
-    def told(heard: Heard) -> None:
-        if isinstance(heard, bytes):
-            answered(heard)
-        else:
-            failed(heard if isinstance(heard, str) else "the source doesn't answer")
-
-    if not ask(peers, RequestClass.STREAM, source, Verb.REFILL, encode(wanted), told):
-        failed("the source can't be reached")

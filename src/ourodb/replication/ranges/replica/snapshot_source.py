@@ -17,7 +17,6 @@ from ourodb.base.ports import BULK, Link, NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import OuroError
 from ourodb.replication.bulk_context import BulkContext
-from ourodb.replication.messages import encode_failure
 from ourodb.replication.pipeline import Cursors
 from ourodb.replication.range_scan import read_chunk, rest_after
 from ourodb.replication.ranges.replica.intents import LEDGERS
@@ -28,7 +27,7 @@ from ourodb.replication.ranges.replica.snapshot_messages import (
     decode_wanted,
     encode,
 )
-from ourodb.replication.replica.replica import Handler
+from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.storage.read.chunk import Chunk, End
 
 
@@ -55,28 +54,18 @@ class SnapshotSource:
     def _on_wanted(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         wanted, arrived_ms = decode_wanted(body), self._peers.now_ms()
         replica = self._replica_of(wanted.range)
+        reply = Acknowledgement(self._peers, link, Verb.REFILL, request, BULK)
         if not wanted.leads or replica is None:
-            self._bulk.pace.add(lambda: self._answer(link, node, request, wanted, arrived_ms))
-            return
+            self._bulk.pace.add(lambda: reply(self._reply_to(node, wanted, arrived_ms)))
+        else:
+            replica.read(lambda error: reply(error or self._reply_to(node, wanted, arrived_ms)))
 
-        def confirmed(error: Exception | None) -> None:
-            if error is None:
-                self._answer(link, node, request, wanted, arrived_ms)
-            else:
-                self._peers.fail(link, Verb.REFILL, request, encode_failure(error), BULK)
-
-        replica.read(confirmed)
-
-    def _answer(
-        self, link: Link, node: NodeId, request: int, wanted: SnapshotRequest, arrived_ms: int
-    ) -> None:
+    def _reply_to(self, node: NodeId, wanted: SnapshotRequest, arrived_ms: int) -> bytes | OuroError:
         give, waited_ms = partial(self._give, node, wanted.after), self._peers.now_ms() - arrived_ms
         try:
-            reply = self._cursors.reply(node, wanted, wanted.turn, give, waited_ms)
+            return self._cursors.reply(node, wanted, wanted.turn, give, waited_ms)
         except OuroError as error:
-            self._peers.fail(link, Verb.REFILL, request, encode_failure(error), BULK)
-            return
-        self._peers.reply(link, Verb.REFILL, request, reply, BULK)
+            return error
 
     def _give(
         self, node: NodeId, written: int | None, wanted: SnapshotRequest, chunk_bytes: int
