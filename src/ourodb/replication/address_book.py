@@ -21,7 +21,8 @@ from uuid import UUID
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import URGENT, Address, Link, NodeId, Scheduler, Timer, Transport
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import URGENT, Address, Link, NodeId, Scheduler, Transport
 from ourodb.cluster.metadata.commands import UpdateMember
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.peer.messages import REPLY, Verb
@@ -188,18 +189,16 @@ class Search:
         self._places = places
         self._peers = peers
         self._transport = transport
-        self._scheduler = scheduler
         self._called: dict[Address, None] = {}
-        self._timer: Timer | None = None
+        self._alarm = Alarm(scheduler, limits.SEARCH_MS, self._search)
 
     def start(self) -> None:
         """Check periodically whether every member is reachable."""
         if self._seeds.named:
-            self._timer = self._scheduler.after(limits.SEARCH_MS, self._search)
+            self._alarm.arm()
 
     def stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.cancel()
 
     def _search(self) -> None:
         peers = self._peers

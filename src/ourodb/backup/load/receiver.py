@@ -20,7 +20,8 @@ from typing import Final
 from ourodb.backup.load.messages import Missing, NodeState, Running, State, Work
 from ourodb.backup.load.pieces import Piece, writing
 from ourodb.base import limits
-from ourodb.base.ports import NodeId, Timer
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.state import LOADING
 from ourodb.cluster.metadata.commands import CancelRestore, Command, FinishRestore, NodeLoaded
@@ -58,7 +59,7 @@ class Restorer:
         self.error = ""
         self.on_work = on_work
         self._node = node
-        self._timer: Timer | None = None
+        self._alarm = Alarm(node.ports.scheduler, limits.RESTORE_LOOK_MS, self._look)
         self._is_stopped = False
         self._is_submitting = False
         self._looks_to_count = 0
@@ -72,8 +73,7 @@ class Restorer:
 
     def stop(self) -> None:
         self._is_stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._alarm.cancel()
 
     # Loading
 
@@ -155,11 +155,10 @@ class Restorer:
             self._arm()
 
     def _arm(self) -> None:
-        if self._timer is None and not self._is_stopped:
-            self._timer = self._node.ports.scheduler.after(limits.RESTORE_LOOK_MS, self._look)
+        if not self._is_stopped:
+            self._alarm.arm()
 
     def _look(self) -> None:
-        self._timer = None
         run = self._node.view.restores.run
         if run is None:
             self.error, self._counted, self._down_since_ms = "", None, {}

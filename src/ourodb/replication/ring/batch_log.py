@@ -125,7 +125,6 @@ class Batches:
         self._store = ports.store
         self._clock = ports.clock
         self._random = ports.random
-        self._scheduler = ports.scheduler
         self._choose_keepers = choose_keepers
         self._batches: dict[bytes, Kept] = {}
         """By id, oldest first."""

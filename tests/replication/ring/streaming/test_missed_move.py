@@ -189,11 +189,11 @@ def test_nothing_is_handed_over_that_was_copied() -> None:
 
 @pytest.mark.slow
 def test_rows_stay_that_are_all_that_is_left_of_a_range(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Cleanup, "_clean", lambda self: None)
     ring = Ring(3)
     ring.set_up("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
     for key in KEYS:
         ring.done(0, f"INSERT INTO ks.t (k, v) VALUES ({key}, {key})", Consistency.ALL)
-    monkeypatch.setattr(Cleanup, "_clean", lambda self: None)
     alter(ring, 0, 1)
     assert ring.world.run_until(partial(has_copies, ring, 0, 1), 60)
     dead = next(index for index in (1, 2) if not ring.node(index).metadata.leads)
