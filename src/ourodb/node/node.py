@@ -36,7 +36,8 @@ from ourodb.cluster.identity import (
     mark_clean_stop,
 )
 from ourodb.cluster.metadata.commands import NewMember
-from ourodb.cluster.metadata.join import check_place, new_member
+from ourodb.cluster.metadata.join import JoinAttempt, check_place, new_member
+from ourodb.cluster.metadata.messages import Join
 from ourodb.cluster.metadata.metadata import VERBS as METADATA_VERBS
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.peers import NO_REPORTS
@@ -178,19 +179,16 @@ class Node:
             self.address_change.tell()
             self._search.start()
         elif config.join:
-            self.metadata.join(
-                config.seeds,
-                me,
-                config.cluster_name,
+            attempt = JoinAttempt(
+                Seeds(config.seeds, me.peer, self.ports.resolve),
+                Join(config.cluster_name, me, asks=demands(config), is_forced=config.force == "on"),
                 self._joined,
                 # The cache logs each message once: retries keep getting the same response.
                 progress=cache(lambda text: log.info("joining", what=text)),
                 takes_back=config.take_back == "on" and not config.replace,
-                asks=demands(config),
-                is_forced=config.force == "on",
-                resolve=self.ports.resolve,
                 found=partial(self._found, me) if config.bootstrap == "on" and not config.replace else None,
             )
+            self.metadata.join(attempt)
         else:
             self._become_member(self._found(me))
 

@@ -8,7 +8,10 @@ import pytest
 from tests.cluster.metadata.world import World, WorldNode
 
 from ourodb.base import limits
+from ourodb.cluster.metadata.join import JoinAttempt
+from ourodb.cluster.metadata.messages import Join
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.seeds import Seeds
 from ourodb.errors import OuroError
 
 Names = dict[str, list[WorldNode]]
@@ -17,13 +20,14 @@ Names = dict[str, list[WorldNode]]
 def join(node: WorldNode, names: Names, *, bootstraps: bool = False) -> list[ClusterView | OuroError]:
     outcome: list[ClusterView | OuroError] = []
     metadata = node.boot()
-    metadata.join(
+    seeds = Seeds(
         [(name, 7000) for name in names],
-        node.member,
-        "ring",
-        outcome.append,
-        resolve=lambda seed: [one.address for one in names[seed[0]]],
-        found=(lambda: metadata.found("ring", node.member, UUID(int=47))) if bootstraps else None,
+        node.member.peer,
+        lambda seed: [one.address for one in names[seed[0]]],
+    )
+    found = (lambda: metadata.found("ring", node.member, UUID(int=47))) if bootstraps else None
+    metadata.join(
+        JoinAttempt(seeds, Join("ring", node.member), outcome.append, lambda text: None, found=found)
     )
     return outcome
 

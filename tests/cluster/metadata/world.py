@@ -12,14 +12,17 @@ from collections.abc import Callable, Iterable
 from random import Random as Draws
 from uuid import UUID
 
-from ourodb.base.ports import URGENT, Address, Link, NodeId, Ports, Write
+from ourodb.base.ports import URGENT, Address, Link, NodeId, Ports, Write, without_names
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.metadata.commands import NewMember
+from ourodb.cluster.metadata.join import JoinAttempt
+from ourodb.cluster.metadata.messages import Join
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.peers import NO_REPORTS
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.seeds import Seeds
 from ourodb.cql.schema.changes import Change, SchemaChangeEvent
 from ourodb.errors import OuroError
 from ourodb.storage.engine.families import NAMES
@@ -249,7 +252,8 @@ class WorldNode:
         """Begin to join; the list gets what became of it."""
         outcome: list[ClusterView | OuroError] = []
         metadata = self.metadata or self.boot()
-        metadata.join([seed.address for seed in seeds], self.member, name, outcome.append)
+        named = Seeds([seed.address for seed in seeds], self.member.peer, without_names)
+        metadata.join(JoinAttempt(named, Join(name, self.member), outcome.append, lambda text: None))
         return outcome
 
     def crash(self) -> None:

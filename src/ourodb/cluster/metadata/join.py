@@ -73,28 +73,29 @@ def new_member(config: Config, host_id: UUID, peer: Address, native: Address) ->
 
 
 @dataclass(slots=True)
-class _Attempt:
-    """The state of a join.
+class JoinAttempt:
+    """A join: what the node asks for, and from ``until_ms`` on the state that ``Joiner`` keeps.
 
     Attributes:
         seeds: in the order in which they are asked.
-        found: see ``Metadata.join``.
+        progress: called with progress reports for the operator.
+        takes_back: replace a dead member with the same address, without ``--replace``.
+        found: founds the cluster, if this node is the first seed and all are new. With it there is no time limit.
         asked: the addresses of the last requests, by id. A far seed answers after the next one was asked.
         dialled: all addresses that were asked.
         new: the seeds that answered that they are no members.
         has_met_member: a member has answered, so there is a cluster.
         reason: the last seed's response.
-        takes_back: replace a dead member with the same address, without ``--replace``.
     """
 
     seeds: Seeds
     join: Join
-    progress: Progress
     done: OnJoined
-    until_ms: int
-    next_ms: int
-    takes_back: bool
-    found: Callable[[], ClusterView] | None
+    progress: Progress
+    takes_back: bool = False
+    found: Callable[[], ClusterView] | None = None
+    until_ms: int = 0
+    next_ms: int = 0
     turn: int = 0
     asked: dict[int, Address] = field(default_factory=dict)
     dialled: dict[Address, None] = field(default_factory=dict)
@@ -112,30 +113,20 @@ class Joiner:
         self._consensus = consensus
         self._peers = peers
         self._transport = transport
-        self._attempt: _Attempt | None = None
+        self._attempt: JoinAttempt | None = None
 
     def __bool__(self) -> bool:
         return self._attempt is not None
 
-    def join(
-        self,
-        seeds: Seeds,
-        join: Join,
-        progress: Progress,
-        done: OnJoined,
-        *,
-        takes_back: bool = False,
-        found: Callable[[], ClusterView] | None = None,
-    ) -> None:
+    def join(self, attempt: JoinAttempt) -> None:
         """See ``Metadata.join``."""
         assert self._attempt is None
-        if all(seed == join.member.peer for seed in seeds.named):
-            done(ConfigurationProblem(_NO_SEED))
+        if all(seed == attempt.join.member.peer for seed in attempt.seeds.named):
+            attempt.done(ConfigurationProblem(_NO_SEED))
             return
         now_ms = self._consensus.now_ms
-        self._attempt = _Attempt(
-            seeds, join, progress, done, now_ms + limits.JOIN_MS_MAX, now_ms, takes_back, found
-        )
+        attempt.next_ms, attempt.until_ms = now_ms, now_ms + limits.JOIN_MS_MAX
+        self._attempt = attempt
         self.tick(now_ms)
 
     def tick(self, now_ms: int) -> None:
@@ -201,7 +192,7 @@ class Joiner:
             if reply.later == _NO_MEMBER:
                 self._on_new_seed(attempt, attempt.asked[request])
 
-    def _on_new_seed(self, attempt: _Attempt, seed: Address) -> None:
+    def _on_new_seed(self, attempt: JoinAttempt, seed: Address) -> None:
         attempt.new.add(seed)
         if attempt.found is not None and not attempt.has_met_member and attempt.seeds.let_found(attempt.new):
             attempt.progress("all seeds are new, so this node founds the cluster")
@@ -215,7 +206,7 @@ class Joiner:
             # The seed is about to join, too: the nodes of one machine join in order, each through the last.
             attempt.next_ms = 0
 
-    def _take(self, attempt: _Attempt, encoded: bytes) -> None:
+    def _take(self, attempt: JoinAttempt, encoded: bytes) -> None:
         snapshot = decode_snapshot(encoded)
         view = decode_view(snapshot.data)
         if view.member_of_host(attempt.join.member.host_id) is None:
@@ -240,7 +231,7 @@ class Joiner:
         attempt.done(outcome)
 
 
-def _failure(attempt: _Attempt) -> str:
+def _failure(attempt: JoinAttempt) -> str:
     """Say why the time for a join has run out."""
     causes = [f"the name server gave no address for {name}" for name in attempt.seeds.unresolved()]
     if attempt.dialled:

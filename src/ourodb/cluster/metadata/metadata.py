@@ -8,12 +8,12 @@ A node calls ``recover``; then ``start`` if it is a member, else ``found`` or ``
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from uuid import UUID
 
 from ourodb.base import limits
-from ourodb.base.ports import Address, Link, NodeId, Ports, Resolve, Timer, without_names
+from ourodb.base.ports import Link, NodeId, Ports, Timer
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.gossip.state import LEADS
@@ -35,9 +35,8 @@ from ourodb.cluster.metadata.consensus import Consensus, Listener
 from ourodb.cluster.metadata.evolution import Outcome, apply
 from ourodb.cluster.metadata.healing import Healing, Prospect
 from ourodb.cluster.metadata.inquiries import Inquiries
-from ourodb.cluster.metadata.join import Admissions, Joiner, Progress
-from ourodb.cluster.metadata.join import OnJoined as JoinDone
-from ourodb.cluster.metadata.messages import AwaitEpoch, Join, decode_body
+from ourodb.cluster.metadata.join import Admissions, JoinAttempt, Joiner
+from ourodb.cluster.metadata.messages import AwaitEpoch, decode_body
 from ourodb.cluster.metadata.move_driver import MoveDriver
 from ourodb.cluster.metadata.peers import Peers, Reports, SendMessage
 from ourodb.cluster.metadata.range_placement import RangePlacer
@@ -48,7 +47,6 @@ from ourodb.cluster.metadata.voters import VoterUpkeep
 from ourodb.cluster.peer.messages import FAILED, REPLY, Verb
 from ourodb.cluster.raft.log import Stored, force_voters
 from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters
-from ourodb.cluster.seeds import Seeds
 from ourodb.cql.schema.changes import Change
 from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, OuroError, ProtocolError, StoreDamaged
@@ -58,11 +56,7 @@ VERBS = frozenset({Verb.RAFT, Verb.PROPOSE, Verb.PULL, Verb.AWAIT_EPOCH, Verb.JO
 
 
 class Metadata:
-    """The interface of the metadata log to the rest of the node.
-
-    Attributes:
-        moves, placing, admissions: the parts that ask the node about the members; the node sets their callbacks.
-    """
+    """The interface of the metadata log to the rest of the node."""
 
     def __init__(
         self,
@@ -95,7 +89,7 @@ class Metadata:
         self.moves = MoveDriver(self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest)
         self.range_placer = RangePlacer(self._consensus, self._submissions, reports)
         self._healing = Healing(self._consensus, self._submissions)
-        self._recollection = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
+        self._amnesia = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
         self._joining = Joiner(self._consensus, self._peers, ports.transport)
         self._timer: Timer | None = None
         self._timer_ms = 0
@@ -192,14 +186,14 @@ class Metadata:
             on_over: called once this node may vote again, with whether the others had a newer log.
         """
         self._consensus.is_forgetful = True
-        self._recollection.is_restored = is_restored
-        self._recollection.on_over = on_over
+        self._amnesia.is_restored = is_restored
+        self._amnesia.on_over = on_over
 
     def start(self) -> None:
         """Start as a member; run Raft if this node is a voter."""
         self._consensus.start()
         self._healing.track_liveness(self._consensus.now_ms)
-        self._recollection.tick(self._consensus.now_ms)
+        self._amnesia.tick(self._consensus.now_ms)
         self._arm()
 
     def hand_over(self) -> None:
@@ -230,38 +224,15 @@ class Metadata:
         self._arm()
         return self.view
 
-    def join(
-        self,
-        seeds: Sequence[Address],
-        me: NewMember,
-        cluster_name: str,
-        done: JoinDone,
-        *,
-        progress: Progress = lambda text: None,
-        takes_back: bool = False,
-        asks: str = "",
-        is_forced: bool = False,
-        resolve: Resolve = without_names,
-        found: Callable[[], ClusterView] | None = None,
-    ) -> None:
+    def join(self, attempt: JoinAttempt) -> None:
         """Become a member of the seeds' cluster.
 
-        ``done`` is called exactly once: with the view, once this node runs as a member; with ``ConfigurationProblem``
-        if the cluster refuses the node, or no seed admitted it within a minute; with the store's error if the view
-        couldn't be written.
-
-        Args:
-            seeds: peer addresses, or names for ``resolve``; this node's own is skipped.
-            progress: called with progress reports for the operator.
-            takes_back: if a dead member has this node's address, replace that member.
-            asks, is_forced: see ``Join``.
-            found: founds the cluster, if this node is the first seed and all are new. With it there is no time limit.
+        ``attempt.done`` is called exactly once: with the view, once this node runs as a member; with
+        ``ConfigurationProblem`` if the cluster refuses the node, or no seed admitted it within a minute; with the
+        store's error if the view couldn't be written.
         """
         assert self.epoch == 0, "this node is in a cluster"
-        join = Join(cluster_name, me, asks=asks, is_forced=is_forced)
-        self._joining.join(
-            Seeds(seeds, me.peer, resolve), join, progress, done, takes_back=takes_back, found=found
-        )
+        self._joining.join(attempt)
         self._arm()
 
     # Changes
@@ -361,7 +332,7 @@ class Metadata:
             view = replace(view, backups=paused(view.backups))
             term = branched(term, self._ports.clock.wall_us())
         snapshot = Snapshot(view.epoch, term, chosen, encode_view(view))
-        self._recollection.give_up()
+        self._amnesia.give_up()
         consensus.begin(Stored(term, None, snapshot, ()), view)
         self._arm()
 
@@ -497,7 +468,7 @@ class Metadata:
         self.moves.tick(now_ms)
         self.range_placer.tick(now_ms)
         self._healing.tick(now_ms)
-        self._recollection.tick(now_ms)
+        self._amnesia.tick(now_ms)
         if self._upkeep.is_needed and now_ms >= self._check_ms:
             self._check_ms = now_ms + limits.VOTERS_CHECK_MS
             self._upkeep.tick(now_ms)
@@ -508,7 +479,7 @@ class Metadata:
         now_ms = self._consensus.now_ms
         if self._submissions or self._waiters or self._inquiries or self._joining or self._catch_up.is_needed:
             due_ms = now_ms + limits.METADATA_TICK_MS
-        elif self._recollection.is_needed:
+        elif self._amnesia.is_needed:
             due_ms = now_ms + limits.METADATA_RETRY_MS
         elif self.moves.is_needed or self.range_placer.is_needed:
             due_ms = now_ms + limits.METADATA_MOVES_MS
