@@ -141,7 +141,7 @@ class RangeStore:
         self.seals = Seals(self.replicas, ports, submit)
         merges = MergeContext(lambda: self._view, self._census, submit, ports.scheduler)
         self.auto_merge = AutoMerge(self.replicas, self.loads, merges, peers.now_ms)
-        self._replica_changes = ReplicaChanges(self.replicas, lambda: peers.me, peers.up, submit)
+        self._replica_changes = ReplicaChanges(self.replicas, peers, submit)
         self.sampled = SampledKeys()
         self._load_balancer = LoadBalancer(
             self.replicas, lambda: self._view, peers, self.loads, self.sampled, submit

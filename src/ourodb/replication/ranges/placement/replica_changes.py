@@ -14,6 +14,7 @@ from typing import Any
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.commands import Command, RangePlaced
 from ourodb.cluster.raft.leadership import majority
+from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.replica.replica import RangeReplica
 
 ENTRIES_BEHIND_MAX = 16
@@ -26,16 +27,10 @@ Submit = Callable[[Command, Callable[[Any], None]], None]
 class ReplicaChanges:
     """The replica changes of the ranges that one node leads."""
 
-    def __init__(
-        self,
-        replicas: Mapping[int, RangeReplica],
-        me: Callable[[], NodeId],
-        up: Mapping[NodeId, bool],
-        submit: Submit,
-    ) -> None:
+    def __init__(self, replicas: Mapping[int, RangeReplica], peers: Peers, submit: Submit) -> None:
         self._replicas = replicas
-        self._me = me
-        self._up = up
+        self._peers = peers
+        self._up = peers.up
         self._submit = submit
         self._telling: set[int] = set()
         """Ranges whose finished change is being submitted to the metadata log."""
@@ -61,7 +56,7 @@ class ReplicaChanges:
             return
         lacking = [node for node in wanted if node not in voters]
         going = [node for node in voters if node not in wanted]
-        me = self._me()
+        me = self._peers.me
         if lacking:
             ready = [node for node in lacking if self._is_ready(replica, node)]
             if ready:
