@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import ctypes
 import os
+import signal
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -85,7 +87,18 @@ def ouro(nodes: int, durability: str, build: Path | None = None, login: bool = F
     options = tuple(option for option in ring.plan.options if not option.startswith(FOR_TESTS))
     ring.plan = replace(ring.plan, options=options)
     try:
-        with patch.dict(os.environ, {} if build is None else {"PYTHONPATH": str(build)}):
+        # Builds of 0.2.0 have this entry point too.
+        child = [
+            sys.executable,
+            "-m",
+            "ourodb.cli.local.offspring",
+            str(os.getpid()),
+            str(int(signal.SIGKILL)),
+        ]
+        with (
+            patch.dict(os.environ, {} if build is None else {"PYTHONPATH": str(build)}),
+            patch("ourodb.testing.process.child_command", lambda words: [*child, *map(str, words)]),
+        ):
             ring.start()
         hosts = tuple((host, ring.port) for host in ring.contact_points)
         yield Server(hosts, tuple(node.pid for node in ring.nodes))
