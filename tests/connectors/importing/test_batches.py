@@ -139,4 +139,4 @@ def test_a_formula_changes_only_with_a_note(tmp_path, given, value):
     entry = Entry(Contents(tmp_path / "t.csv"), None, Options(dict(given), "t", "t.csv"))
     entry.describe()
     assert any("formulas=keep" in note for note in entry.options.notes) == (not given)
-    assert list(entry.read({"name": "text"}, entry.spans([], 9)[0])) == [[[value]]]
+    assert list(entry.read({"name": "text"}, entry.spans([], 9)[0])) == [[(value,)]]

@@ -11,6 +11,9 @@ FILE_BATCH_ROWS_MAX: Final = 1_000
 FILE_BATCH_CHARACTERS_MAX: Final = 2**20
 """A batch ends with the row that reaches either."""
 
+FILE_SURVEY_ROWS_MAX: Final = 200
+"""The survey goes over a batch several times, so this one should fit the processor's cache."""
+
 FILE_HEAD_RECORDS_MAX: Final = 200
 """The separator and the header are found in these."""
 

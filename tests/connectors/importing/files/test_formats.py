@@ -169,7 +169,7 @@ def test_a_changed_file_is_noticed_and_a_touched_one_is_read(path: Path) -> None
     [part] = source.parts(table, 10_000)
     path.write_text(data)
     batches = source.read(table, part)
-    assert next(batches)[0] == [0]
+    assert list(next(batches)[0]) == [0]
     path.write_text(data + "7\n")
     for going_on in (batches, source.read(table, part)):
         with pytest.raises(ImportProblem, match="changed since the copy began"):

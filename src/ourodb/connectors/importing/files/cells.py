@@ -86,13 +86,14 @@ def distinct_names(names: Iterable[str]) -> list[str]:
     return distinct
 
 
-def batches(items: Iterable[T], size: Callable[[T], int]) -> Iterator[list[T]]:
+def batches(items: Iterable[T], size: Callable[[T], int], count_max: int = 0) -> Iterator[list[T]]:
+    count_max, characters_max = count_max or limits.FILE_BATCH_ROWS_MAX, limits.FILE_BATCH_CHARACTERS_MAX
     batch: list[T] = []
     characters = 0
     for item in items:
         batch.append(item)
         characters += size(item)
-        if len(batch) >= limits.FILE_BATCH_ROWS_MAX or characters >= limits.FILE_BATCH_CHARACTERS_MAX:
+        if len(batch) >= count_max or characters >= characters_max:
             yield batch
             batch, characters = [], 0
     if batch:

@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from ourodb.base import limits
 from ourodb.connectors.importing.accounts import Account
 from ourodb.connectors.importing.files import keys
 from ourodb.connectors.importing.files.cells import MISSING, Record, Rows, batches, size_of
@@ -52,7 +53,9 @@ class TextTable:
             surveys.extend(ColumnSurvey(name, options, is_typed=rows.is_typed) for name in names)
 
         widen()
-        for batch in batches(rows.survey(), size_of):
+        for batch in batches(
+            rows.survey(), size_of, min(limits.FILE_SURVEY_ROWS_MAX, limits.FILE_BATCH_ROWS_MAX)
+        ):
             widen()
             records = [record for record in batch if not isinstance(record, Unreadable)]
             if not first and len(records) < len(batch):
@@ -108,7 +111,7 @@ class TextTable:
                 if counter is not None:
                     columns.insert(counter, range(number + 1, number + 1 + len(batch)))
                 number += len(batch)
-                yield list(map(list, zip(*columns, strict=True)))
+                yield list(zip(*columns, strict=True))
                 continue
             read: list[Row | Unreadable] = []
             for record in batch:
