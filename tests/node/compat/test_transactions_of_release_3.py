@@ -76,14 +76,15 @@ def test_each_release_evaluates_for_the_other(make_ring: Callable[..., Ring], tm
             rows(old, count)
             rows(new, f"BEGIN COUNTER BATCH {count}; DELETE FROM ks.n WHERE k = {k} AND c = 1; APPLY BATCH")
             assert rows(old, f"SELECT c, n FROM ks.n WHERE k = {k}") == [(2, 2)]
+        k = 1 if ranges(ring.nodes[1])[0]["leader"] != 1 else 11
+        check(old, k, OF_A_NEW_LEADER)
+        # With a further keyspace the cluster may move any range to the old node.
         wide = SCHEMA[0].replace(" ks ", " wide ").replace("[10, 20]", str(list(range(1, 9))))
         for statement in wide, "CREATE TABLE wide.t (k int PRIMARY KEY, v int)":
             new.execute(statement)
         for v, session in enumerate((old, new)):
             rows(session, f"BEGIN BATCH UPDATE wide.t SET v = {v} WHERE k IN {tuple(range(9))} APPLY BATCH")
             assert rows(old, "SELECT v FROM wide.t") == [(v,)] * 9
-        k = 1 if ranges(ring.nodes[1])[0]["leader"] != 1 else 11
-        check(old, k, OF_A_NEW_LEADER)
         with pytest.raises(InvalidRequest, match="AS OF"):
             rows(old, f"BEGIN TRANSACTION SELECT v FROM ks.t WHERE k = {k} AS OF '-1s'; COMMIT TRANSACTION")
     finally:
