@@ -84,7 +84,8 @@ from ourodb.server.net.seed_refusals import TurnedAway
 from ourodb.server.net.tls import LOOK_SECONDS, Tls, tls_of
 from ourodb.server.net.worker_process import WorkerProcess
 from ourodb.server.net.worker_thread import WorkerThread
-from ourodb.storage.engine.rocks import Ascending, RocksStore
+from ourodb.storage.engine.inventory import Ascending
+from ourodb.storage.engine.rocks import RocksStore
 
 log = structlog.get_logger()
 

@@ -19,7 +19,7 @@ from ourodb.sim.tasks import Promise
 from ourodb.sim.workloads.stage import Reply, Script
 from ourodb.sim.world import World
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.engine.rocks import DataFile
+from ourodb.storage.engine.inventory import DataFile
 
 pytestmark = pytest.mark.slow
 

@@ -27,7 +27,8 @@ from ourodb.replication.detours import broken_links
 from ourodb.server.admin.backups import is_overdue
 from ourodb.server.net.clients import ClientServer
 from ourodb.server.net.peers import PeerTransport
-from ourodb.storage.engine.rocks import DataFile, RocksStore
+from ourodb.storage.engine.inventory import DataFile
+from ourodb.storage.engine.rocks import RocksStore
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

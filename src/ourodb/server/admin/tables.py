@@ -25,7 +25,7 @@ from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, no_keyspace, no_table
 from ourodb.server.admin.metrics import sizes_of_tables
 from ourodb.server.admin.overview import held_tokens
-from ourodb.storage.engine.rocks import DataFile
+from ourodb.storage.engine.inventory import DataFile
 from ourodb.storage.read.contents import Contents, count_first, sample
 from ourodb.storage.read.estimates import TokenSlice, estimate, estimate_ordered
 from ourodb.storage.tokens import FIRST_BOUND, TOKENS, PositionRange, bound_of

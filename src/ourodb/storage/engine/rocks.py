@@ -33,14 +33,13 @@ import os
 import queue
 import threading
 import time
-from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Protocol
 from weakref import WeakSet
 
 import structlog
@@ -50,16 +49,9 @@ from ourodb.base import limits
 from ourodb.base.machine import memory_bytes
 from ourodb.base.ports import LATER, Later, Pairs, Scheduler, Space, Timer, Write
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
-from ourodb.storage.engine.families import (
-    DATA,
-    EXPIRY,
-    FIRST_FORMAT,
-    FORMAT,
-    FORMAT_KEY,
-    METADATA,
-    NAMES,
-    PAST,
-)
+from ourodb.storage.engine import inventory, memtables
+from ourodb.storage.engine.families import DATA, EXPIRY, FIRST_FORMAT, FORMAT, FORMAT_KEY, METADATA, NAMES
+from ourodb.storage.engine.inventory import Ascending, Compactions, DataFile
 from ourodb.storage.engine.memory import overlaid
 from ourodb.storage.engine.pairs import forward
 from ourodb.storage.engine.readers import OnRead, Readers
@@ -72,14 +64,8 @@ from ourodb.storage.read.frozen import FrozenEngine
 log = structlog.get_logger()
 
 
-TO_WRITE_OUT: Final = "rocksdb.mem-table-flush-pending"
-"""The property that says whether a family has a flush of memtables pending."""
-FLUSH_BEGINS_MS_MAX: Final = 10_000
-"""After an error of the disk a pending flush never begins."""
 ENDED: Final = "Shutdown in progress"
 """The start of the engine's error after its background work was cancelled."""
-WRITING_OUT: Final = "rocksdb.num-running-flushes"
-"""The property that counts the running flushes of all families."""
 COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
 """The engine's default for ``max_compaction_bytes``."""
 
@@ -94,30 +80,6 @@ class Trouble(Enum):
     """The disk filled up during a write."""
     BROKEN = auto()
     """The engine's state can't be trusted until it is opened anew."""
-
-
-class Ascending(Protocol):
-    """An ascending sequence of keys, which may be computed on demand."""
-
-    def __len__(self) -> int: ...
-
-    def __getitem__(self, index: int, /) -> bytes: ...
-
-
-class DataFile(NamedTuple):
-    """A data file's first and last key, its size, and its number of keys, superseded ones included."""
-
-    first: bytes
-    last: bytes
-    bytes: int
-    keys: int
-
-
-class Compactions(NamedTuple):
-    """How many compactions are running, and how much data is still to be rewritten."""
-
-    running: int
-    pending_bytes: int
 
 
 class ThreadScheduler(Scheduler, Protocol):
@@ -522,7 +484,7 @@ class RocksStore:
         most = COMPACTION_BYTES if self.read_only is None else limits.FULL_DISK_COMPACTION_BYTES_MAX
         self._limit_compactions(most)
         errors = self._db.property_int_value("rocksdb.background-errors")
-        self._let_flush_begin()
+        memtables.let_flush_begin(self._columns, lambda: self._closed)
         self._columns[family].compact_range(start, end)
         has_failed = self._db.property_int_value("rocksdb.background-errors") != errors
         return not (has_failed or self._is_halted())
@@ -540,19 +502,7 @@ class RocksStore:
         if self._is_halted() or self.is_behind:
             return
         for waited_ms, _ in enumerate(self.write_out()):
-            if self._is_halted() or waited_ms > FLUSH_BEGINS_MS_MAX:
-                return
-            time.sleep(0.001)
-
-    def _let_flush_begin(self) -> None:
-        """Wait until no flush of PAST is queued; call it before the engine is asked to flush and to wait for that.
-
-        The queued flush would take the request for its own, and leave out the newest memtable. This family flushes
-        several at once, so the caller would wait until as many more are full.
-        """
-        past = self._columns[PAST]
-        for _ in range(FLUSH_BEGINS_MS_MAX):
-            if self._closed or not past.property_int_value(TO_WRITE_OUT):
+            if self._is_halted() or waited_ms > memtables.FLUSH_BEGINS_MS_MAX:
                 return
             time.sleep(0.001)
 
@@ -704,52 +654,19 @@ class RocksStore:
         return True
 
     def size_bytes(self) -> int:
-        """Rows in data files and in memory, as the engine counts them."""
-        data = self._columns[DATA]
-        files: int = data.property_int_value("rocksdb.total-sst-files-size") or 0
-        memory: int = data.property_int_value("rocksdb.cur-size-all-mem-tables") or 0
-        return files + memory
+        return inventory.size_bytes(self._columns[DATA])
 
     def compactions(self) -> Compactions:
-        """Return the state of compaction over all families."""
-        running = self._columns[DATA].property_int_value("rocksdb.num-running-compactions") or 0
-        name = "rocksdb.estimate-pending-compaction-bytes"
-        return Compactions(running, sum(column.property_int_value(name) or 0 for column in self._columns))
+        return inventory.compactions(self._columns)
 
     def files(self) -> list[DataFile]:
-        """All data files; may be called on any thread."""
-        return [
-            DataFile(file["start_key"], file["end_key"], file["size"], file["num_entries"])
-            for file in self._db.live_files()
-        ]
+        return inventory.files(self._columns[DATA])
 
     def in_memory(self) -> DataFile:
-        """The rows that aren't in data files yet, as if they were in one."""
-        data = self._columns[DATA]
-        size: int = data.property_int_value("rocksdb.cur-size-all-mem-tables") or 0
-        entries = [
-            data.property_int_value(f"rocksdb.num-entries-{which}-mem-table{plural}") or 0
-            for which, plural in (("active", ""), ("imm", "s"))
-        ]
-        return DataFile(bytes(4), b"\xff" * 4, size, sum(entries))
+        return inventory.in_memory(self._columns[DATA])
 
     def count_stored(self, start: bytes, end: bytes, bounds: Ascending = ()) -> int:
-        """Estimate the number of keys in [start, end) in the data files; a file that overlaps partly counts in part.
-
-        Args:
-            bounds: ascending keys with similar numbers of keys between them; without them the estimate is very rough.
-
-        The engine doesn't report a file's family, but only rows have keys that begin with a table's number.
-        """
-        count = 0
-        for file in self._db.live_files():
-            first, last, entries = file["start_key"], file["end_key"], file["num_entries"]
-            if first < end and last >= start:
-                parts = 1 if first >= start and last < end else 2
-                if parts > 1:
-                    parts = max(parts, 1 + bisect_right(bounds, last) - bisect_right(bounds, first))
-                count += entries // parts
-        return count
+        return inventory.count_stored(self._columns[DATA], start, end, bounds)
 
     def write_out(self) -> Iterator[None]:
         """Flush the memtables to data files; step this every few milliseconds until it ends. A ``checkpoint`` right
@@ -759,22 +676,9 @@ class RocksStore:
             OuroError: the flush failed.
         """
         try:
-            for column in self._columns:
-                while self._is_writing_out:
-                    # A flush would block until the running one has ended.
-                    yield
-                column.flush(False)
-            while self._is_writing_out:
-                yield
+            yield from memtables.write_out(self._columns)
         except Exception as error:
             raise self._told(error) from error
-
-    @property
-    def _is_writing_out(self) -> bool:
-        return bool(
-            self._db.property_int_value(WRITING_OUT)
-            or any(column.property_int_value(TO_WRITE_OUT) for column in self._columns)
-        )
 
     def checkpoint(self, path: Path) -> None:
         """Create a checkpoint of the store in a new folder; files are linked, not copied.
@@ -790,7 +694,7 @@ class RocksStore:
             self._write_pending()
         try:
             self._db.flush_wal(True)
-            self._let_flush_begin()
+            memtables.let_flush_begin(self._columns, lambda: self._closed)
             Checkpoint(self._db).create_checkpoint(str(path))
         except Exception as error:
             raise self._told(error) from error
