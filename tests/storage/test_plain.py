@@ -34,7 +34,9 @@ def drawn_row(draw: Random) -> bytes:
         return (draw.choice(TIMES), *draw.choice([(LIVE, 0, 0), (LIVE, 0, 0), (EXPIRING, 70, 9)]))
 
     usual, row = stamp(), Row()
-    for column_id in draw.choice([(), (1,), (1,), (1,), (1, 300), (1, 300), (2,)]):
+    for column_id in draw.choice(
+        [(), (1,), (1,), (1,), (1, 300), (1, 300), (2,), (300,), (1, 2, 256, 300), (1, 2, 256, 300)]
+    ):
         at, kind, local_time, ttl = usual if draw.random() < 0.8 else stamp()
         cell = (at, kind, local_time, draw.randbytes(draw.randrange(9)), ttl)
         row.cells[column_id] = cell if draw.random() < 0.9 else (at, TOMBSTONE, 5, b"", 0)
@@ -47,7 +49,7 @@ def drawn_row(draw: Random) -> bytes:
 
 def test_rows_are_merged_as_their_cells_would_be() -> None:
     (python, native), draw, ways = twins("ourodb.storage.records.plain"), Random(1), Counter[str]()
-    for _ in range(10_000):
+    for _ in range(20_000):
         stored, incoming = drawn_row(draw), drawn_row(draw)
         merged = python.overwritten(stored, incoming)
         assert native.overwritten(stored, incoming) == merged

@@ -3,9 +3,9 @@
 #include "native.h"
 
 /* storage/records/record.py */
-enum { ROW_FORMAT = 1, UNIFORM = 0x01, MARKER = 0x02, EXPIRING_ALL = 0x04, DELETION = 0x08, LIVE = 0 };
+enum { ROW_FORMAT = 1, UNIFORM = 0x01, MARKER = 0x02, EXPIRING_ALL = 0x04, DELETION = 0x08, LIVE = 0, EXPIRING = 1 };
 enum { SHAPE_MASK = ~(MARKER | EXPIRING_ALL) };
-enum { LEAST_AT = 2, GREATEST_AT = 10, HEAD_BYTES = 18, TTL_BYTES = 12, MARKER_BYTES = 20, CELL_BYTES = 21 };
+enum { LEAST_AT = 2, GREATEST_AT = 10, HEAD_BYTES = 18, TTL_BYTES = 12, MARKER_BYTES = 20, META_BYTES = 21 };
 
 /* storage/records/mutation.py: the incarnation and the number of writes. Position, suffix and record follow, each with a length. */
 enum { NUMBERS_BYTES = 8, PARTS = 3 };
@@ -86,47 +86,90 @@ static PyObject *stamped(PyObject *module, PyObject *const *arguments, Py_ssize_
     return copy;
 }
 
-/* The row of an UPDATE, whose column ids take so many bytes with their number, and the marker of the stored row. */
-static PyObject *updated(const uint8_t *stored, const uint8_t *incoming, Py_ssize_t size, Py_ssize_t ids_bytes) {
-    Py_ssize_t count = get16(incoming + HEAD_BYTES);
-    PyObject *row = PyBytes_FromStringAndSize(NULL, size + MARKER_BYTES + count * CELL_BYTES);
+/* The parts of a row without a deletion. The cells of a UNIFORM one all have the meta `shared`. */
+typedef struct {
+    int is_uniform;
+    int64_t greatest;
+    Py_ssize_t count;
+    const uint8_t *marker, *ids, *metas, *values, *end;
+    uint8_t shared[META_BYTES];
+} Parts;
+
+/* Returns 0 for other rows, and for one that is cut short. */
+static int take_apart(PyObject *record, Parts *row) {
+    const uint8_t *head = bytes_of(record);
+    Py_ssize_t size = PyBytes_GET_SIZE(record);
+    if (size < HEAD_BYTES || (head[1] & SHAPE_MASK) > UNIFORM) return 0;
+    int flags = head[1], is_uniform = flags & UNIFORM, expires = flags & EXPIRING_ALL;
+    Py_ssize_t start = HEAD_BYTES + (expires ? TTL_BYTES : flags == MARKER ? MARKER_BYTES : 0);
+    if (size < start + 2 || (expires && !is_uniform)) return 0;
+    Py_ssize_t count = get16(head + start), values_at = start + 2 + count * (is_uniform ? 2 : 2 + META_BYTES);
+    if (size < values_at) return 0;
+    const uint8_t *ids = head + start + 2;
+    *row = (Parts){is_uniform, (int64_t)get64(head + GREATEST_AT), count, NULL, ids, ids + 2 * count, head + values_at, head + size};
+    row->shared[0] = expires ? EXPIRING : LIVE;
+    memcpy(row->shared + 1, head + GREATEST_AT, expires ? MARKER_BYTES : 8);
+    if (flags & MARKER) row->marker = is_uniform ? row->shared + 1 : head + HEAD_BYTES;
+    return 1;
+}
+
+/* Steps over the next value. Returns its size with its length, or 0 if it is cut short. */
+static inline Py_ssize_t pass_value(const uint8_t **at, const uint8_t *end) {
+    if (end - *at < 4) return 0;
+    Py_ssize_t size = 4 + (Py_ssize_t)Py_MAX((int32_t)get32(*at), 0);
+    return size > end - *at ? 0 : (*at += size, size);
+}
+
+/* Chooses the cell of each stored column, and writes all metas and values to `metas`, unless that is NULL.
+ * Returns the size of the values, or -1 if the newer row has a further column, or a value is cut short. */
+static Py_ssize_t choose_cells(const Parts *old, const Parts *new, uint8_t *metas) {
+    const uint8_t *old_at = old->values, *new_at = new->values;
+    Py_ssize_t total = 0, taken = 0;
+    for (Py_ssize_t index = 0; index < old->count; index++) {
+        const uint8_t *value = old_at, *meta = old->is_uniform ? old->shared : old->metas + index * META_BYTES;
+        Py_ssize_t size = pass_value(&old_at, old->end);
+        if (size && taken < new->count && get16(new->ids + 2 * taken) == get16(old->ids + 2 * index)) {
+            value = new_at;
+            meta = new->shared;
+            size = pass_value(&new_at, new->end);
+            taken++;
+        }
+        if (!size) return -1;
+        if (metas) {
+            put_bytes(metas + index * META_BYTES, meta, META_BYTES);
+            put_bytes(metas + old->count * META_BYTES + total, value, size);
+        }
+        total += size;
+    }
+    return taken == new->count ? total : -1;
+}
+
+static PyObject *updated(const Parts *old, const Parts *new) {
+    const uint8_t *marker = new->marker ? new->marker : old->marker;
+    Py_ssize_t values_bytes = choose_cells(old, new, NULL), ids_at = HEAD_BYTES + (marker ? MARKER_BYTES : 0);
+    if (values_bytes < 0) Py_RETURN_NONE;
+    PyObject *row = PyBytes_FromStringAndSize(NULL, ids_at + 2 + old->count * (2 + META_BYTES) + values_bytes);
     if (!row) return NULL;
-    uint8_t marker[MARKER_BYTES] = {0}, cell[CELL_BYTES] = {LIVE}, *to = bytes_of(row);
-    if (stored[1] & UNIFORM) memcpy(marker, stored + GREATEST_AT, 8);
-    else memcpy(marker, stored + HEAD_BYTES, MARKER_BYTES);
-    memcpy(cell + 1, incoming + GREATEST_AT, 8);
-    *to++ = ROW_FORMAT;
-    *to++ = MARKER;
-    to = put_bytes(put_bytes(to, marker, 8), incoming + GREATEST_AT, 8);
-    to = put_bytes(put_bytes(to, marker, MARKER_BYTES), incoming + HEAD_BYTES, ids_bytes);
-    while (count--) to = put_bytes(to, cell, CELL_BYTES);
-    put_bytes(to, incoming + HEAD_BYTES + ids_bytes, size - HEAD_BYTES - ids_bytes);
+    uint8_t *head = bytes_of(row), *metas = put_bytes(put16(head + ids_at, (uint16_t)old->count), old->ids, 2 * old->count);
+    choose_cells(old, new, metas);
+    int64_t least = marker ? (int64_t)get64(marker) : new->greatest;
+    for (Py_ssize_t index = 0; index < old->count; index++) least = Py_MIN(least, (int64_t)get64(metas + index * META_BYTES + 1));
+    head[0] = ROW_FORMAT;
+    head[1] = marker ? MARKER : 0;
+    put64(put64(head + LEAST_AT, (uint64_t)least), (uint64_t)new->greatest);
+    if (marker) put_bytes(head + HEAD_BYTES, marker, MARKER_BYTES);
     return row;
 }
 
 /* It leaves a record that is cut short to the ordinary merge, which reports it. */
 static PyObject *overwritten(PyObject *module, PyObject *const *arguments, Py_ssize_t count) {
     if (count != 2 || !PyBytes_Check(arguments[0]) || !PyBytes_Check(arguments[1])) return misused();
-    const uint8_t *stored = bytes_of(arguments[0]), *incoming = bytes_of(arguments[1]);
-    Py_ssize_t stored_size = PyBytes_GET_SIZE(arguments[0]), size = PyBytes_GET_SIZE(arguments[1]);
-    if (stored_size < HEAD_BYTES || size < HEAD_BYTES) Py_RETURN_NONE;
-    int flags = incoming[1], stored_flags = stored[1];
-    int is_update = flags == UNIFORM && (stored_flags | UNIFORM) == (UNIFORM | MARKER);
-    int are_uniform = (flags & SHAPE_MASK) == UNIFORM && (stored_flags & SHAPE_MASK) == UNIFORM;
-    if (!is_update && !are_uniform) Py_RETURN_NONE;
-    Py_ssize_t start = HEAD_BYTES + (flags & EXPIRING_ALL ? TTL_BYTES : 0);
-    Py_ssize_t stored_start =
-        HEAD_BYTES + (stored_flags & EXPIRING_ALL ? TTL_BYTES : stored_flags & UNIFORM ? 0 : MARKER_BYTES);
-    if (size < start + 2) Py_RETURN_NONE;
-    Py_ssize_t ids_bytes = 2 + 2 * (Py_ssize_t)get16(incoming + start);
-    if (size < start + ids_bytes || stored_size < stored_start + ids_bytes) Py_RETURN_NONE;
-    int64_t timestamp = (int64_t)get64(incoming + GREATEST_AT), stored_timestamp = (int64_t)get64(stored + GREATEST_AT);
-    if (timestamp == stored_timestamp || memcmp(incoming + start, stored + stored_start, (size_t)ids_bytes))
-        Py_RETURN_NONE;
-    if (timestamp < stored_timestamp)
-        return Py_NewRef(are_uniform && (stored_flags & MARKER) >= (flags & MARKER) ? arguments[0] : Py_None);
-    if (!is_update) return Py_NewRef((flags & MARKER) >= (stored_flags & MARKER) ? arguments[1] : Py_None);
-    return updated(stored, incoming, size, ids_bytes);
+    Parts old, new;
+    if (!take_apart(arguments[0], &old) || !take_apart(arguments[1], &new)) Py_RETURN_NONE;
+    if (!new.is_uniform || new.greatest == old.greatest) Py_RETURN_NONE;
+    int are_alike = old.count == new.count && !memcmp(old.ids, new.ids, 2 * (size_t)new.count);
+    if (new.greatest < old.greatest) return Py_NewRef(are_alike && old.is_uniform && (old.marker || !new.marker) ? arguments[0] : Py_None);
+    return are_alike && (new.marker || !old.marker) ? Py_NewRef(arguments[1]) : updated(&old, &new);
 }
 
 static PyMethodDef functions[] = {

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from typing import Final
 
 from ourodb.storage.records.record import (
     DELETION,
+    EXPIRING,
     EXPIRING_ALL,
     LIVE,
     MARKER,
     ROW_FORMAT,
     UNIFORM,
-    timestamps_of,
 )
 
 _HEAD: Final = struct.Struct(">III")
@@ -20,6 +21,10 @@ _LENGTH: Final = struct.Struct(">I")
 _TIMES: Final = struct.Struct(">qq")
 _NO_TTL: Final = bytes(12)
 _SHAPE_MASK: Final = ~(MARKER | EXPIRING_ALL)
+_IDS_AT: Final = tuple(30 if flags & EXPIRING_ALL else 38 if flags == MARKER else 18 for flags in range(8))
+"""Where a row's column ids begin, by its flags."""
+_timestamp_at: Final = struct.Struct(">q").unpack_from
+_length_at: Final = struct.Struct(">i").unpack_from
 
 
 def encoded(incarnation: int, position: bytes, write: tuple[bytes, bytes], /) -> bytes:
@@ -51,25 +56,68 @@ def stamped(record: bytes, at_us: int, /) -> bytes | None:
 
 
 def overwritten(stored: bytes, incoming: bytes, /) -> bytes | None:
-    """Merge two row records, if the newer is UNIFORM and has exactly the other's columns; None: it takes more."""
+    """Merge two row records, if the newer is UNIFORM and has no column that the other lacks; None: it takes more."""
     flags, stored_flags = incoming[1], stored[1]
-    is_update = flags == UNIFORM and stored_flags | UNIFORM == UNIFORM | MARKER
-    are_uniform = flags & _SHAPE_MASK == UNIFORM and stored_flags & _SHAPE_MASK == UNIFORM
-    if not is_update and not are_uniform:
+    if flags & _SHAPE_MASK != UNIFORM or stored_flags & _SHAPE_MASK > UNIFORM:
         return None
-    start = 30 if flags & EXPIRING_ALL else 18
-    stored_start = 30 if stored_flags & EXPIRING_ALL else 18 if stored_flags & UNIFORM else 38
-    count = incoming[start] << 8 | incoming[start + 1]
-    ids = incoming[start : start + 2 + 2 * count]
-    timestamp, stored_timestamp = timestamps_of(incoming)[1], timestamps_of(stored)[1]
-    if timestamp == stored_timestamp or not stored.startswith(ids, stored_start):
+    start, stored_start = _IDS_AT[flags], _IDS_AT[stored_flags]
+    ids = incoming[start : start + 2 + 2 * (incoming[start] << 8 | incoming[start + 1])]
+    are_alike = stored.startswith(ids, stored_start)
+    timestamp, stored_timestamp = _timestamp_at(incoming, 10), _timestamp_at(stored, 10)
+    # With the same columns the newer one says it all, unless it lacks the other's marker.
+    if timestamp <= stored_timestamp:
+        has_all = are_alike and stored_flags & UNIFORM and stored_flags & MARKER >= flags & MARKER
+        return stored if has_all and timestamp < stored_timestamp else None
+    if are_alike and flags & MARKER >= stored_flags & MARKER:
+        return incoming
+    return _updated(stored, incoming, ids)
+
+
+def _updated(stored: bytes, incoming: bytes, ids: bytes) -> bytes | None:
+    """Put the cells of a newer row, which has these column ids, in the places of the stored ones."""
+    start = _IDS_AT[stored[1]]
+    count = stored[start] << 8 | stored[start + 1]
+    at = start + 2 + 2 * count
+    stored_ids, meta = stored[start:at], _meta_of(incoming)
+    places = _places(stored_ids, ids)
+    if places is None:
         return None
-    # The newer one says it all, unless it lacks the other's marker.
-    if timestamp < stored_timestamp:
-        return stored if are_uniform and stored_flags & MARKER >= flags & MARKER else None
-    if not is_update:
-        return incoming if flags & MARKER >= stored_flags & MARKER else None
-    marker = stored[10:18] + _NO_TTL if stored_flags & UNIFORM else stored[18:38]
-    cells = b"%c%b%b" % (LIVE, incoming[10:18], _NO_TTL) * count
-    values = incoming[18 + len(ids) :]
-    return b"%c%c%b%b%b%b%b%b" % (ROW_FORMAT, MARKER, marker[:8], incoming[10:18], marker, ids, cells, values)
+    if stored[1] & UNIFORM:
+        old = _meta_of(stored)
+        marker, metas = old[1:] if stored[1] & MARKER else b"", bytearray(old * count)
+    else:
+        marker, metas = stored[18:start], bytearray(stored[at : at + 21 * count])
+        at += 21 * count
+    if incoming[1] & MARKER:
+        marker = meta[1:]
+    values, passed, new_at = [], 0, _IDS_AT[incoming[1]] + len(ids)
+    for place in places:
+        metas[21 * place : 21 * place + 21] = meta
+        kept_from = kept_to = at
+        for _ in range(passed, place + 1):
+            (length,) = _length_at(stored, at)
+            kept_to, at = at, at + 4 + length if length > 0 else at + 4
+        new_end = new_at + 4 + _length_at(incoming, new_at)[0]
+        values += stored[kept_from:kept_to], incoming[new_at:new_end]
+        passed, new_at = place + 1, new_end
+    least = stored[2:10]
+    if not marker.startswith(least):
+        times = [metas[cell : cell + 8] for cell in range(1, len(metas), 21)]
+        least = bytes(min(*times, marker[:8] or meta[1:9], meta[1:9], key=_timestamp_at))
+    head = bytes((ROW_FORMAT, MARKER if marker else 0))
+    return b"".join([head, least, incoming[10:18], marker, stored_ids, metas, *values, stored[at:]])
+
+
+def _meta_of(uniform: bytes) -> bytes:
+    """The kind, timestamp, TTL and expiry that all cells of a UNIFORM row share. Its marker has the last three."""
+    if uniform[1] & EXPIRING_ALL:
+        return b"%c%b" % (EXPIRING, uniform[10:30])
+    return b"%c%b%b" % (LIVE, uniform[10:18], _NO_TTL)
+
+
+@lru_cache(maxsize=1024)
+def _places(stored_ids: bytes, ids: bytes) -> list[int] | None:
+    """The place of each column among the stored ones; None if one is missing."""
+    place_of = {stored_ids[at : at + 2]: at // 2 - 1 for at in range(2, len(stored_ids), 2)}
+    places = [place_of.get(ids[at : at + 2], -1) for at in range(2, len(ids), 2)]
+    return None if -1 in places else places
