@@ -51,7 +51,7 @@ PATCHES: Final = (
     Patch("overwrites", "storage/records/merge", "overwritten(stored", OR_NONE),
     Patch("counter_merges", "storage/records/merge", "not incoming[1] | stored[1]"),
     Patch("row_cache", "storage/engine/rocks", "self._cache.offer(", "if ON: "),
-    Patch("row_cache", "storage/engine/row_cache", "0 < length <="),
+    Patch("row_cache", "storage/engine/row_cache", "length and (length <="),
     Patch("slice_cache", "storage/rows", 'getattr(store, "scan_slice"', OR_NONE),
     Patch("zlib_ng", "base/checksum", 'find_spec("zlib_ng")'),
 )

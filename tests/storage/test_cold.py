@@ -121,8 +121,8 @@ def test_what_is_kept_is_bounded(cold: ColdStore) -> None:
     cold.restart()
     for key in KEYS[:count]:
         cold.fetch(key)
-    assert KEYS[count - 1] in cold.store._cached
-    assert KEYS[0] not in cold.store._cached
+    assert KEYS[count - 1] in cold.store._cache.records
+    assert KEYS[0] not in cold.store._cache.records
     assert cold.store.get(DATA, KEYS[0]) == value
 
 

@@ -105,3 +105,25 @@ def test_a_key_that_is_read_often_gets_into_a_full_cache() -> None:
         if key not in cache.records:
             cache.offer(key, bytes(1_000))
     assert all(key in cache.records for key in hot)
+
+
+def test_large_written_rows_fill_spare_room_and_push_nothing_out() -> None:
+    cache, record = RowCache(BYTES_MAX), bytes(limits.CACHED_WRITE_BYTES_MAX + 1)
+    cache.follow({b"first": record, b"too long": bytes(limits.CACHED_RECORD_BYTES_MAX + 1)})
+    assert list(cache.records) == [b"first"]
+    cache.follow({b"%d" % number: record for number in range(BYTES_MAX // len(record))})
+    held = list(cache.records)
+    cache.follow({b"late %d" % number: record for number in range(10 * ADMITS_ONE_IN)})
+    assert list(cache.records) == held
+
+
+def test_cleared_records_are_freed_faster_than_new_ones_come_but_not_at_once() -> None:
+    cache = RowCache(BYTES_MAX)
+    cache.follow({b"%d" % number: bytes(100) for number in range(1_000)})
+    cleared = cache.records
+    cache.clear()
+    cache.keep(b"new", bytes(50_000))
+    assert list(cache.records) == [b"new"]
+    assert 0 < len(cleared) < 1_000 - 50_000 // (100 + ENTRY_BYTES)
+    cache.keep(b"large", bytes(300_000))
+    assert not cleared

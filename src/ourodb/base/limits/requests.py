@@ -298,7 +298,8 @@ COMPACTION_NICENESS: Final = 5
 """Nice value of RocksDB's compaction threads: on a busy CPU they get a third of another thread's share."""
 
 WAL_BYTES_MAX: Final = 96 * MIB
-"""Write-ahead logs on disk. Past it the oldest memtables are flushed; the rest is replayed at the next start."""
+"""Write-ahead logs on disk. Past it the oldest memtables are flushed; the rest is replayed at the next start.
+Memtables above ``MEMTABLE_BYTES`` raise it by what they add."""
 
 ENGINE_MANIFEST_BYTES_MAX: Final = 16 * MIB
 """The engine's log of its files starts anew at this size. Each backup has it, and its reader replays it often."""
@@ -340,14 +341,14 @@ ROW_CACHE_BYTES: Final = 128 * MIB
 ROW_CACHE_PARTS: Final = 16
 """By default the row cache takes at most one of so many parts of a memory limit."""
 
-CACHED_RECORDS_MAX: Final = 1 << 18
-"""Keys in the row cache. The loop waits while their dict is rebuilt or emptied."""
+CACHED_RECORDS_MAX: Final = 1 << 20
+"""Keys in the row cache. The loop waits while their dict is rebuilt."""
 
 CACHED_RECORD_BYTES_MAX: Final = 16 * 1024
 """A longer record is cached only for a caller that has waited for it: copying it costs more than finding it."""
 
 CACHED_WRITE_BYTES_MAX: Final = 512
-"""A longer record enters the row cache only when it is read: it would push out several others."""
+"""A longer record enters a full row cache only when it is read: it would push out several others."""
 
 CACHED_SLICE_BYTES_MAX: Final = 128 * KIB
 """A longer slice isn't cached, and neither is one of more than ROWS_PER_STEP rows."""

@@ -177,7 +177,6 @@ class RocksStore:
         self._wary_gets = 0
         """So many more gets don't touch the disk."""
         self._cache = RowCache(row_cache_bytes)
-        self._cached = self._cache.records
         self._fetching: dict[bytes, object] = {}
         """A mark for each key that a reader thread is fetching. A write removes it: what was read may be outdated."""
         self._frozen: WeakSet[FrozenEngine] = WeakSet()
@@ -207,7 +206,7 @@ class RocksStore:
             return value
         if family != DATA:
             return self._stored(family, key)
-        value = self._cached.get(key, LATER)
+        value = self._cache.records.get(key, LATER)
         return self._uncached(key) if value is LATER else value
 
     def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:

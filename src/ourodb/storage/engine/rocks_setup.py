@@ -36,6 +36,10 @@ COMPACTING_THREAD: Final = "rocksdb:low"
 
 BLOOM_BITS: Final = 10
 BLOCK_BYTES: Final = 8 * 1024
+BASE_LEVEL_MEMTABLES: Final = 8
+"""The greatest size of the level into which four flushed memtables are compacted."""
+WRITTEN_BACK_BYTES: Final = 2 << 20
+"""A new data file goes to the disk in such steps, so that no fsync of the log waits behind all of it."""
 
 FULL_DISK: Final = "No space left"
 """The text by which the engine's errors report a full disk."""
@@ -136,7 +140,14 @@ def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
     options.set_paranoid_checks(True)
     options.set_write_buffer_size(memtable_bytes)
     options.set_max_write_buffer_number(limits.MEMTABLES_MAX)
-    options.set_max_total_wal_size(limits.WAL_BYTES_MAX)
+    added_bytes = max(memtable_bytes - limits.MEMTABLE_BYTES, 0)
+    options.set_max_total_wal_size(limits.WAL_BYTES_MAX + limits.MEMTABLES_MAX * added_bytes)
+    # Only the loop writes.
+    options.set_allow_concurrent_memtable_write(False)
+    # Else the loop deletes a compaction's inputs, if its iterator was the last to use them.
+    options.set_avoid_unnecessary_blocking_io(True)
+    options.set_bytes_per_sync(WRITTEN_BACK_BYTES)
+    options.set_max_bytes_for_level_base(BASE_LEVEL_MEMTABLES * max(memtable_bytes, limits.MEMTABLE_BYTES))
     options.set_max_open_files(limits.OPEN_DATA_FILES_MAX)
     options.set_max_background_jobs(2)
     options.set_max_log_file_size(limits.ENGINE_LOG_BYTES_MAX)

@@ -1,8 +1,8 @@
 """The records that were read lately, in a dict in front of the engine: a hit costs a fraction of the engine's get.
 
 The cache says what the engine has, including that it has nothing under a key. Writes that wait for the end of the pass
-lie over it, and reach it only once the engine has taken them, so a lost batch leaves no trace. Reads and small writes
-bring keys in; any write replaces the record of a key that is there.
+lie over it, and reach it only once the engine has taken them, so a lost batch leaves no trace. Reads and writes bring
+keys in, but into a full cache only small writes do. Any write replaces the record of a key that is there.
 
 A hit changes nothing, and the oldest keys leave first. A full cache admits only one of several keys that it is offered.
 So a key that is read often soon gets in, and reads that spread over far more keys than fit pay for few evictions.
@@ -26,21 +26,23 @@ ENTRY_BYTES: Final = 160
 """What CPython needs beside the bytes of key and record: two objects, and their place in a partly empty dict."""
 
 EVICTED_BYTES: Final = 256 * 1024
-EVICTED_KEYS: Final = 1024
-"""Keys leave in groups, since a dict finds its oldest key by stepping over all that have left before."""
+EVICTED_PARTS: Final = 512
+"""Keys leave in groups, since a dict finds its oldest key by stepping over all that have left before. A group has
+one of so many parts of the keys, and at least so many bytes."""
 
 
 class RowCache:
     """A bounded map of keys of the family DATA to their records.
 
     Attributes:
-        records: None for a key that the engine doesn't have. Callers only read it.
+        records: None for a key that the engine doesn't have. Callers only read it, and ``clear`` replaces it.
         size_bytes: the memory that they take.
         slices: callers add to them through ``keep_slice``.
     """
 
     __slots__ = (
-        "_bytes_max", "_is_full", "_kept", "_kept_before", "_passed_over", "records", "size_bytes", "slices",
+        "_bytes_max", "_is_full", "_kept", "_kept_before", "_passed_over", "_void", "records", "size_bytes",
+        "slices",
     )  # fmt: skip
 
     def __init__(self, bytes_max: int) -> None:
@@ -50,6 +52,8 @@ class RowCache:
         self._bytes_max = bytes_max
         self._is_full = False
         self._passed_over = 0
+        self._void: list[dict[bytes, bytes | None]] = []
+        """What was cleared. It is freed as new records come, since a million at once would hold up the loop."""
         self._kept: set[int] = set()
         self._kept_before: set[int] = set()
         """Two generations of the hashes of keys that ``keep`` got."""
@@ -79,6 +83,7 @@ class RowCache:
     def keep_slice(self, low: bytes, high: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
         """As ``SliceCache.keep``; records make room for it."""
         self.slices.keep(low, high, pairs)
+        self._free(limits.CACHED_SLICE_BYTES_MAX)
         if self._excess_bytes() > 0:
             self._evict()
 
@@ -92,7 +97,7 @@ class RowCache:
             old = records.get(key, LATER)
             length = 0 if record is None else len(record)
             if isinstance(old, Later):
-                if 0 < length <= limits.CACHED_WRITE_BYTES_MAX:
+                if length and (length <= limits.CACHED_WRITE_BYTES_MAX or not self._is_full):
                     self.offer(key, record)
                 continue
             if length > limits.CACHED_RECORD_BYTES_MAX:
@@ -109,7 +114,9 @@ class RowCache:
             self.size_bytes -= _size(key, record)
 
     def clear(self) -> None:
-        self.records.clear()
+        if self.records:
+            self._void.append(self.records)
+            self.records = {}
         self.slices.clear()
         self.size_bytes = 0
         self._is_full = False
@@ -117,8 +124,18 @@ class RowCache:
     def _add(self, key: bytes, record: bytes | None) -> None:
         self.records[key] = record
         self.size_bytes += _size(key, record)
+        if self._void:
+            self._free(limits.CACHED_RECORD_BYTES_MAX + _size(key, record))
         if self._excess_bytes() > 0 or len(self.records) > limits.CACHED_RECORDS_MAX:
             self._evict()
+
+    def _free(self, size_bytes: int) -> None:
+        """Free so much of what was cleared."""
+        while self._void and size_bytes > 0:
+            key, record = self._void[-1].popitem()
+            size_bytes -= _size(key, record)
+            if not self._void[-1]:
+                self._void.pop()
 
     def _excess_bytes(self) -> int:
         return self.size_bytes + self.slices.size_bytes - self._bytes_max
@@ -128,7 +145,7 @@ class RowCache:
         self._is_full = True
         records = self.records
         excess_bytes = self._excess_bytes() + EVICTED_BYTES
-        excess_keys = len(records) - limits.CACHED_RECORDS_MAX + EVICTED_KEYS
+        excess_keys = len(records) // EVICTED_PARTS
         others = len(records) - 1
         leaving: list[bytes] = []
         for key, record in records.items():
