@@ -390,7 +390,7 @@ PURGE_ELEMENTS_AT_ONCE: Final = 4 * PURGE_SLICE_KEYS
 PURGE_PARTITION_KEYS: Final = 32
 """Each partition counts as this many more keys, for the cost of seeking to it."""
 
-PURGE_MARGIN_S: Final = 600
+PURGE_MARGIN_S: int = 600
 """A tombstone that waits for all replicas outlives any older write in flight by this margin, which covers clock skew
 and requests sent at the last moment.
 """
@@ -495,7 +495,7 @@ COUNTER_TIMEOUT_MS: Final = 5_000
 HINT_TIMEOUT_MS: Final = 5_000
 """Time for a node to write a batch of hints."""
 
-PAXOS_SETTLED_S_MIN: Final = 3 * 3_600
+PAXOS_SETTLED_S_MIN: int = 3 * 3_600
 """A conditional statement may be in doubt for so long, or for as long as its table keeps deletions."""
 
 PAXOS_TIMEOUT_MS: Final = 2_000
