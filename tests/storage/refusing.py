@@ -55,6 +55,7 @@ def on_disk(path: Path, row_cache_bytes: int = limits.FETCHED_BYTES_MAX) -> Iter
 
     def refuse(stalls: bool) -> None:
         engine.stalls = stalls
+        store._stalled_ms = limits.STALL_MS_MAX if stalls else 0
 
     yield RefusingStore(store, refuse, lambda: scheduler.run_until(lambda: not store._flushing))
     store._db = whole

@@ -112,6 +112,7 @@ def test_a_write_that_the_engine_has_is_not_refused_with_a_later_batch(cold, mon
     store.apply([(METADATA, b"other", b"")])
     with monkeypatch.context() as patch:
         patch.setattr(store, "_db", Stalled())
+        patch.setattr(store, "_stalled_ms", limits.STALL_MS_MAX)
         writes.settle()
     assert heard == [None]
     assert store.get(METADATA, b"other") is None

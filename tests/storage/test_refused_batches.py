@@ -6,6 +6,7 @@ purged.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -15,6 +16,7 @@ import pytest
 from tests.storage.refusing import RefusingStore, on_disk, simulated
 from tests.storage.tables import GC_GRACE_S, PLAIN
 
+from ourodb.base import limits
 from ourodb.cql.types.native import INT
 from ourodb.errors import Overloaded
 from ourodb.storage.engine.families import DATA
@@ -161,6 +163,31 @@ def test_a_scan_sees_what_can_t_be_written_now(
             store.settle()
         refuse(False)
         assert list(store.scan(DATA, b"", END)) == sorted(stored.items())
+
+
+def test_a_batch_waits_for_a_short_stall(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with on_disk(tmp_path) as (store, _, _):
+        ended: list[object] = []
+        store.follow_batches(ended.append)
+        monkeypatch.setattr(time, "sleep", lambda seconds: setattr(store._db, "stalls", False))
+        for number in range(limits.STALL_MS_MAX + 1):
+            store._db.stalls = True
+            store.apply([(DATA, b"key", b"%d" % number)])
+            store.settle()
+        assert set(ended) == {None}
+        assert list(store.scan(DATA, b"", END)) == [(b"key", b"%d" % limits.STALL_MS_MAX)]
+
+
+def test_a_long_stall_holds_up_the_loop_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with on_disk(tmp_path) as (store, _, _):
+        pauses: list[float] = []
+        monkeypatch.setattr(time, "sleep", pauses.append)
+        store._db.stalls = True
+        for _ in range(3):
+            store.apply([(DATA, b"key", b"")])
+            with pytest.raises(Overloaded):
+                store.settle()
+        assert sum(pauses) == pytest.approx(limits.STALL_MS_MAX / 1000)
 
 
 def test_a_range_is_deleted_while_the_engine_stalls(tmp_path: Path) -> None:

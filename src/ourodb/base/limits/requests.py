@@ -283,7 +283,14 @@ MEMTABLE_BYTES: Final = 32 * MIB
 """Rows that are in the write-ahead log but not yet in a data file; as much again during a flush."""
 
 MEMTABLES_MAX: Final = 2
-"""Memtables of one family, the one being written to included. When all are full, writes are refused: OVERLOADED."""
+"""Memtables of one family, the one being written to included. When all are full, the engine stalls."""
+
+STALL_MS_MAX: Final = 500
+"""How long a batch waits for an engine that stalls. Then writes are refused until it takes one: OVERLOADED."""
+
+LOG_MEMTABLES_MAX: Final = 6
+LOG_LEVEL0_FILES_MAX: Final = 64
+"""Memtables and uncompacted files of the logs. They pile up while the engine flushes or compacts rows."""
 
 PAST_MEMTABLES: Final = 8
 """The family of old row versions divides each memtable into this many smaller ones."""

@@ -10,6 +10,9 @@ end of the log looks like a torn tail to it. So after each fsync the store recor
 and refuses a log that ends before that, since it has lost acknowledged writes. Blocks of data files carry checksums; a
 bad one is counted and logged, and fails only the reads that need it, with ``StoreDamaged``.
 
+**Stalls.** The engine takes no batch while its flushes or compactions are behind. The loop then waits for it, up to
+``STALL_MS_MAX``: that slows the clients down, while a lost batch fails them and restarts every replica of a range.
+
 **Full disk.** The owner's timer reports the free space to ``check_disk``. Below the limit the store is read-only:
 new rows get a retryable error, reads and what frees space continue (``storage.engine.reserve``), and it recovers when
 there is room. If the disk still fills up during a write, the engine refuses more until it has flushed its memtables,
@@ -167,6 +170,8 @@ class RocksStore:
         self._gets = [column.get for column in columns]
         self._pending: list[dict[bytes, bytes | None]] = [{} for _ in NAMES]
         self._dirty = False
+        self._stalled_ms = 0
+        """How long the loop has waited for the engine since it last took the overlay."""
         self._batch_followers: list[Callable[[OuroError | None], None]] = []
         self._may_be_cold = False
         self._credit_ns = 0
@@ -524,6 +529,14 @@ class RocksStore:
 
         Within a loop pass use this, not ``settle``: the writers learn their outcome at the end of the pass.
         """
+        while not self._offer_pending():
+            pause_ms = min(self._stalled_ms // 2 + 1, limits.STALL_MS_MAX - self._stalled_ms)
+            self._stalled_ms += pause_ms
+            time.sleep(pause_ms / 1000)
+        self._stalled_ms = 0
+
+    def _offer_pending(self) -> bool:
+        """One try of ``_write_pending``; False if the engine stalls, and the batch may wait for it."""
         batch = WriteBatch(raw_mode=True)
         for family, changed in enumerate(self._pending):
             if not changed:
@@ -541,13 +554,17 @@ class RocksStore:
             if FULL_DISK in str(error):
                 # Set before the flusher thread can sync the log.
                 self._trouble = Trouble.FULL
-            raise self._told(error) from error
+            refusal = self._told(error)
+            if isinstance(refusal, Overloaded) and self._stalled_ms < limits.STALL_MS_MAX:
+                return False
+            raise refusal from error
         written = self._pending[DATA]
         self._cache.follow(written)
         if self._fetching:
             for key in written:
                 self._fetching.pop(key, None)
         self._end_batch(None)
+        return True
 
     def _end_batch(self, error: OuroError | None) -> None:
         """Clear the overlay, and tell the followers whether it was written or lost."""

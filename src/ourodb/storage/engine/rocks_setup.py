@@ -23,7 +23,7 @@ from rocksdict import (
 from ourodb.base import limits
 from ourodb.errors import StoreDamaged, StoreError, StoreInUse
 from ourodb.storage.engine import wal
-from ourodb.storage.engine.families import DATA, NAMES, PAST
+from ourodb.storage.engine.families import DATA, LOG, NAMES, PAST
 
 SYNCED: Final = "SYNCED"
 """File beside RocksDB's own: the last sequence number that is known to be on disk (u64, big-endian)."""
@@ -63,6 +63,7 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     small = _options(limits.SMALL_FAMILY_MEMTABLE_BYTES, cache)
     families = dict.fromkeys(NAMES, small) | {
         NAMES[DATA]: main,
+        NAMES[LOG]: _options_of_logs(cache),
         NAMES[PAST]: _options_of_past(memtable_bytes, cache),
     }
     try:
@@ -116,6 +117,15 @@ def options_of_rows(*, is_compressed: bool) -> Any:
     options = _options(limits.MEMTABLE_BYTES, Cache(BLOCK_BYTES))
     if not is_compressed:
         options.set_compression_per_level([DBCompressionType.none()])
+    return options
+
+
+def _options_of_logs(cache: Any) -> Any:
+    """Return the options for LOG, whose small memtables take every write of the keyspaces with leaders."""
+    options = _options(limits.SMALL_FAMILY_MEMTABLE_BYTES, cache)
+    options.set_max_write_buffer_number(limits.LOG_MEMTABLES_MAX)
+    options.set_level_zero_slowdown_writes_trigger(limits.LOG_LEVEL0_FILES_MAX)
+    options.set_level_zero_stop_writes_trigger(2 * limits.LOG_LEVEL0_FILES_MAX)
     return options
 
 
