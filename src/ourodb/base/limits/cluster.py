@@ -202,8 +202,8 @@ SCRUB_TOLD_MS: Final = SCRUB_ROUND_MS
 SCRUB_TOLD_MAX: Final = 16
 """Nodes with mismatches that gossip reports."""
 
-RANGE_BYTES_MAX: Final = 96 * MIB
-"""Keys and values of one range; a larger range is split."""
+RANGE_BYTES_MAX: Final = 512 * MIB
+"""Keys and values of one range; a larger range is split. Only requests of one range share a bundle and a log entry."""
 
 MERGE_SIZE_DIVISOR: Final = 4
 """Two ranges merge by themselves if together they are so many times smaller than a range that is split."""

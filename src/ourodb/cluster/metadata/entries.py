@@ -184,7 +184,8 @@ class EntryLog:
                 sum([len(e.payload) for e in self._entries if e.index <= persist.snapshot.index])
             )
         self.term, self.vote = persist.term, persist.vote
-        self._entries = [*entries, *persist.entries] if persist.entries else entries
+        entries.extend(persist.entries)
+        self._entries = entries
         self.snapshot = snapshot
 
     def replace(self, stored: Stored, others: Sequence[Write] = ()) -> None:

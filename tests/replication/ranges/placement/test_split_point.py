@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from tests.cluster.metadata.changes import applied, founded, schema_change, table, with_leaders
 
 from ourodb.base.time_slices import finish
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.replication.ranges.placement import split_point
 from ourodb.replication.ranges.placement.split_point import middle
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
@@ -42,6 +44,17 @@ def test_half_of_the_rows_are_on_each_side() -> None:
     assert abs(before - 1_500) < 30
     assert size > 300_000
     assert len(at) == 8, "a token"
+
+
+def test_a_large_range_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes = dict.fromkeys(range(6_000), 100)
+    exact = cut(sizes)[1]
+    monkeypatch.setattr(split_point, "MARKS", 32)
+    monkeypatch.setattr(split_point, "SAMPLED_TOKENS", 32)
+    at, size, positions = cut(sizes)
+    assert at is not None
+    assert abs(sum(position < at for position in positions) - 3_000) < 300
+    assert 0 < abs(size - exact) < exact / 10
 
 
 def test_a_large_partition_is_no_obstacle_and_is_not_cut() -> None:

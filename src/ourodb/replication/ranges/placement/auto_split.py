@@ -1,7 +1,7 @@
 """Splits a range that has grown too large into halves of equal size.
 
-The leader estimates the size of an active range every few seconds. Only if the estimate is too large does it scan all
-keys to find the middle, and then asks the metadata log for the split.
+The leader estimates the size of an active range every few seconds. Only if the estimate is too large does it look for
+the middle (``split_point``), and then asks the metadata log for the split.
 """
 
 from __future__ import annotations

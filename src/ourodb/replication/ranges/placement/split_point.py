@@ -1,9 +1,13 @@
-"""Finds the position that splits a range into halves of equal size."""
+"""Finds the position that splits a range into halves of equal size.
+
+Tokens spread partitions evenly, so a large range that is sharded by hash is only sampled. All others are scanned.
+"""
 
 from __future__ import annotations
 
 import struct
 from collections import Counter
+from collections.abc import Iterator
 from typing import Final
 
 from ourodb.base import limits
@@ -15,15 +19,19 @@ from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.names import native_type
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.tokens import TOKENS
 
 MARKS: Final = 256
 """A table's keys are summed in at least so many pieces; the split point is as exact as one piece."""
+
+SAMPLED_TOKENS: Final = 256
+"""Partitions that are read in each of ``MARKS`` equal parts of a range's tokens."""
 
 _TOKEN: Final = struct.Struct(">Q")
 
 
 def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[bytes | None, int]]:
-    """Scan all keys of a range; return where its second half begins, and its size in bytes.
+    """Return where a range's second half begins, and its size in bytes.
 
     The position is None if the range can't be split: all rows are of one partition, or, in a keyspace that is sharded
     by key, of partitions whose keys begin with the same value.
@@ -33,23 +41,58 @@ def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[
         if not table.virtual:
             keys = TableKeys(table)
             last = keys.end if range_.end is None else keys.prefix(range_.end)
-            marks = yield from _marks(store, keyspace, keys.incarnation, (keys.prefix(range_.start), last))
+            if key_type(keyspace) is None:
+                weights = _sample(store, keys.incarnation, range_, last)
+            else:
+                pairs = store.scan(DATA, keys.prefix(range_.start), last)
+                weights = ((key, len(key) + len(value)) for key, value in pairs)
+            marks = yield from _marks(keyspace, keys.incarnation, weights)
             for bound, size in marks:
                 sizes[bound] += size
     # Both halves have to have rows.
     return halving(sizes, after=min(sizes, default=b"")), sizes.total()
 
 
+def _sample(store: Store, incarnation: bytes, range_: Range, last: bytes) -> Iterator[tuple[bytes, int]]:
+    """Yield keys with their bytes. A part's first unread key stands for its rest, which is taken to be as dense."""
+    low, high = _token(range_.start), TOKENS if range_.end is None else _token(range_.end)
+    width = (high - low) // MARKS + 1
+    start = end = tokens = size = 0
+    before = -1
+    pairs = store.scan(DATA, incarnation + range_.start, last)
+    while (pair := next(pairs, None)) is not None:
+        key, value = pair
+        token = _token(key[len(incarnation) :])
+        if token >= end:
+            start = token - (token - low) % width
+            end, tokens, size = min(start + width, high), 0, 0
+        tokens += token != before
+        before = token
+        if tokens <= SAMPLED_TOKENS:
+            size += len(key) + len(value)
+            yield key, len(key) + len(value)
+            continue
+        yield key, size * (end - token) // (token - start)
+        if end == high:
+            return
+        pairs = store.scan(DATA, incarnation + _TOKEN.pack(end), last)
+
+
+def _token(position: bytes) -> int:
+    """The token that a position or a bound begins with, counted from the least."""
+    return int.from_bytes(position[: _TOKEN.size], "big")
+
+
 def _marks(
-    store: Store, keyspace: Keyspace, incarnation: bytes, keys: tuple[bytes, bytes]
+    keyspace: Keyspace, incarnation: bytes, weights: Iterator[tuple[bytes, int]]
 ) -> SlicedWork[list[tuple[bytes, int]]]:
     """Cut a table's keys into a few hundred pieces; return the range bound at each one's first key, and its bytes."""
     marks: list[tuple[bytes, int]] = []
     step = size = 0
     first = b""
-    for count, (key, value) in enumerate(store.scan(DATA, *keys), 1):
+    for count, (key, weight) in enumerate(weights, 1):
         first = first or key
-        size += len(key) + len(value)
+        size += weight
         if size > step:
             marks.append((bound_at(keyspace, first[len(incarnation) :]), size))
             size, first = 0, b""
