@@ -35,6 +35,7 @@ SHELL = (
     "testing",
     "sql",
     "storage/engine/rocks.py",
+    "storage/engine/memtables.py",
     "backup/snapshot.py",
     "server/admin/restore_routes.py",
     "server/admin/backup_routes.py",
