@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.storage.chunks import read_range, read_slices
-from tests.storage.tables import PLAIN, WIDE
+from tests.storage.tables import KEY_VALUE, PLAIN, WIDE
 
 from ourodb.base import limits
 from ourodb.cql.schema.model import Table
@@ -199,3 +199,20 @@ def test_range_tombstones_leave_room_for_rows(ranges: int, reverse: bool) -> Non
                 builder.delete_range(*rows.keys.slice([INT.encode(2 * number + 1)]))
         put(rows, builder)
     assert len(list(slice_chunks(rows, position, list(ALL_ROWS), reverse=reverse))) <= 5
+
+
+@pytest.mark.parametrize(
+    ("rows_max", "bytes_max", "count"), [(4, 9_999, 4), (9, 9_999, 9), (99, 2_500, 3), (99, 0, 1)]
+)
+def test_partitions_of_one_row_fill_a_chunk(rows_max: int, bytes_max: int, count: int) -> None:
+    rows, stored = rows_in(MemoryStore(), KEY_VALUE), []
+    for length in range(1, 10):
+        builder = MutationBuilder(rows.keys, rows.keys.position([b"k" * length]), 1, NOW_S)
+        builder.row([]).cell(KEY_VALUE.columns["v"], bytes(1_000))
+        mutation = builder.build()
+        assert rows.apply(mutation, NOW_S) is None
+        stored.append((mutation.position, mutation.writes))
+    stored.sort()
+    chunk = read_range(rows, b"", None, ALL_ROWS, rows_max=rows_max, bytes_max=bytes_max, keys_max=99)
+    assert [(one.position, one.writes) for one in chunk.partitions] == stored[:count]
+    assert (chunk.end, chunk.visited) == (None if count == 9 else (stored[count - 1][0], None), count)

@@ -147,8 +147,16 @@ def digesting(
             and not for repair.
     """
     parts: list[bytes] = []
+    length, head = -1, b""
     for partition in partitions:
-        before, writes = len(parts), partition.writes
+        writes = partition.writes
+        if len(partition.position) != length:
+            length = len(partition.position)
+            # No suffix is empty, and no position.
+            head = _LENGTHS.pack(0, length)
+        parts.append(head)
+        parts.append(partition.position)
+        before = len(parts)
         # A plain row is its own meaning in a table without dropped columns.
         if (
             dropped is None
@@ -159,11 +167,10 @@ def digesting(
         else:
             for suffix, meaning in meanings(partition, now_s, now_s - gc_grace_s, dropped):
                 parts += (_LENGTHS.pack(len(suffix), len(meaning)), suffix, meaning)
-                if not len(parts) % _PARTS_AT_ONCE:
+                if not (len(parts) - 2) % _PARTS_AT_ONCE:
                     yield limits.SLICE_UNITS_MAX
-        if len(parts) > before:
-            # No suffix is empty, and no position.
-            parts[before:before] = (_LENGTHS.pack(0, len(partition.position)), partition.position)
+        if len(parts) == before:
+            del parts[-2:]
     if end is not None:
         position, bound = end
         parts += (_END.pack(0, len(position), bound is not None), position, bound or b"")

@@ -20,7 +20,7 @@ from __future__ import annotations
 import struct
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from itertools import islice, pairwise
+from itertools import chain, islice, pairwise
 from operator import attrgetter
 from typing import Final, cast
 
@@ -459,11 +459,26 @@ def _read_plain_range(rows: TableRows, start: bytes, stop: bytes, room: Room) ->
     first = next(pairs, None)
     while first is not None:
         size = rows.keys.position_end(first[0])
+        if size + 1 == len(first[0]) and not partitions and not rows.table.clustering:
+            return _read_single_rows(rows.table.incarnation, first, pairs, room)
         position = first[0][4:size]
         writes, bound, first = _bare_rows(first, pairs, size, room)
         partitions.append(Mutation(rows.table.incarnation, position, writes))
         if first is not None and room.is_used_up:
             return Chunk(partitions, (position, bound), room.visited)
+    return Chunk(partitions, None, room.visited)
+
+
+def _read_single_rows(incarnation: int, first: KeyedRecord, pairs: Pairs, room: Room) -> Chunk:
+    """As ``_read_plain_range``, where each key is a partition."""
+    partitions: list[Mutation] = []
+    for key, record in chain((first,), pairs):
+        if partitions and room.is_used_up:
+            return Chunk(partitions, (partitions[-1].position, None), room.visited)
+        partitions.append(Mutation(incarnation, key[4:-1], [(ROW_BYTE, record)]))
+        room.rows -= 1
+        room.keys -= 1
+        room.bytes -= len(key) + len(record)
     return Chunk(partitions, None, room.visited)
 
 
