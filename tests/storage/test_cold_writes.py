@@ -92,6 +92,23 @@ def test_a_hint_onto_rows_that_no_cache_holds_together_is_written(cold):
     assert [value.endswith(b"new") for _, value in store.scan(DATA, b"", b"\xff")] == [True] * 40
 
 
+@pytest.mark.parametrize("is_one_partition", [False, True])
+@pytest.mark.parametrize("held", [[], [0], [199], [3, 77], range(200)], ids=str)
+def test_a_chunk_of_a_stream_keeps_newer_rows_and_gets_only_these(cold, held, is_one_partition):
+    newer = spread(201, 20, lambda: b"new", is_one_partition=is_one_partition)
+    rows = [Mutation(one.incarnation, one.position, [write]) for one in newer for write in one.writes]
+    writes, store, scheduler = cold([rows[at] for at in (*held, 200)], 16 << 20)
+    chunk, heard = spread(200, 10, lambda: b"old", is_one_partition=is_one_partition), []
+    writes.mend(chunk, NOW, heard.append, is_copy=True)
+    scheduler.run_until(lambda: bool(writes._unsettled))
+    if not (held and is_one_partition):
+        assert len(store._cached) == len(held), "every get leaves its key in the cache"
+    writes.settle()
+    assert heard == [None]
+    stored = [value.endswith(b"new") for _, value in store.scan(DATA, b"", b"\xff")]
+    assert stored == [at in held for at in range(200)] + [True]
+
+
 def test_many_partitions_wait_a_few_times_only(cold):
     count, chance = 5 * limits.FETCHES_AT_ONCE_MAX, random.Random(1)
     writes, _, scheduler = cold(spread(count, 10, lambda: chance.randbytes(9_000)), 16 << 20)

@@ -28,6 +28,7 @@ from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.mutation import Mutation, in_pieces
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.copies import apply_new
 
 log = structlog.get_logger()
 
@@ -168,11 +169,16 @@ class Writes:
         """Apply another replica's records, piece by piece. Their tombstones keep their age.
 
         Args:
-            is_copy: they come because their range moves, so they are no changes (``storage.changes.entries``).
+            is_copy: they are a chunk of a range that moves, so they are no changes (``storage.changes.entries``).
         """
         for mutation in mutations:
             mutation.stamped_at = now_s
         if is_copy:
+            try:
+                mutations = apply_new(self.rows, mutations, now_s)
+            except OuroError as error:
+                done(as_request_error(error))
+                return
             # No client reads these rows yet.
             mutations = [part for piece in in_pieces(mutations, limits.APPLIED_RECORDS_MAX) for part in piece]
         pieces = self.in_pieces(mutations)

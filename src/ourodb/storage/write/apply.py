@@ -209,6 +209,7 @@ def apply_all(
     keeps_past: bool = False,
     copied_us: int | None = None,
     least: Space = Space.AMPLE,
+    are_new: bool = False,
 ) -> Wait | None:
     """Apply mutations in one atomic batch.
 
@@ -217,10 +218,11 @@ def apply_all(
         keeps_past: a range has committed them: record the old values (``TableUse.past``), also on a full disk.
         copied_us: the records without a later timestamp are copies (``storage.changes.entries``); None: none is.
         least: the space with which the store takes them even if they add rows.
+        are_new: the caller has just seen that none of their keys is stored.
     Returns:
         None if they are applied. Wait if none was: fetch the key and call again.
     """
-    merged = Merged(store, now_s, keeps_past=keeps_past)
+    merged = Merged(store, now_s, keeps_past=keeps_past, are_new=are_new)
     for use, mutation in changes:
         merged.add(use, mutation, mutation.writes)
         if len(merged.cold) >= FETCHES_AT_ONCE_MAX:
@@ -266,6 +268,7 @@ class Merged:
     """
 
     __slots__ = (
+        "_are_new",
         "_before",
         "_entries",
         "_keeps_past",
@@ -279,7 +282,7 @@ class Merged:
         "pending",
     )
 
-    def __init__(self, store: Store, now_s: int, *, keeps_past: bool = False) -> None:
+    def __init__(self, store: Store, now_s: int, *, keeps_past: bool = False, are_new: bool = False) -> None:
         self.pending: dict[bytes, bytes] = {}
         self.cold: dict[bytes, None] = {}
         self.fetched: dict[bytes, bytes | None] = {}
@@ -290,6 +293,7 @@ class Merged:
         self._ranges: dict[bytes, list[Fragment]] = {}
         self._entries: dict[bytes, TableUse] = {}
         self._keeps_past = keeps_past
+        self._are_new = are_new
         self._before: list[Write] = []
         """The writes that record old values in PAST."""
         self._pasts: dict[bytes, tuple[Past, int]] = {}
@@ -317,7 +321,7 @@ class Merged:
                     record = restamp(record, arrived_s)
                 due_s = min(due_s, first_due(record, use.purged_after_s, now_s))
             key = prefix + suffix
-            is_blind = use.note(key, suffix, record, now_s)
+            is_blind = use.note(key, suffix, record, now_s) or self._are_new
             if record[0] == RANGE_FORMAT:
                 end, deletion = decode_range(record)
                 gathered = self._ranges.setdefault(prefix + RANGE_TOMBSTONE_BYTE, [])
