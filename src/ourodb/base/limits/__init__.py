@@ -194,6 +194,9 @@ PACE_GAP_MS_MAX: Final = 50
 STREAM_STATES_MAX: int = 1_000
 """Paxos states in one message of a stream."""
 
+STREAM_BEHIND_MS: Final = 20
+"""How often a chunk asks whether the engine has caught up."""
+
 STREAM_RETRY_MS: Final = 500
 """Delay before a node retries a range whose source failed, from another source if necessary."""
 

@@ -281,6 +281,9 @@ class Repairs:
                 return ""
             if self._peers.now_ms() >= self._counted_ms + COUNTED_EVERY_MS:
                 yield from self._counting(view)
+            if self._is_called and not is_urgent:
+                # A large share takes hours. The next round goes on with it, after the urgent ones.
+                break
         self._failures.pop(share.place, None)
         return ""
 

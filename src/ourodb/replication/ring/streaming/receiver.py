@@ -7,7 +7,8 @@ writes are merged.
 
 Many tasks run at a time, and share a window of bytes for each source (``replication.pipeline``). A chunk counts in the
 window until it is written. So memory is bounded, and the source reads no faster than the link carries, than this node
-writes, or than the configured rate. Both sides yield to clients (``pace``).
+writes, or than the configured rate. Both sides yield to clients (``pace``). Chunks wait while the engine is behind with
+its flushes or compactions, since a stalled engine would refuse the writes of clients too.
 
 A task whose request fails resumes where it was. If the source is dead, the task starts over with other sources; their
 number depends on whether the displaced replica is alive. Each task records its progress in the store after the rows
@@ -383,6 +384,11 @@ class StreamReceiver:
     def _answered(self, session: _Session, task: _Task, body: bytes) -> None:
         """Apply a reply: a chunk, or Paxos states."""
         if session is not self._session:
+            return
+        store = self._bulk.ports.store
+        if getattr(store, "is_behind", False) and store.read_only is None:
+            again = partial(self._answered, session, task, body)
+            self._scheduler.after(limits.STREAM_BEHIND_MS, partial(self._bulk.pace.add, again))
             return
         self.progress.waits = ""
         self.progress.bytes += len(body)
