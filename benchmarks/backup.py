@@ -50,12 +50,13 @@ from ourodb.cql.wire.client_messages import encode_execute, encode_query
 from ourodb.cql.wire.codes import EXECUTE, QUERY, Consistency
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import RequestError
+from ourodb.server.memory import fitted
 from ourodb.testing import cluster
 from ourodb.testing.ring import PATIENCE_S, Ring, RingNode
 
 OURO = (sys.executable, "-m", "ourodb.cli")
 AS_IN_PRODUCTION = [
-    f"--{name.replace('_', '-')}={getattr(Config(), name)}"
+    f"--{name.replace('_', '-')}={getattr(fitted(Config(processes=3)), name)}"
     for name in ("gossip_ms", "durability", "memtable_mb", "cache_mb")
 ]
 KINDS = {"ring": "eventual", "leaders": "global"}

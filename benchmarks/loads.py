@@ -23,6 +23,7 @@ from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.run import MEASURE, PRELOAD, PhaseResult, prepare_schema
 from ourodb.client.connection import ClientError
+from ourodb.config import SMALL_VARIABLE
 from ourodb.errors import RequestError
 from ourodb.testing.ring import Ring
 
@@ -83,6 +84,7 @@ def ouro(nodes: int, durability: str, build: Path | None = None, login: bool = F
     Raises:
         RingError: they don't start.
     """
+    os.environ[SMALL_VARIABLE] = ""
     ring = Ring(nodes, options=[f"--durability={durability}"], login=login)
     options = tuple(option for option in ring.plan.options if not option.startswith(FOR_TESTS))
     ring.plan = replace(ring.plan, options=options)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,7 @@ from tests.harness.fork import fork_node
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base.observe import log
+from ourodb.config import SMALL_VARIABLE
 from ourodb.testing import ring
 
 pytest_plugins = [
@@ -46,6 +48,7 @@ ring.start_node = fork_node  # type: ignore[assignment]
 ring.POLL_S = 0.1  # type: ignore[misc]
 
 hide_authorities()
+os.environ[SMALL_VARIABLE] = "1"
 
 
 def pytest_collection_finish() -> None:

@@ -30,6 +30,8 @@ OTHERS_VARIABLES = (
     CORES_VARIABLE,
 )
 """Environment variables with our prefix that aren't node options."""
+SMALL_VARIABLE = "OURODB_SMALL"
+"""Unless empty, a node's default sizes don't grow with the machine. Older releases refuse unknown ``OURO_`` names."""
 CONFIG_FILE_BYTES_MAX = 1 << 20
 DEFAULT_PEER_PORT = 7000
 HOST_NAME = re.compile(r"[^\s:/?#@*\[\]]+")
@@ -123,7 +125,7 @@ class Config:
         1,
         "Number of processes, each a member of the ring on ports counted up from those given; 0 for all cores."
         " With 0 or without this option a data folder keeps its processes. Without it a new one gets all cores,"
-        " unless you set an option besides --data, --durability, --auth and --log-level.",
+        " unless you set an option besides --data, --durability, --auth, --memory-mb and --log-level.",
         most=limits.CORES_MAX,
     )
     core_addresses: str = _option(
@@ -208,10 +210,9 @@ class Config:
         choices=("on", "off"),
     )
     joins_mb: int = _option(
-        512,
-        "Memory for joins, MiB; a larger join spills to the data folder. The default is lowered to fit"
-        " the memory limit of a container or service.",
-        least=64,
+        0,
+        "Memory for joins, MiB; a larger join spills to the data folder.",
+        least=limits.JOINS_MB_MIN,
         most=1 << 20,
     )
     joins_seconds: int = _option(60, "Timeout of a join, in seconds.", least=1, most=86_400)
@@ -229,15 +230,24 @@ class Config:
         least=128,
         most=1 << 20,
     )
+    memory_mb: int = _option(
+        0,
+        "Memory of all processes of --cores together, MiB; write buffers and caches share it. Joins, functions and"
+        " backups take theirs on top while they run. 0 for half of the machine, or of its control group.",
+    )
+    processes: int = _option(
+        1, "Number of processes that share --memory-mb; ouro serve --cores sets it.", least=1, hidden=True
+    )
+    prepared_mb: int = _option(0, "Memory for prepared statements, MiB.", least=1, most=1 << 20)
     memtable_mb: int = _option(
-        32, "Memtable size: memory for writes that aren't in data files yet, MiB.", least=1, most=65536
+        0, "Memtable size: memory for writes that aren't in data files yet, MiB.", least=1, most=65536
     )
     cache_mb: int = _option(
-        32, "Block cache size: memory for blocks read from data files, MiB.", least=1, most=1 << 20
+        0, "Block cache size: memory for blocks read from data files, MiB.", least=1, most=1 << 20
     )
     row_cache_mb: int = _option(
-        limits.ROW_CACHE_BYTES >> 20,
-        "Row cache size: memory for rows and slices that were read, MiB. Under a memory limit the default is lower.",
+        0,
+        "Row cache size: memory for rows and slices that were read, MiB.",
         least=limits.FETCHED_BYTES_MAX >> 20,
         most=1 << 20,
     )

@@ -9,9 +9,6 @@ from pathlib import Path
 import pytest
 
 from ourodb.base.machine import memory_limit_bytes, usable_cores
-from ourodb.config import Config
-from ourodb.server.net.engine import within_memory
-from ourodb.sql.engine.memory import PROCESS_BYTES, READERS
 
 pytestmark = pytest.mark.slow
 
@@ -95,18 +92,3 @@ def test_a_quota_limits_the_cores(
     monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(8)))
     lay_out(tmp_path, groups, mounts, limits)
     assert usable_cores(tmp_path) == cores
-
-
-def test_joins_get_what_the_node_leaves_of_a_limit() -> None:
-    joins_mb = {mib: within_memory(Config(), mib * MIB).joins_mb for mib in (256, 1024, 2048, 4096)}
-    assert joins_mb == {256: 64, 1024: 64, 2048: 249, 4096: 512}
-    assert PROCESS_BYTES + (1 + READERS) * joins_mb[2048] * MIB < 2048 * MIB
-    assert within_memory(Config(cache_mb=896), 2048 * MIB).joins_mb == 76
-    assert within_memory(Config(joins_mb=1000), 1024 * MIB).joins_mb == 1000
-    assert within_memory(Config(), None) == Config()
-
-
-def test_the_row_cache_gets_a_share_of_a_limit() -> None:
-    cache_mb = {mib: within_memory(Config(), mib * MIB).row_cache_mb for mib in (128, 1024, 2048, 4096)}
-    assert cache_mb == {128: 16, 1024: 64, 2048: 128, 4096: 128}
-    assert within_memory(Config(row_cache_mb=500), 1024 * MIB).row_cache_mb == 500

@@ -15,8 +15,8 @@ from ourodb.client.local import layout
 from ourodb.client.local.process import who_listens
 from ourodb.config import Config
 
-PLAIN_OPTIONS: Final = {"data", "durability", "auth", "log_level"}
-"""They mean the same for several processes as for one, unlike an address, a port or a size of memory."""
+PLAIN_OPTIONS: Final = {"data", "durability", "auth", "memory_mb", "log_level"}
+"""They mean the same for several processes as for one, unlike an address, a port or the size of a cache."""
 
 
 def counted(**options: Any) -> Config:
@@ -26,7 +26,9 @@ def counted(**options: Any) -> Config:
     # A start that fails on a taken port must leave the folder fit for any options.
     is_plain = options.keys() <= PLAIN_OPTIONS and not any(who_listens(config.listen, one) for one in ports)
     is_left_open = "cores" not in options and (is_plain or layout.is_there(config.data_path))
-    count = count_for(config.data_path) if is_left_open or config.cores == 0 else config.cores
+    count = (
+        count_for(config.data_path, config.memory_mb) if is_left_open or config.cores == 0 else config.cores
+    )
     if not is_left_open or count == 1 or options.keys() & {"listen", "advertise", "core_addresses"}:
         return replace(config, cores=count)
     # The next ports, and the next addresses of loopback, are where people start a second node.
@@ -34,7 +36,7 @@ def counted(**options: Any) -> Config:
     return replace(config, cores=count, core_addresses=",".join([config.listen, *others]))
 
 
-def count_for(folder: Path) -> int:
+def count_for(folder: Path, memory_mb: int = 0) -> int:
     """Return the number of processes for a data folder.
 
     Raises:
@@ -45,7 +47,9 @@ def count_for(folder: Path) -> int:
         return len(plan.nodes) if plan.is_of_cores else 1
     if not _is_new(folder):
         return 1
-    return max(min(usable_cores(), memory_bytes() // limits.CORE_MEMORY_BYTES, limits.CORES_CHOSEN_MAX), 1)
+    # A core's memory includes the page cache's half, which --memory-mb doesn't.
+    room_bytes = 2 * memory_mb * limits.MIB or memory_bytes()
+    return max(min(usable_cores(), room_bytes // limits.CORE_MEMORY_BYTES, limits.CORES_CHOSEN_MAX), 1)
 
 
 def _is_new(folder: Path) -> bool:

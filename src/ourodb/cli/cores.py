@@ -39,6 +39,7 @@ from ourodb.client.local.process import CANT_START, WAS_REMOVED, how_it_ended
 from ourodb.client.local.residents import residents
 from ourodb.client.local.ring import LocalRing
 from ourodb.config import CORES_VARIABLE, Config
+from ourodb.server.memory import fitted
 from ourodb.server.net.names import resolved
 
 READY: Final = " ready: "
@@ -67,6 +68,7 @@ def run(config: Config, given: Mapping[str, object], config_file: str | None) ->
     """
     plan = planned(config)
     _check_start(config, plan)
+    fitted(replace(config, processes=len(plan.members)))
     layout.save(config.data_path, plan)
     if not config.secret:
         layout.make_secret(config.data_path)
@@ -270,6 +272,7 @@ class Cores:
         if self.config.join:
             seeds = ",".join(format_address(*seed) for seed in self.config.seeds)
             arguments.append(f"--join={seeds}")
+        arguments.append(f"--processes={len(self.cores)}")
         return ["serve", *self._shared, *arguments, "--cores=1", "--core-addresses="]
 
     async def _tell_when_ready(self) -> None:

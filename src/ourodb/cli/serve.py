@@ -54,6 +54,8 @@ def parser() -> argparse.ArgumentParser:
     result.add_argument("--config", metavar="FILE", help="TOML file with any of these options.")
     for name, option in OPTIONS.items():
         default = "all, or 1" if name == "cores" else option.default
+        if default == 0 and option.metadata["least"]:
+            default = "follows --memory-mb"
         result.add_argument(
             f"--{name.replace('_', '-')}",
             metavar="|".join(option.metadata["choices"]) or ("N" if option.type == "int" else "TEXT"),

@@ -277,6 +277,7 @@ class Member:
             Tallies(clock.monotonic_ns, config.tables_measured),
             self.members_without,
             lambda: self.former_peers.are_there(),
+            config.prepared_mb << 20,
         )
         if len(self.view.members) > 1:
             self.processor.pause_detector.begin()

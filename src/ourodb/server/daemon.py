@@ -30,7 +30,7 @@ from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
 from ourodb.base.addresses import format_address
 from ourodb.base.contact import Contact, publish
-from ourodb.base.machine import memory_limit_bytes, raise_file_limit
+from ourodb.base.machine import raise_file_limit
 from ourodb.base.observe.log import configure_logging
 from ourodb.base.ports import Address, Ports
 from ourodb.base.secret import make_secret, new_secret, read_secret, secret_of
@@ -64,13 +64,14 @@ from ourodb.server.admin.status import (
 )
 from ourodb.server.admin.system_views import Monitoring
 from ourodb.server.admin.tables import Tables
+from ourodb.server.memory import SHARES, fitted
 from ourodb.server.net.acceptance import Acceptance
 from ourodb.server.net.admin import AdminServer
 from ourodb.server.net.audit import AuditFile
 from ourodb.server.net.clients import ClientProtocol, ClientServer
 from ourodb.server.net.distance import Distance
 from ourodb.server.net.drain import part
-from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address, within_memory
+from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.garbage import Garbage
 from ourodb.server.net.gate import Gate
@@ -128,7 +129,8 @@ class Daemon:
             ConfigurationProblem: a port is in use, or the configuration contradicts itself.
             StoreError: the store can't be opened; the message is for the operator.
         """
-        self.config = config
+        self._chosen = config.chosen()
+        self.config = config = fitted(config)
         self.loop = loop
         self.ended: asyncio.Future[None] = loop.create_future()
         self.peer_port = config.peer_port
@@ -231,6 +233,7 @@ class Daemon:
                 log.warning(warning)
         for warning in self._exposure_warnings():
             log.warning(warning, address=config.listen)
+        log.info("memory", **{name: getattr(config, name) for name in (*SHARES, "joins_mb")})
         node.start()
         if not self._joined.done() and node.former is None:
             log.info("joining", seeds=config.join)
@@ -305,7 +308,7 @@ class Daemon:
             self.transport,
             self.overview,
             self.tables,
-            SnapshotRoutes(node, self.store, self._secret_file()),
+            SnapshotRoutes(node, self.store, self._secret_file(), self._chosen),
             self.backups,
             self.restores,
             self.restoring,
@@ -624,7 +627,7 @@ def run(config: Config) -> int:
     configure_logging(config.log_level, config.log_format)
     called = [host for host in (config.listen, config.advertise) if HOST_NAME.fullmatch(host)]
     config = replace(
-        within_memory(config, memory_limit_bytes()),
+        config,
         listen=resolved(config.listen, "--listen"),
         advertise=resolved(config.advertise, "--advertise") if config.advertise else "",
         host_id=config.host_id or socket.gethostname(),

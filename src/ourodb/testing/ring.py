@@ -18,7 +18,7 @@ from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.layout import NodePlan
-from ourodb.client.local.process import clean_environment
+from ourodb.client.local.process import clean_environment, staying_small
 from ourodb.testing.places import free_network, new_folder
 from ourodb.testing.process import PATIENCE_S as PATIENCE_S
 from ourodb.testing.process import POLL_S, ServerProcess, start_node, until
@@ -85,7 +85,8 @@ class RingNode(ServerProcess):
             *self.extra_options,
             *plan.arguments(self._ring.folder, self.plan),
         ]
-        self._launch(lambda: start_node(arguments, self.log_path, clean_environment(os.environ)))
+        environment = staying_small(clean_environment(os.environ))
+        self._launch(lambda: start_node(arguments, self.log_path, environment))
 
     def status(self, path: str = "/status", body: dict[str, Any] | None = None) -> dict[str, Any]:
         """Send a request to its admin API, and return the response.

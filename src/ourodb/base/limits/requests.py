@@ -346,7 +346,7 @@ ROW_CACHE_BYTES: Final = 128 * MIB
 """Records that were read lately, with their keys and what Python needs for both."""
 
 ROW_CACHE_PARTS: Final = 16
-"""By default the row cache takes at most one of so many parts of a memory limit."""
+"""A small node's row cache takes at most one of so many parts of a memory limit."""
 
 CACHED_RECORDS_MAX: Final = 1 << 20
 """Keys in the row cache. The loop waits while their dict is rebuilt."""

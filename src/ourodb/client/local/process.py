@@ -16,6 +16,8 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
+from ourodb.config import SMALL_VARIABLE
+
 CANT_START: Final = 2
 WAS_REMOVED: Final = 3
 """The exit codes of ``ouro serve`` when the node can't start as configured, and when its cluster has removed it."""
@@ -151,6 +153,11 @@ def _listening_inode(address: str, port: int) -> str | None:
             if fields[1] in places and fields[3] == LISTENING:
                 return fields[9]
     return None
+
+
+def staying_small(environment: Mapping[str, str]) -> dict[str, str]:
+    """The environment for one of several nodes on a machine. A benchmark sets the variable to nothing beforehand."""
+    return {SMALL_VARIABLE: "1", **environment}
 
 
 def clean_environment(environment: Mapping[str, str]) -> dict[str, str]:

@@ -7,6 +7,7 @@ process as ours, so other processes on this machine are never touched.
 from __future__ import annotations
 
 import fcntl
+import os
 import signal
 import subprocess
 import time
@@ -26,6 +27,7 @@ from ourodb.client.local.process import (
     note,
     running,
     start_detached,
+    staying_small,
     who_listens,
 )
 from ourodb.config import expanded
@@ -157,7 +159,7 @@ class LocalRing:
         command = [*self.plan.command(self.folder, node), *more]
         try:
             self._log_starts[node.name] = log.stat().st_size if log.exists() else 0
-            process = self._started[node.name] = start_detached(command, log)
+            process = self._started[node.name] = start_detached(command, log, staying_small(os.environ))
             note(self.pid_file(node), process.pid)
         except OSError as error:
             raise LayoutError(f"{node.name} can't be started: {error.strerror} ({log})") from error

@@ -145,6 +145,7 @@ class QueryProcessor:
         tallies: Tallies,
         members_without: Callable[[int], list[str]],
         has_former_peers: Callable[[], bool],
+        prepared_bytes_max: int,
     ) -> None:
         """Args:
         address: where this node's clients connect.
@@ -155,7 +156,7 @@ class QueryProcessor:
         self._infos = infos
         self.compiler = compiler = Compiler(metadata.view, rows, reads, tallies, members_without)
         self.traces = Traces(ports, coordinator, rows, address, lambda: compiler.view)
-        self.prepared: PreparedStatements[Any] = PreparedStatements()
+        self.prepared: PreparedStatements[Any] = PreparedStatements(prepared_bytes_max)
         self.clock = clock
         self.tallies = tallies
         self.random = ports.random

@@ -55,8 +55,9 @@ class PreparedStatement(Generic[P]):
 class PreparedStatements(Generic[P]):
     """An LRU cache of prepared statements by id."""
 
-    def __init__(self) -> None:
+    def __init__(self, bytes_max: int = 0) -> None:
         self.evicted = 0
+        self._bytes_max = bytes_max or limits.PREPARED_BYTES_MAX
         self._by_id: OrderedDict[bytes, PreparedStatement[P]] = OrderedDict()
         self._latest: dict[bytes, bytes] = {}
         """The id of the statement that was added last with this stem."""
@@ -73,9 +74,7 @@ class PreparedStatements(Generic[P]):
         self._latest[statement.id[:STEM_BYTES]] = statement.id
         self._bytes += plan_bytes(statement.text)
         # The newest stays, however large: its client would prepare it again and again.
-        while len(self) > 1 and (
-            len(self) > limits.PREPARED_STATEMENTS_MAX or self._bytes > limits.PREPARED_BYTES_MAX
-        ):
+        while len(self) > 1 and (len(self) > limits.PREPARED_STATEMENTS_MAX or self._bytes > self._bytes_max):
             self.remove(next(iter(self._by_id)))
             self.evicted += 1
 

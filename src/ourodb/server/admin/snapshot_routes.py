@@ -32,14 +32,16 @@ WRITE_OUT_STEP_S: Final = 0.005
 class SnapshotRoutes:
     """A member's snapshots."""
 
-    def __init__(self, node: Member, store: RocksStore, secret_file: str) -> None:
+    def __init__(self, node: Member, store: RocksStore, secret_file: str, options: dict[str, str]) -> None:
         """
         Args:
             secret_file: the absolute path of the node's secret, for manifests; empty if it was given as text.
+            options: those that the operator has chosen, for manifests.
         """
         self._node = node
         self._store = store
         self._secret_file = secret_file
+        self._options = options
         self._folder = node.config.data_path / SNAPSHOTS
         self._sealing: set[str] = set()
         """Names of snapshots that are being made, or deleted."""
@@ -108,7 +110,7 @@ class SnapshotRoutes:
             "roles": sorted(view.access.roles),
             "schema_epoch": view.schema.epoch,
             "ranges": ranges_held(node),
-            "options": node.config.chosen(),
+            "options": self._options,
             "secret_file": self._secret_file,
         }
 

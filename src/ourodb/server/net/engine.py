@@ -17,21 +17,18 @@ import ipaddress
 import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 import structlog
 
-from ourodb.base import limits
 from ourodb.base.children import RUN_MODULE
 from ourodb.base.machine import end_first
 from ourodb.base.ports import Answered
 from ourodb.base.trust import Trust
-from ourodb.config import OPTIONS, Config
 from ourodb.errors import InvalidRequest, OuroError, Overloaded
 from ourodb.query.sql_messages import HATCH, HEAD, LISTENING, PASSWORD, Answer, encode, framed, too_long
 from ourodb.server.net.sockets import hand_over
-from ourodb.sql.engine.memory import joining_mb_within
 
 log = structlog.get_logger()
 
@@ -54,9 +51,6 @@ JOINS: Final = "joins"
 """The folder in a node's data folder for temporary data that doesn't fit into memory."""
 PACKAGES: Final = ("duckdb", "nanoarrow", "numpy", "sqlglot")
 
-NODE_MB: Final = 256
-"""Left to a node beside its memtables and its caches, where memory is limited."""
-
 MISSING: Final = (
     "Joins and other SQL need some more packages where this node runs:"
     " pip install '.[sql]' in OuroDB's folder"
@@ -69,25 +63,6 @@ def own_address(listen: str) -> str:
     if not address.is_unspecified:
         return listen
     return "127.0.0.1" if address.version == 4 else "::1"
-
-
-def within_memory(config: Config, limit_bytes: int | None) -> Config:
-    """Return the config with the defaults of ``row_cache_mb`` and ``joins_mb`` lowered to fit a memory limit."""
-    if limit_bytes is None:
-        return config
-    option = OPTIONS["row_cache_mb"]
-    if config.row_cache_mb == option.default:
-        share_mb = max(limit_bytes // limits.ROW_CACHE_PARTS >> 20, option.metadata["least"])
-        config = replace(config, row_cache_mb=min(config.row_cache_mb, share_mb))
-    option = OPTIONS["joins_mb"]
-    if config.joins_mb != option.default:
-        return config
-    node_mb = NODE_MB + config.cache_mb + config.row_cache_mb + config.memtable_mb * limits.MEMTABLES_MAX
-    fitting_mb = max(joining_mb_within(limit_bytes - (node_mb << 20)), option.metadata["least"])
-    if fitting_mb >= config.joins_mb:
-        return config
-    log.info("memory is limited", limit_mib=limit_bytes >> 20, joins_mb=fitting_mb)
-    return replace(config, joins_mb=fitting_mb)
 
 
 @dataclass(slots=True)
