@@ -102,7 +102,7 @@ def test_a_chunk_of_a_stream_keeps_newer_rows_and_gets_only_these(cold, held, is
     writes.mend(chunk, NOW, heard.append, is_copy=True)
     scheduler.run_until(lambda: bool(writes._unsettled))
     if not (held and is_one_partition):
-        assert len(store._cached) == len(held), "every get leaves its key in the cache"
+        assert len(store._cache.records) == len(held), "every get leaves its key in the cache"
     writes.settle()
     assert heard == [None]
     stored = [value.endswith(b"new") for _, value in store.scan(DATA, b"", b"\xff")]
