@@ -25,7 +25,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-alone tests-apart tests-demo \
-  tests-compiled seeds-compiled thorough sweep soak soak-tests check lint types layers format accept compiled lock clean \
+  tests-compiled seeds-compiled thorough sweep soak soak-tests check lint types layers format accept figures compiled lock clean \
   quick-instructions instructions wheels wheel-tried
 
 help:
@@ -37,7 +37,8 @@ help:
 	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
-	@echo "make accept  measure speed, also beside Apache Cassandra, and write reports"
+	@echo "make accept  measure speed against its targets, and write a report"
+	@echo "make figures measure YCSB and other loads beside Apache Cassandra, and write docs/internals/figures.md"
 	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp312-aarch64"
 	@echo "make compiled the wheel for this Python, unpacked in build/compiled"
 	@echo "make instructions keep the instructions that a request takes today, which make quick compares"
@@ -167,6 +168,9 @@ format: $(VENV)/.stamp-dev
 
 accept: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python benchmarks/accept.py
+
+figures: $(VENV)/.stamp-dev build/compiled/.stamp
+	$(BIN)/python benchmarks/figures.py $(FIGURES_ARGS)
 
 # --- compiled code ----------------------------------------------------------------------------------------------
 

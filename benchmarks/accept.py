@@ -1,11 +1,9 @@
 """Measures what OuroDB promises, and writes ``reports/accept.md`` and ``reports/accept.json``.
 
     make accept
-    python benchmarks/accept.py --runs 5 --seconds 20 --cassandra 127.0.0.1:9042
-    python benchmarks/accept.py --only cassandra
+    python benchmarks/accept.py --runs 5 --seconds 20
 
-Last it compares OuroDB with Apache Cassandra 5, which it starts itself unless ``--cassandra`` names a server.
-``versus`` describes that part, which writes ``reports/cassandra.md``.
+``figures`` compares OuroDB with Apache Cassandra.
 
 All of it, load generator and servers, runs on two cores of this machine, so on a machine that does something else
 meanwhile the figures are low; the report says how busy it was at the start. A figure is the median of several runs,
@@ -40,7 +38,6 @@ import etcd_cluster
 import indexes
 import joins
 import postgres_cluster
-import versus
 from loads import processor_s, replication, resident_mib
 from responder import respond
 from rocksdict import Options as EngineOptions
@@ -165,10 +162,6 @@ FIGURES = {
     "bare_puts": Figure("Puts of the bare engine", "/s"),
     "bare_gets": Figure("Gets of the bare engine", "/s"),
     "generator": Figure("The load generator alone, per CPU second", "/s"),
-    "cassandra_inserts": Figure("Inserts, the other server", "/s"),
-    "cassandra_reads": Figure("Reads, the other server", "/s"),
-    "cassandra_insert_p99_ms": Figure("p99 of its inserts", "ms"),
-    "cassandra_read_p99_ms": Figure("p99 of its reads", "ms"),
 }
 
 
@@ -221,16 +214,16 @@ def load(options: Options) -> tuple[float, float]:
     return measured.throughput, histogram.corrected(histogram.percentile(50)).percentile(99) / 1e6
 
 
-def measure_server(hosts: tuple[tuple[str, int], ...], seconds: float, prefix: str) -> dict[str, float]:
+def measure_server(hosts: tuple[tuple[str, int], ...], seconds: float) -> dict[str, float]:
     """Inserts over rows that exist, then reads of them."""
     options = replace(LOAD, hosts=hosts, duration_s=seconds)
     inserts, insert_p99 = load(replace(options, reads=0.0))
     reads, read_p99 = load(replace(options, reads=1.0, drop=False, preload=False))
     return {
-        f"{prefix}inserts": inserts,
-        f"{prefix}reads": reads,
-        f"{prefix}insert_p99_ms": insert_p99,
-        f"{prefix}read_p99_ms": read_p99,
+        "inserts": inserts,
+        "reads": reads,
+        "insert_p99_ms": insert_p99,
+        "read_p99_ms": read_p99,
     }
 
 
@@ -239,7 +232,7 @@ def measure_nodes(folder: Path, seconds: float) -> dict[str, float]:
     with node(folder / "periodic", "periodic") as (port, pid, first_query_s):
         time.sleep(IDLE_SECONDS)
         idle_mib = resident_mib(pid)
-        figures = measure_server((("127.0.0.1", port),), seconds, "")
+        figures = measure_server((("127.0.0.1", port),), seconds)
     with node(folder / "periodic", "periodic") as (_, _, restart_s):
         pass
     with node(folder / "group", "group") as (port, _, _):
@@ -548,9 +541,6 @@ def measure(arguments: argparse.Namespace) -> dict[str, list[float]]:
             figures |= measure_generator(min(arguments.seconds, 5))
         figures["insert_ratio"] = figures["inserts"] / figures["bare_puts"]
         figures["read_ratio"] = figures["reads"] / figures["bare_gets"]
-        if arguments.cassandra:
-            host, _, port = arguments.cassandra.rpartition(":")
-            figures |= measure_server(((host, int(port)),), arguments.seconds, "cassandra_")
         for name, value in figures.items():
             gathered.setdefault(name, []).append(value)
     return gathered
@@ -609,12 +599,10 @@ def report(gathered: dict[str, list[float]], facts: dict[str, Any]) -> tuple[str
 def main() -> int:
     parser = argparse.ArgumentParser(description="Measure what OuroDB promises.")
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=8.0, help="length of each load")
+    parser.add_argument("--seconds", type=float, default=15.0, help="length of each load")
     parser.add_argument("--no-ring", action="store_true", help="leave out what three nodes do")
-    parser.add_argument("--only", choices=[*ALONE, "cassandra"], help="one part of it")
-    parser.add_argument("--cassandra", metavar="HOST:PORT", help="measure this server too, for comparison")
+    parser.add_argument("--only", choices=list(ALONE), help="one part of it")
     parser.add_argument("--reports", type=Path, default=ROOT / "reports", help="where the report goes")
-    versus.add_arguments(parser)
     arguments = parser.parse_args()
 
     two = sorted(os.sched_getaffinity(0))[:2]
@@ -626,8 +614,6 @@ def main() -> int:
         "runs": arguments.runs,
         "seconds": arguments.seconds,
     }
-    if arguments.only == "cassandra":
-        return 0 if versus.compare(arguments, facts) else 1
     try:
         gathered = measure(arguments)
     except (BenchError, ClientError) as error:
@@ -638,8 +624,6 @@ def main() -> int:
     (arguments.reports / "accept.md").write_text(text)
     (arguments.reports / "accept.json").write_text(json.dumps(as_json, indent=1) + "\n")
     print(text)
-    if not arguments.only:
-        versus.compare(arguments, facts)
     return 0
 
 

@@ -1,20 +1,17 @@
 """Apache Cassandra 5 on loopback addresses: one node or several, from the jars that Maven fetches into ``build/``.
 
 Cassandra gets the features that it offers to new clusters (trie memtables off the heap, trie-indexed files, unified
-compaction, Paxos v2), the G1 settings that it ships for Java 17, and no assertions. Its commit log is synced each
-second, like OuroDB's with ``--durability periodic``. All nodes start at once, with tokens that divide the ring evenly.
+compaction, Paxos v2), the G1 settings that it ships for Java 17, and no assertions. Beside ``periodic`` it syncs its
+commit log each second, like OuroDB. Beside ``group`` it runs in ``batch`` mode, which starts a sync at once, for all
+writes that wait; its own ``group`` mode would first let a window pass. All nodes start at once, with tokens that divide
+the ring evenly.
 
 Source: conf/cassandra_latest.yaml and conf/jvm17-server.options of Cassandra.
 """
 
 from __future__ import annotations
 
-import ctypes
 import json
-import os
-import re
-import shutil
-import signal
 import socket
 import subprocess
 import tempfile
@@ -26,36 +23,30 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any, Final
 
+import jvm
 from loads import FAILURES, Server, agree, ask
 
-from ourodb.base.children import PR_SET_PDEATHSIG
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.testing.places import free_network
 
 VERSION: Final = "5.0.9"
-JARS: Final = Path(__file__).resolve().parent.parent / "build" / f"cassandra-{VERSION}"
-JAVAS: Final = (11, 17)
-"""The versions that Cassandra 5 runs on."""
-HEAP_MIB: Final = 2048
+JARS: Final = jvm.BUILD / f"cassandra-{VERSION}"
+HEAP_MIB: Final = {1: 4096, 3: 2048}
+"""Of each node, by their number."""
 TOKENS: Final = 16
 START_S_MAX: Final = 300.0
-COMPILER_NICENESS: Final = -20
 
-PROJECT: Final = f"""\
-<project>
-  <modelVersion>4.0.0</modelVersion>
-  <groupId>ourodb</groupId>
-  <artifactId>benchmarks</artifactId>
-  <version>0</version>
-  <dependencies>
-    <dependency>
-      <groupId>org.apache.cassandra</groupId>
-      <artifactId>cassandra-all</artifactId>
-      <version>{VERSION}</version>
-    </dependency>
-  </dependencies>
-</project>
-"""
+COMMIT_LOGS: Final[dict[str, dict[str, object]]] = {
+    "periodic": {
+        "commitlog_sync": "periodic",
+        "commitlog_sync_period": "1000ms",
+        # Writes wait for a late sync no sooner than with the default period of 10 s.
+        "periodic_commitlog_sync_lag_block": "15s",
+    },
+    # A write holds its thread until the sync, so the default of 32 threads would limit the writes that share one.
+    "group": {"commitlog_sync": "batch", "concurrent_writes": 128, "concurrent_counter_writes": 128},
+}
+"""Settings, by the durability of OuroDB that they match."""
 LOGGING: Final = """\
 <configuration>
   <appender name="out" class="ch.qos.logback.core.ConsoleAppender">
@@ -76,52 +67,22 @@ INTERNALS: Final = {
 }
 """Packages of the JDK that Cassandra reaches into, by module."""
 MACHINE: Final = (
-    f"-Xms{HEAP_MIB}m -Xmx{HEAP_MIB}m -Xss256k -XX:+AlwaysPreTouch -XX:+PerfDisableSharedMem -XX:+UseG1GC"
+    "-Xss256k -XX:+AlwaysPreTouch -XX:+PerfDisableSharedMem -XX:+UseG1GC"
     " -XX:+ParallelRefProcEnabled -XX:MaxTenuringThreshold=1 -XX:G1HeapRegionSize=16m -XX:MaxGCPauseMillis=300"
     " -XX:G1RSetUpdatingPauseTimePercent=5 -XX:InitiatingHeapOccupancyPercent=70"
-    " -XX:CICompilerCount=3 -XX:-UseDynamicNumberOfCompilerThreads -XX:CompileCommand=quiet"
+    " -XX:CompileCommand=quiet"
 ).split()
-"""Options of the JVM. The JIT may use both cores, and its threads stay, so that their processor time can be read."""
-
-_prctl: Final = ctypes.CDLL(None).prctl
-
-
-def lacking() -> str:
-    """What this machine lacks to run Cassandra; "" if nothing."""
-    if not shutil.which("java"):
-        return "Java isn't installed; Debian's package is openjdk-17-jre-headless"
-    told = subprocess.run(["java", "-version"], capture_output=True, text=True, check=False).stderr
-    version = re.search(r'version "(\d+)', told)
-    if version is None or int(version[1]) not in JAVAS:
-        return f"Cassandra {VERSION} runs on Java 11 or 17; put one of them first on PATH"
-    if not JARS.exists() and not shutil.which("mvn"):
-        return "Maven isn't installed, which fetches Cassandra; Debian's package is maven"
-    return ""
-
-
-def fetch() -> None:
-    """Fetch the jars, unless they are there. Raises BenchError."""
-    if JARS.exists():
-        return
-    JARS.parent.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=JARS.parent) as temporary:
-        folder = Path(temporary)
-        (folder / "pom.xml").write_text(PROJECT)
-        command = ["mvn", "--batch-mode", "--quiet", "dependency:copy-dependencies", "-DincludeScope=runtime"]
-        maven = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-        if maven.returncode:
-            raise BenchError(f"Maven couldn't fetch Cassandra {VERSION}:\n{maven.stdout[-1000:]}")
-        (folder / "target" / "dependency").rename(JARS)
+"""Options of the JVM."""
 
 
 @contextmanager
-def cassandra(nodes: int) -> Iterator[Server]:
+def cassandra(nodes: int, durability: str) -> Iterator[Server]:
     """Run nodes that know each other.
 
     Raises:
         BenchError: they can't be fetched, or don't start.
     """
-    fetch()
+    jvm.fetch(JARS, f"org.apache.cassandra:cassandra-all:{VERSION}")
     first, (cql_port, peer_port, _) = free_network(nodes)
     addresses = [str(IPv4Address(first) + number) for number in range(nodes)]
     with ExitStack() as stack:
@@ -129,7 +90,8 @@ def cassandra(nodes: int) -> Iterator[Server]:
         processes = {}
         for address in addresses:
             folder = parent / address
-            processes[folder] = _start(folder, settings(addresses, address, cql_port, peer_port))
+            configuration = settings(addresses, address, cql_port, peer_port) | COMMIT_LOGS[durability]
+            processes[folder] = _start(folder, configuration, HEAP_MIB[nodes])
             stack.callback(processes[folder].wait)
             stack.callback(processes[folder].kill)
         hosts = tuple((address, cql_port) for address in addresses)
@@ -158,10 +120,6 @@ def settings(addresses: Sequence[str], address: str, cql_port: int, peer_port: i
         "auto_bootstrap": False,
         "auto_snapshot": False,
         "internode_compression": "none",
-        "commitlog_sync": "periodic",
-        "commitlog_sync_period": "1000ms",
-        # Writes wait for a late sync no sooner than with the default period of 10 s.
-        "periodic_commitlog_sync_lag_block": "15s",
         "storage_compatibility_mode": "NONE",
         "memtable": {"configurations": {"default": {"class_name": "TrieMemtable"}}},
         "memtable_allocation_type": "offheap_objects",
@@ -180,7 +138,7 @@ def settings(addresses: Sequence[str], address: str, cql_port: int, peer_port: i
     }
 
 
-def _start(folder: Path, configuration: dict[str, Any]) -> subprocess.Popen[bytes]:
+def _start(folder: Path, configuration: dict[str, Any], heap_mib: int) -> subprocess.Popen[bytes]:
     folder.mkdir()
     # JSON is YAML, too.
     (folder / "cassandra.yaml").write_text(json.dumps(configuration))
@@ -204,7 +162,10 @@ def _start(folder: Path, configuration: dict[str, Any]) -> subprocess.Popen[byte
     }
     command = [
         "java",
+        f"-Xms{heap_mib}m",
+        f"-Xmx{heap_mib}m",
         *MACHINE,
+        *jvm.COMPILERS,
         "-XX:CompileCommandFile=hotspot_compiler",
         f"-javaagent:{next(JARS.glob('jamm-*.jar'))}",
         *(f"-D{name}={value}" for name, value in properties.items()),
@@ -225,7 +186,7 @@ def _start(folder: Path, configuration: dict[str, Any]) -> subprocess.Popen[byte
             stdout=log,
             stderr=subprocess.STDOUT,
             start_new_session=True,
-            preexec_fn=lambda: _prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0),
+            preexec_fn=jvm.die_with_parent,
         )
 
 
@@ -246,41 +207,3 @@ def _wait_until_ready(options: Options, processes: dict[Path, subprocess.Popen[b
                 raise BenchError(f"Cassandra didn't start; its log ends with:\n{log[-2000:]}")
             time.sleep(0.25)
     agree(options)
-
-
-def compiler_threads(pids: Sequence[int]) -> list[Path]:
-    """The folders in /proc of the JIT's threads."""
-    found = []
-    for pid in pids:
-        for thread in Path(f"/proc/{pid}/task").iterdir():
-            # Other threads come and go.
-            with suppress(OSError):
-                if (thread / "comm").read_text().startswith(("C1 Compiler", "C2 Compiler")):
-                    found.append(thread)
-    return found
-
-
-def compilers_s(threads: Sequence[Path]) -> tuple[float, float]:
-    """Seconds for which these threads have run, and have waited for a core.
-
-    Source: Documentation/scheduler/sched-stats.rst of Linux.
-    """
-    times = [(thread / "schedstat").read_text().split() for thread in threads]
-    return sum(int(each[0]) for each in times) / 1e9, sum(int(each[1]) for each in times) / 1e9
-
-
-@contextmanager
-def compilers_first(threads: Sequence[Path]) -> Iterator[None]:
-    """Let the JIT go before a node's hundred other threads, if this user may: a warm-up then ends much sooner."""
-    usual = os.getpriority(os.PRIO_PROCESS, 0)
-
-    def renice(niceness: int) -> None:
-        for thread in threads:
-            with suppress(OSError):
-                os.setpriority(os.PRIO_PROCESS, int(thread.name), niceness)
-
-    renice(COMPILER_NICENESS)
-    try:
-        yield
-    finally:
-        renice(usual)

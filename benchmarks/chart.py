@@ -94,14 +94,14 @@ def bars(
     title: str,
     x: Axis,
     groups: Sequence[str],
-    series: Mapping[str, Mapping[str, float | None]],
+    series: Mapping[str, Mapping[str, float]],
     form: str,
     mark: float,
 ) -> str:
     """A picture of horizontal bars from 0, with one bar of each series in each group.
 
     Args:
-        series: values by the series' name and the group's; None stands for a measurement that failed.
+        series: values by the series' name and the group's.
         form: makes the text beside a bar.
         mark: the value at which a dashed line stands.
     """
@@ -124,12 +124,11 @@ def bars(
         for at, group in enumerate(groups):
             if group in values:
                 value, height = values[group], top + at * step + (number + 0.5) * BAR
-                end = place(value or 0)
+                end = place(value)
                 parts.append(
                     f'<path d="M{BARS_LEFT} {height}H{end:.1f}v{BAR - 2}H{BARS_LEFT}z" fill="{colour}"/>'
                 )
-                said = "failed" if value is None else form.format(value)
-                parts.append(_text(end + 6, height + BAR - 3, said, "start", colour))
+                parts.append(_text(end + 6, height + BAR - 3, form.format(value), "start", colour))
     dashes = 'stroke-width="1.5" stroke-dasharray="6 5"'
     parts.append(f'<path d="M{place(mark):.1f} {top}V{bottom}" stroke="{INK}" {dashes}/>')
     return "\n".join([*parts, "</svg>", ""])

@@ -21,7 +21,7 @@ from unittest.mock import patch
 from ourodb.cli.bench.generator import SECOND_NS, Generator, Phase, clock, connect
 from ourodb.cli.bench.histogram import Histogram
 from ourodb.cli.bench.options import BenchError, Options
-from ourodb.cli.bench.run import MEASURE, PRELOAD, PhaseResult, prepare_schema
+from ourodb.cli.bench.run import MEASURE, PRELOAD, PhaseResult, Second, prepare_schema
 from ourodb.client.connection import ClientError
 from ourodb.config import SMALL_VARIABLE
 from ourodb.errors import RequestError
@@ -67,6 +67,7 @@ class Turn(NamedTuple):
         done: requests that succeeded; of a scan, rows.
         processor_s: of all nodes together, until they were idle again.
         errors: requests that failed.
+        by_second: ``done`` in each whole second.
     """
 
     done: int
@@ -75,6 +76,7 @@ class Turn(NamedTuple):
     generator_s: float
     latencies: Histogram
     errors: int
+    by_second: Sequence[int] = ()
 
 
 @contextmanager
@@ -128,14 +130,15 @@ def processor_s(pids: Sequence[int]) -> float:
     return total
 
 
-def settle(pids: Sequence[int]) -> None:
-    """Wait until these processes are idle, for ``SETTLE_S_MAX`` at most."""
-    until = time.monotonic() + SETTLE_S_MAX
+def settle(pids: Sequence[int], idle_s: float = LOOK_S, seconds_max: float = SETTLE_S_MAX) -> bool:
+    """Wait until these processes have been idle for ``idle_s``. Return False if they are still busy at the end."""
+    until = time.monotonic() + seconds_max
     while pids and time.monotonic() < until:
         before = processor_s(pids)
-        time.sleep(LOOK_S)
-        if processor_s(pids) - before < IDLE_SHARE * LOOK_S * len(pids):
-            return
+        time.sleep(idle_s)
+        if processor_s(pids) - before < IDLE_SHARE * idle_s * len(pids):
+            return True
+    return not pids
 
 
 def ask(options: Options, *statements: str, node: int = 0) -> list[list[bytes | None]]:
@@ -205,4 +208,7 @@ def _run(server: Server, options: Options, phase: Phase, is_whole: bool = True) 
     latencies = Histogram()
     for histogram in result.latencies.values():
         latencies.add(histogram)
-    return Turn(result.scanned or result.operations, result.elapsed_s, theirs_s, ours_s, latencies, errors)
+    seconds = (result.seconds.get(number, Second()) for number in range(int(result.elapsed_s)))
+    by_second = [second.scanned or second.operations for second in seconds]
+    done = result.scanned or result.operations
+    return Turn(done, result.elapsed_s, theirs_s, ours_s, latencies, errors, by_second)

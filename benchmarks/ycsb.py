@@ -14,7 +14,7 @@ import argparse
 import json
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -64,7 +64,7 @@ class Outcome(NamedTuple):
 
     done: int
     seconds: float
-    by_second: list[int]
+    by_second: Sequence[int]
     p99_ms: float
     errors: int
 

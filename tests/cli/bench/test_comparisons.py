@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
-import argparse
 import importlib
 import xml.etree.ElementTree as ET
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 import pytest
 from tests.cli.bench.servers import responder
 
 from ourodb.cli.bench.histogram import Histogram
+from ourodb.cli.bench.options import BenchError
 from ourodb.errors import Overloaded
 
 pytestmark = pytest.mark.slow
 
-FACTS = {
-    "cpu": "C", "cores_used": 2, "python": "3", "load_average": 0.1, "compiled": True, "runs": 3, "seconds": 3.0,
-    "cassandra": None, "size": 1.0,
-}  # fmt: skip
+SETUP = {"machine": "2 cores of C", "commit": "0123abcd", "seconds": 15.0, "size": 1.0}
 
 
 @pytest.fixture(autouse=True)
@@ -32,28 +30,87 @@ def versus() -> ModuleType:
     return importlib.import_module("versus")
 
 
-def runs(*speeds: float, p99_ms: float, jit_us: float = 1.0) -> dict[str, object]:
-    others = {"p99_ms": p99_ms, "processor_us": 12.5, "memory_mib": 2100.0, "errors": 0, "jit_us": jit_us}
-    return {"runs": [{"per_s": per_s, **others} for per_s in speeds]}
+@pytest.fixture
+def page() -> ModuleType:
+    return importlib.import_module("figures_page")
 
 
-def test_the_table_has_medians_and_says_where_ourodb_falls_short(versus: ModuleType) -> None:
+def runs(*speeds: float, **others: object) -> dict[str, Any]:
+    usual = {
+        "by_second": [], "p99_ms": 5.0, "processor_us": 12.0, "client_us": 3.0, "jit_us": 0.0, "memory_mib": 2104.0,
+        "errors": 0, "is_idle": True,
+    }  # fmt: skip
+    return {"runs": [{"per_s": per_s, **usual, **others} for per_s in speeds]}
+
+
+def entry(*servers: dict[str, Any], commit: str = "0123abcd") -> dict[str, Any]:
+    named = dict(zip(("Cassandra", "wheel", "not compiled"), servers, strict=False))
+    return {"setup": {**SETUP, "commit": commit}, "commands": ["`the command`"], "servers": named}
+
+
+def test_a_ratio_stands_only_if_its_spread_is_smaller_than_its_claim(page: ModuleType) -> None:
     results = {
-        "1": {
-            "reads": {"OuroDB": runs(1e3, 9e4, 6e4, p99_ms=5), "Cassandra": runs(2e4, 2e4, 1e4, p99_ms=40)},
-            "slices": {"OuroDB": runs(3e3, p99_ms=50), "Cassandra": runs(2e3, p99_ms=40, jit_us=12.5)},
-        },
-        "3": {"reads": {"OuroDB": runs(1e3, p99_ms=5), "Cassandra": {"failed": "it broke"}}},
+        "ycsb": {"a": entry(runs(2e4, 2e4, 18e3, p99_ms=40), runs(58e3, 63e3, 6e4), runs(22e3, 32e3, 36e3))}
     }
-    lines = versus.markdown(results, FACTS).splitlines()
-    assert "| reads | 60,000 | 20,000 | 3.00 × | 5.0 / 40 | 12.5 / 12.5 | 2,100 / 2,100 |" in lines
-    assert "| reads | 1,000 | failed | – | 5.0 / – | 12.5 / – | 2,100 / – |" in lines
-    assert [line for line in lines if line.startswith("- ")] == [
-        "- slices of 100: Cassandra wasn't warm; its JIT took 50% of its processor time.",
-        "- slices of 100: OuroDB has less than 2 × the throughput and no lower p99.",
-        "- reads: Cassandra failed: it broke",
+    assert {
+        "| A: half updates | Cassandra | 20,000 (18,000 to 20,000) |  | 40 | 12 | 3.0 | 2,100 |  |",
+        "|  | wheel | 60,000 (58,000 to 63,000) | **3.0 ×** (2.9 to 3.5) | 5.0 | 12 | 3.0 | 2,100 |  |",
+        "|  | not compiled | 32,000 (22,000 to 36,000) | (1.1 to 2.0) | 5.0 | 12 | 3.0 | 2,100 | **noisy** |",
+        "3 runs of 15 s, commit 0123abcd.",
+        "Machine: 2 cores of C.",
+        "- `the command`",
+    } <= set(page.markdown(results).splitlines())
+    results["ycsb"]["c"] = entry(runs(10, 10), runs(12, 40))
+    said = set(ET.fromstring(page.plot(results)).itertext())
+    assert said & {"3.0 ×", "1.2 ×", "2.6 ×"} == {"3.0 ×", "1.2 ×"}
+
+
+def test_the_spread_of_a_single_run_is_that_of_its_thirds(page: ModuleType) -> None:
+    assert page.throughput(runs(20, by_second=[5, 15, 20, 20, 40, 20])) == (20, 10, 30)
+    stalled = entry(runs(20, by_second=[30, 0, 30]), runs(90))
+    assert "**noisy**" in page.markdown({"ycsb": {"a": stalled}})
+
+
+def test_the_page_marks_what_fell_short_failed_or_is_missing(page: ModuleType) -> None:
+    rows = {
+        "a": entry(runs(100, jit_us=12.0), runs(240, errors=7), runs(140, is_idle=False)),
+        "e": entry({"failed": "it broke"}, runs(500), runs(300), commit="4567cdef"),
+    }
+    lines = page.markdown({"ycsb-group": rows}).splitlines()
+    assert [line.split("|")[-2].strip() for line in lines if line.startswith("|")][2:] == [
+        "**not warm**: JIT 50 %",
+        "**7 failed**, **below 2.5 ×**, **no lower p99**",
+        "**left work for its next run**, **below 1.5 ×**",
+        "**failed**: it broke",
+        "",
+        "",
     ]
-    assert {"3.0 ×", "1.5 ×", "failed"} <= set(ET.fromstring(versus.plot(results)).itertext())
+    assert "1 run of 15 s, commit 4567cdef: E: short scans." in lines
+    sections, loads = (line for line in lines if line.startswith("Not measured"))
+    assert sections.startswith("Not measured: YCSB, periodic; One node, periodic;")
+    assert loads == "Not measured: B: 5 % updates; F: read and update; A, one thread; D: newest rows; load."
+
+
+def test_the_next_command_measures_what_is_missing_failed_or_of_another_commit(tmp_path: Path) -> None:
+    figures = importlib.import_module("figures")
+    first = figures.Report(tmp_path, tmp_path)
+    first.save("ycsb", "a", entry(runs(1, 1), runs(3, 3)))
+    first.save("ycsb", "b", entry(runs(1), runs(3)))
+    first.save("ycsb", "c", entry(runs(1, 1), {"failed": "it broke"}))
+    first.save("ycsb", "d", entry(runs(1, 1), runs(3, 3), commit="4567cdef"))
+    assert "it broke" in (tmp_path / "figures.md").read_text()
+
+    def plan(command: str) -> object:
+        return figures.plan_of(
+            figures.parser().parse_args(command.split()), figures.Report(tmp_path, tmp_path), SETUP
+        )
+
+    assert plan("--only ycsb one three --runs 2 1 --rows a b c d scan") == {
+        "ycsb": {"b": range(1, 2), "c": range(2), "d": range(2)},
+        "one": {"scan": range(1)},
+        "three": {"scan": range(1)},
+    }
+    assert plan("--only ycsb --runs 2 --rows a --again") == {"ycsb": {"a": range(2)}}
 
 
 def test_a_load_that_fails_on_one_side_is_still_measured_on_the_other(
@@ -62,22 +119,20 @@ def test_a_load_that_fails_on_one_side_is_still_measured_on_the_other(
     # The responders have no schema.
     monkeypatch.setattr(versus, "create", lambda options: None)
     with responder() as good, responder(interfere=lambda server, request: Overloaded("no")) as bad:
-        sides = {
-            name: versus.Side(versus.Server((("127.0.0.1", server.port),), ()), 1.0)
-            for name, server in (("Cassandra", bad), ("OuroDB", good))
-        }
-        arguments = argparse.Namespace(runs=2, seconds=0.01, warm_up=0.0)
-        found = versus.measure_row(sides, versus.ROWS["appends"], arguments)
+        sides, found = {}, entry(runs(), runs())["servers"]
+        for name, port in (("Cassandra", bad.port), ("wheel", good.port)):
+            server = versus.Server((("127.0.0.1", port),), ())
+            sides[name] = versus.Side(server, versus.OwnClient(server, 1.0))
+        turns = versus.take_turns(sides, versus.OWN["appends"], found, range(2), 0.01, 0.0)
+        assert [len(found["wheel"]["runs"]) for _ in turns] == [1, 2]
     assert "x Overloaded" in found["Cassandra"]["failed"]
-    assert [run["per_s"] > 0 for run in found["OuroDB"]["runs"]] == [True, True]
+    assert [run["per_s"] > 0 for run in found["wheel"]["runs"]] == [True, True]
 
 
-def test_without_java_the_comparison_says_so(
-    versus: ModuleType, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_without_java_the_comparison_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert versus.compare(argparse.Namespace(cassandra=None), FACTS) is False
-    assert "Java isn't installed" in capsys.readouterr().err
+    with pytest.raises(BenchError, match="JDK isn't installed"):
+        importlib.import_module("jvm").version()
 
 
 def test_builds_are_compared_over_all_turns_and_deletions_come_last() -> None:
