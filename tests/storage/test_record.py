@@ -18,6 +18,7 @@ from ourodb.storage.records.record import (
     Header,
     Row,
     UniformShape,
+    cell_value,
     decode_element,
     decode_header,
     decode_range,
@@ -30,6 +31,7 @@ from ourodb.storage.records.record import (
     is_plain,
     restamp,
     rewrite,
+    static_record,
     uniform_cells,
     uniform_marker,
 )
@@ -48,6 +50,11 @@ def test_row_is_read_back(row: Row) -> None:
     record = encode_row(row)
     assert parts(decode_row(record)) == parts(row)
     assert parts(decode_row(b"before" + record, 6)) == parts(row)
+    for column_id, (_, kind, _, value, _) in row.cells.items():
+        assert cell_value(record, column_id) == (value if kind <= EXPIRING else None)
+    assert cell_value(record, max(row.cells, default=0) + 1) is None
+    for deletion in (None, (1, 2)):
+        assert static_record(encode_header(Header(deletion, static=row))) == record
     at = [cell[0] for cell in row.cells.values()]
     at += [part[0] for part in (row.marker, row.deletion) if part is not None]
     assert greatest_timestamp(record) == max(at)

@@ -181,6 +181,17 @@ SLICE_MS_MAX: Final = 4
 STEP_UNITS: Final = 64
 """Units that sliced work does between two checks of these limits."""
 
+BACKFILL_STEPS_MAX: Final = 512
+BACKFILL_BYTES_MAX: Final = 1024 * KIB
+"""An index build writes the entries that it has gathered after so many steps, or once they have so many bytes."""
+
+BACKFILL_RUN_ENTRIES: Final = 4096
+BACKFILL_BATCH_ENTRIES: Final = 256
+"""It sorts, and writes, so many entries in one step."""
+
+BACKFILL_BEHIND_MS: Final = 20
+"""How often it asks whether the engine has caught up with its flushes and compactions."""
+
 LARGE_REQUEST_BYTES: Final = 16 * KIB
 """A BATCH with a longer body is carried out in slices."""
 

@@ -162,7 +162,9 @@ class QueryProcessor:
         self.random = ports.random
         self.rows = rows
         self.slicer = coordinator.slicer
-        self.index_builds = IndexBuilds(rows, rows.store, self.slicer, ports.in_thread, clock)
+        self.index_builds = IndexBuilds(
+            rows, rows.store, self.slicer, ports.in_thread, clock, ports.scheduler
+        )
         self._metadata = metadata
         self._coordinator = coordinator
         self._modifications = modifications

@@ -24,6 +24,6 @@ An index on vectors has no entries, but a graph in memory. It is updated on a th
     entries     the entries of a record; ``texts`` and ``words`` analyze text
     search      a replica's answer to a lookup
     vectors     the graphs; ``nearest`` answers a search for nearest vectors
-    builder     indexes the rows that are older than an index
+    builder     indexes the rows that are older than an index; ``backfill`` does one stretch of them
     verifier    checks entries against rows, and repairs them
 """

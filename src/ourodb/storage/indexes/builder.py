@@ -1,8 +1,9 @@
 """Builds an index over the rows that existed before it.
 
-Once the node knows of an index, every write maintains its entries. Older records get theirs here, in time slices. Each
-is read and indexed without a pause, so no concurrent write is missed or indexed by an old value. A mark in the store
-records the end of the build; until then lookups scan the table instead (``search``).
+Once the node knows of an index, every write maintains its entries. Older records get theirs here, a stretch at a
+time (``backfill``). The next stretch waits while the engine is behind with its flushes or compactions, since a stalled
+engine would refuse the writes of clients too. A mark in the store records the end of the build; until then lookups scan
+the table instead (``search``).
 """
 
 from __future__ import annotations
@@ -10,25 +11,26 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice, takewhile
+from itertools import takewhile
 from operator import attrgetter
 from typing import Any, Final
 
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import Clock, Store, ThreadRunner, Write, value_of
+from ourodb.base.ports import Clock, Scheduler, Store, ThreadRunner, value_of
 from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.cql.types.vector import VectorType
 from ourodb.errors import OuroError, Overloaded
 from ourodb.storage.engine.families import DATA, METADATA
-from ourodb.storage.indexes.entries import NOTHING, is_of_vectors
+from ourodb.storage.indexes.backfill import Backfill
+from ourodb.storage.indexes.entries import TableIndexes, is_of_vectors
 from ourodb.storage.indexes.texts import words_of
 from ourodb.storage.indexes.vectors import VectorGraph, is_installed, similarity_of
 from ourodb.storage.indexes.verifier import Drift, completing, sweeping
-from ourodb.storage.rows import Rows
+from ourodb.storage.rows import Rows, TableRows
 from ourodb.storage.tokens import PositionRange
 from ourodb.storage.write.apply import UnknownIncarnation
 
@@ -71,7 +73,13 @@ class IndexBuilds:
     """
 
     def __init__(
-        self, rows: Rows, store: Store, slicer: Slicer, in_thread: ThreadRunner, clock: Clock
+        self,
+        rows: Rows,
+        store: Store,
+        slicer: Slicer,
+        in_thread: ThreadRunner,
+        clock: Clock,
+        scheduler: Scheduler,
     ) -> None:
         """
         Args:
@@ -83,6 +91,7 @@ class IndexBuilds:
         self._slicer = slicer
         self._in_thread = in_thread
         self._clock = clock
+        self._scheduler = scheduler
         self._known: dict[int, int] = {}
         """The table of each index, by their incarnations."""
         self._dropped: dict[int, list[PositionRange]] = {}
@@ -247,29 +256,42 @@ class IndexBuilds:
         self._unbuilt.pop(index, None)
 
     def _building(self, table: int, index: int) -> SlicedWork[None]:
-        prefix = index.to_bytes(4, "big")
-        first = cursor = table.to_bytes(4, "big")
-        lost = self._rows.batches_lost
+        cursor: bytes | None = table.to_bytes(4, "big")
         while index in self.under_way:
             rows = self._rows.known(table)
-            indexes = rows.use.indexes
-            if indexes is None:
+            if rows.use.indexes is None:
                 break
-            if lost != self._rows.batches_lost:
-                # The lost batch may have held entries of this build: start over.
-                cursor, lost = first, self._rows.batches_lost
-            found = list(islice(self._store.scan(DATA, cursor, rows.keys.end), limits.STEP_UNITS))
-            if not found:
+            if cursor is None:
                 self._end(index)
                 break
-            writes: list[Write] = []
-            for key, record in found:
-                at = rows.keys.position_end(key)
-                indexes.learn(key[len(first) : at], key[at:], record)
-                entries = indexes.all_of(key[len(first) : at], key[at:], record)
-                writes += [(DATA, entry, NOTHING) for entry in entries if entry.startswith(prefix)]
-            self._store.apply(writes)
-            cursor = found[-1][0] + b"\x00"
             self.under_way[index] = int.from_bytes(cursor[4:8], "big") / (1 << 32)
-            yield len(found)
+            if getattr(self._store, "is_behind", False) and self._store.read_only is None:
+                yield self._pause
+            else:
+                cursor = yield from self._filling(rows, rows.use.indexes, index, cursor)
         self.under_way.pop(index, None)
+
+    def _filling(
+        self, rows: TableRows, indexes: TableIndexes, index: int, start: bytes
+    ) -> SlicedWork[bytes | None]:
+        """Index the stretch at a key, and return the key of the next; the same one if it has to be repeated."""
+        lost, cleared = self._rows.batches_lost, rows.use.cleared
+        backfill = Backfill(rows, indexes, index, start)
+        indexes.withdrawn[index] = backfill.withdrawn
+        try:
+            for units in backfill.steps():
+                yield units
+                if index not in self.under_way or lost != self._rows.batches_lost:
+                    break
+                if rows.use.indexes is not indexes or cleared.meets(start[4:], None):
+                    # ``withdrawn`` lacks what was deleted since.
+                    break
+            else:
+                return backfill.cursor
+        finally:
+            del indexes.withdrawn[index]
+        yield self._pause
+        return start
+
+    def _pause(self, go_on: Callable[[], None]) -> None:
+        self._scheduler.after(limits.BACKFILL_BEHIND_MS, go_on)

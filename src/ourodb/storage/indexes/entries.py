@@ -17,20 +17,12 @@ from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.texts import words_of
 from ourodb.storage.indexes.vectors import VectorGraph
 from ourodb.storage.records.keys import ELEMENT_MARK, HEADER, ROW, STATIC_ELEMENT, TableKeys
-from ourodb.storage.records.record import (
-    EXPIRING,
-    ROW_FORMAT,
-    Cell,
-    Row,
-    decode_element,
-    decode_header,
-    decode_row,
-)
+from ourodb.storage.records.record import EXPIRING, ROW_FORMAT, cell_value, decode_element, static_record
 
-_INCARNATION = struct.Struct(">I")
-_COLUMN = struct.Struct(">H")
+_INCARNATION: Final = struct.Struct(">I")
+_COLUMN: Final = struct.Struct(">H")
 
-Terms: TypeAlias = Callable[[bytes], Sequence[bytes]]
+Terms: TypeAlias = Callable[[bytes], list[bytes]]
 """From a value to its terms."""
 
 KEY_BYTES_MAX: Final = 65_000
@@ -45,7 +37,7 @@ def terms_of(type_: CqlType, index: Index) -> Terms:
     encode = type_.encode_ordered
     words = words_of(index) if type_ in (native.TEXT, native.ASCII) else None
     if words is None:
-        return lambda value: (encode(value),)
+        return lambda value: [encode(value)]
     # The same word twice is one entry.
     return lambda value: [encode(word.encode()) for word in dict.fromkeys(words(value.decode()))]
 
@@ -58,12 +50,16 @@ class TableIndexes:
         numbers: their incarnations, and those of the views.
         of_partitions: incarnations of those whose entries name whole partitions.
         are_dropped: the table was truncated, so its late writes get no entries.
+        withdrawn: for each index that is being built, a set of the entries that writes delete (``backfill``).
     """
 
-    def __init__(self, table: Table, keys: TableKeys, graphs: Mapping[int, VectorGraph]) -> None:
+    def __init__(
+        self, table: Table, keys: TableKeys, graphs: Mapping[int, VectorGraph], only: int | None = None
+    ) -> None:
         """
         Args:
             graphs: of indexes on vectors that have one, by incarnation.
+            only: make the entries of this index or view alone.
         """
         self.all = tuple(table.indexes.values())
         self.numbers = frozenset(table.indexed_by)
@@ -73,12 +69,16 @@ class TableIndexes:
             if table.columns[index.column].kind in (ColumnKind.PARTITION_KEY, ColumnKind.STATIC)
         )
         self.are_dropped = False
+        self.withdrawn: dict[int, set[bytes]] = {}
+        self._table = table
+        self._has_multicell = keys.table.has_multicell
         self._keys = keys
         self._graphs = graphs
         self._types: dict[int, Sequence[CqlType]] = {}
         """By incarnation: the types of the values that make up a term."""
-        self._cells: dict[ColumnKind, list[tuple[int, bytes, Terms]]] = {}
+        self._regular: list[tuple[int, bytes, Terms]] = []
         """For single-cell columns: (column id, prefix of the entries, function for the terms)."""
+        self._static: list[tuple[int, bytes, Terms]] = []
         self._elements: dict[int, list[Callable[[bytes, bytes], list[bytes]]]] = {}
         """For multicell columns, by id: functions from an element's path and value to prefixes of entries."""
         self._partition: list[tuple[int, bytes, Terms]] = []
@@ -90,13 +90,20 @@ class TableIndexes:
         self.views: dict[int, ViewTerms] = {}
         """By incarnation."""
         for view in table.views.values():
+            if only not in (None, view.table.incarnation):
+                continue
             made = self.views[view.table.incarnation] = ViewTerms(view.table, table, keys)
             if made.column is None:
                 self._views_of_keys.append(made)
             else:
                 self._views_of_cells.append((made.column.id, made))
         for index in self.all:
-            self._add(table.columns[index.column], index)
+            if only in (None, index.incarnation):
+                self._add(table.columns[index.column], index)
+
+    def only(self, incarnation: int) -> TableIndexes:
+        """Return indexes that make the entries of one of these alone."""
+        return TableIndexes(self._table, self._keys, self._graphs, incarnation)
 
     def _add(self, column: Column, index: Index) -> None:
         types = column.type.parts if index.part == "entries" else (indexed_type(column, index.part),)
@@ -109,13 +116,15 @@ class TableIndexes:
         if column.type.is_multicell:
             self._elements.setdefault(column.id, []).append(_of_elements(column, index, prefix))
             return
-        entry = prefix, terms_of(column.type, index)
+        terms = terms_of(column.type, index)
         if column.kind is ColumnKind.PARTITION_KEY:
-            self._partition.append((column.position, *entry))
+            self._partition.append((column.position, prefix, terms))
         elif column.kind is ColumnKind.CLUSTERING:
-            self._clustering.append((column.position, *entry))
+            self._clustering.append((column.position, prefix, terms))
+        elif column.kind is ColumnKind.STATIC:
+            self._static.append((column.id, prefix, terms))
         else:
-            self._cells.setdefault(column.kind, []).append((column.id, *entry))
+            self._regular.append((column.id, prefix, terms))
 
     def graph(self, incarnation: int) -> VectorGraph | None:
         """Return the graph of an index on vectors, if it has one."""
@@ -140,23 +149,26 @@ class TableIndexes:
         new = [] if after is None else self.of(position, suffix, after)
         if before is None:
             new += self._of_keys(position, suffix)
-        elif after is None and not self._keys.table.has_multicell:
+        elif after is None and not self._has_multicell:
             # Else other keys of the row may be left.
             old += self._of_clustering(position, suffix)
         if old == new:
             return []
         writes: list[Write] = [(DATA, entry, NOTHING) for entry in new if entry not in old]
-        writes += [(DATA, entry, None) for entry in old if entry not in new]
+        for entry in old:
+            if entry not in new:
+                writes.append((DATA, entry, None))
+                if self.withdrawn:
+                    for entries in self.withdrawn.values():
+                        entries.add(entry)
         return writes
 
     def _teach(self, position: bytes, suffix: bytes, before: bytes | None, after: bytes | None) -> None:
         """Pass a changed row's vectors to the graphs."""
         if suffix[0] != ROW or (after or before or b"\x00")[0] != ROW_FORMAT:
             return
-        old = {} if before is None else decode_row(before).cells
-        new = {} if after is None else decode_row(after).cells
         for column_id, graph in self._vectors:
-            was, now = _vector(old.get(column_id)), _vector(new.get(column_id))
+            was, now = _vector(before, column_id), _vector(after, column_id)
             if was != now:
                 graph.put(position + suffix, now)
 
@@ -169,38 +181,33 @@ class TableIndexes:
         """The entries of a record, without those that all keys of a row share."""
         kind = suffix[0]
         if kind == ROW:
-            if self._keys.table.has_multicell:
+            if self._has_multicell:
                 end = self._keys.clustering_end(suffix, 1)
                 if end < len(suffix) and suffix[end] == ELEMENT_MARK:
                     return self._of_element(position, suffix, end + 1, record)
-            cells = self._cells.get(ColumnKind.REGULAR, ())
-            if not cells and not self._views_of_cells:
-                return []
-            row = decode_row(record)
-            found = _of_cells(cells, row, position + suffix)
+            found = _of_cells(self._regular, record, position + suffix)
             for column_id, view in self._views_of_cells:
-                cell = row.cells.get(column_id)
-                if cell is not None and cell[1] <= EXPIRING:
-                    found += view.entries(position, suffix, cell[3])
+                value = cell_value(record, column_id)
+                if value is not None:
+                    found += view.entries(position, suffix, value)
             return found
         if kind == HEADER:
-            cells = self._cells.get(ColumnKind.STATIC, ())
-            static = decode_header(record).static if cells else None
-            return [] if static is None else _of_cells(cells, static, position + suffix)
+            static = static_record(record) if self._static else None
+            return [] if static is None else _of_cells(self._static, static, position + suffix)
         if kind == STATIC_ELEMENT:
             return self._of_element(position, suffix, 1, record)
         return []
 
     def all_of(self, position: bytes, suffix: bytes, record: bytes) -> list[bytes]:
         """The entries of a record."""
-        return [*self.of(position, suffix, record), *self._of_keys(position, suffix)]
+        return self.of(position, suffix, record) + self._of_keys(position, suffix)
 
     def _of_element(self, position: bytes, suffix: bytes, at: int, record: bytes) -> list[bytes]:
         column_id = _COLUMN.unpack_from(suffix, at)[0]
         makers = self._elements.get(column_id)
         if makers is None:
             return []
-        (_, kind, _, value, _), _ = decode_element(record)
+        _, kind, _, value, _ = decode_element(record)[0]
         if kind > EXPIRING:
             return []
         path = self._keys.element_path(column_id, suffix[at + 2 :])
@@ -234,8 +241,8 @@ def is_of_vectors(column: Column, index: Index) -> bool:
     return isinstance(column.type, VectorType) and kind_of(index.class_name) is IndexKind.ATTACHED
 
 
-def _vector(cell: Cell | None) -> bytes | None:
-    return cell[3] if cell is not None and cell[1] <= EXPIRING and cell[3] else None
+def _vector(record: bytes | None, column_id: int) -> bytes | None:
+    return None if record is None else cell_value(record, column_id) or None
 
 
 class ViewTerms:
@@ -273,12 +280,12 @@ class ViewTerms:
         return self.keys.clustering_end(entry, self.keys.position_end(entry) + 1)
 
 
-def _of_cells(cells: Sequence[tuple[int, bytes, Terms]], row: Row, rest: bytes) -> list[bytes]:
+def _of_cells(cells: list[tuple[int, bytes, Terms]], record: bytes, rest: bytes) -> list[bytes]:
     found = []
     for column_id, prefix, terms in cells:
-        cell = row.cells.get(column_id)
-        if cell is not None and cell[1] <= EXPIRING:
-            found += [prefix + term + rest for term in terms(cell[3])]
+        value = cell_value(record, column_id)
+        if value is not None:
+            found += [prefix + term + rest for term in terms(value)]
     return found
 
 

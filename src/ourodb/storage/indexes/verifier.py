@@ -6,7 +6,7 @@ and were deleted as a whole (``IndexBuilds``). Those are harmless, but take up r
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -81,9 +81,11 @@ def sweeping(
             return
         stale: list[Write] = []
         for entry in found:
-            rest = entry[indexes.term_end(index, entry) :]
-            is_asked = ranges is None or any(_is_in(each, rest) for each in ranges)
-            if is_asked and not any(entry in entries for entries in _entries_at(store, rows, rest)):
+            if ranges is not None:
+                rest = entry[indexes.term_end(index, entry) :]
+                if not any(_is_in(each, rest) for each in ranges):
+                    continue
+            if is_stale(store, rows, index, entry):
                 stale.append((DATA, entry, None))
         if stale:
             store.apply(stale)
@@ -93,15 +95,18 @@ def sweeping(
         yield len(found)
 
 
-def _entries_at(store: Store, rows: TableRows, rest: bytes) -> Iterator[list[bytes]]:
-    """Yield the entries of each record whose key has this prefix: one record, a row or a partition."""
-    assert rows.use.indexes is not None
-    start = rows.use.incarnation + rest
+def is_stale(store: Store, rows: TableRows, index: int, entry: bytes) -> bool:
+    """Whether none of the records that an entry names has it. It names one record, a row or a partition."""
+    indexes = rows.use.indexes
+    assert indexes is not None
+    start = rows.use.incarnation + entry[indexes.term_end(index, entry) :]
     for key, record in store.scan(DATA, start, rows.keys.end):
         if not key.startswith(start):
-            return
+            break
         at = rows.keys.position_end(key)
-        yield rows.use.indexes.all_of(key[_INCARNATION_BYTES:at], key[at:], record)
+        if entry in indexes.all_of(key[_INCARNATION_BYTES:at], key[at:], record):
+            return False
+    return True
 
 
 def _is_in(positions: PositionRange, rest: bytes) -> bool:

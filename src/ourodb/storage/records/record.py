@@ -331,6 +331,31 @@ def uniform_cells(record: bytes) -> dict[int, tuple[bytes, int, int, int]]:
     return cells
 
 
+def cell_value(record: bytes, column_id: int) -> bytes | None:
+    """Return the value of one LIVE or EXPIRING cell of a row record, without decoding the others."""
+    if record[0] != ROW_FORMAT:
+        raise CorruptRecord(f"row format {record[0]} is unknown")
+    flags = record[1]
+    offset = 30 if flags & EXPIRING_ALL else 38 if flags & (UNIFORM | MARKER) == MARKER else 18
+    if flags & DELETION:
+        offset += 16
+    if flags & RAW_CLUSTERING:
+        _, offset = _decode_raw_clustering(record, offset)
+    count = record[offset] * 256 + record[offset + 1]
+    metas = offset + 2 + 2 * count
+    start = metas if flags & UNIFORM else metas + _META_BYTES * count
+    for at in range(count):
+        offset += 2
+        length: int = _LENGTH.unpack_from(record, start)[0]
+        start += 4
+        if record[offset] * 256 + record[offset + 1] == column_id:
+            has_value = flags & UNIFORM != 0 or record[metas + _META_BYTES * at] <= EXPIRING
+            return record[start : start + length] if has_value else None
+        if length > 0:
+            start += length
+    return None
+
+
 def uniform_marker(record: bytes) -> tuple[int, int, int] | None:
     """The marker of a UNIFORM record as a read gives it: (timestamp, ttl, expires_at)."""
     flags = record[1]
@@ -462,6 +487,12 @@ def decode_header(record: bytes) -> Header:
     if flags & HEADER_STATIC:
         static = decode_row(record, offset)
     return Header(deletion, bool(flags & HEADER_RANGES), static)
+
+
+def static_record(header: bytes) -> bytes | None:
+    """Return the row record within a header record, if it has a static row."""
+    flags = header[1]
+    return header[18 if flags & HEADER_DELETION else 2 :] if flags & HEADER_STATIC else None
 
 
 def encode_range(end: bytes, deletion: Deletion) -> bytes:
