@@ -276,7 +276,7 @@ class Run:
     def drop(self) -> Figures:
         """Until 95 % of the space is back. This copy has no links, so the file system has to free the files."""
         node = self._on_copy(copy=shutil.copy)
-        rest_bytes = max(node.disk_bytes("*.sst") // 20, 1 << 20)
+        rest_bytes = max(node.disk_bytes("*.sst") // 20, 16 << 20)
         with Meter(node) as meter:
             node.query("DROP KEYSPACE size")
             wait_out(lambda: (left := node.disk_bytes("*.sst")) > rest_bytes and f"{left >> 20:,} MiB")
