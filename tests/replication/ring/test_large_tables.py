@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 def test_a_stream_waits_while_the_engine_is_behind() -> None:
     ring = Distant(is_on_both=False)
-    ring.put([0], ring.mutations(range(50)))
+    ring.put([0], ring.mutations(range(30), rows=100))
     ring.node(1).ports.store.is_behind = True
     ring.done(0, f"ALTER KEYSPACE ks WITH {ring.replication(1, 1)}")
     ring.run_for(15)
