@@ -60,6 +60,7 @@ class RowCopier:
         "_own_ids",
         "_partition",
         "_partition_columns",
+        "_shows_hashed_key",
         "_tests",
     )
 
@@ -101,6 +102,7 @@ class RowCopier:
             for kind, number in columns
             if kind != ColumnKind.REGULAR
         ]
+        self._shows_hashed_key = self._key_places == [0] and partition_columns == 1 and not ordered
         self._layouts: dict[bytes, tuple[list[int], int, bool]] = {}
         self._partition = b"", [NULL]
         """The last ``_partition_of``, since the rows of a partition come together."""
@@ -151,7 +153,7 @@ class RowCopier:
             if row is None:
                 return b"".join(rows), len(rows), live, last, (key, record)
             live, last = live + 1, key
-            for cell, (_, passes) in zip(cells, tests, strict=True):
+            for cell, (_, passes) in zip(cells, tests, strict=True) if tests else ():
                 assert cell is not None
                 if cell == NULL or not passes(cell[4:]):
                     break
@@ -182,18 +184,22 @@ class RowCopier:
                 found = own_ids[2:], own_end, ()
             elif (found := self._live(record, now_s, floor)) is None or (found[2] and met is None):
                 return None
+            ids, at, dead = found
+            places, count, is_tail = self._layouts.get(ids) or self._layout(ids)
+            if is_tail and not dead and self._shows_hashed_key:
+                # The key has the value behind a length of two bytes.
+                end = 14 + (key[12] << 8 | key[13])
+                return b"\0\0" + key[12:end] + record[at:] if key[end] == ROW else None
             cells = []
             if key_places:
                 prefix, of_partition = self._partition
                 if not prefix or not key.startswith(prefix):
                     prefix, of_partition = self._partition = self._partition_of(key)
                 cells = of_partition.copy()
-                at = len(prefix)
+                key_at = len(prefix)
                 for decode in self._clustering:
-                    value, at = decode(key, at)
+                    value, key_at = decode(key, key_at)
                     cells.append(_pack_int(len(value)) + value)
-            ids, at, dead = found
-            places, count, is_tail = self._layouts.get(ids) or self._layout(ids)
             if is_tail and not dead:
                 return b"".join([cells[place] for place in key_places]) + record[at:]
             for cell in range(count):
@@ -235,6 +241,9 @@ class RowCopier:
         end = at + 2 + 2 * count
         if flags & UNIFORM:
             return record[at + 2 : end], end, ()
+        if count and not any(record[end : end + 21 * count : 21]) and _long_at(record, 2)[0] > floor:
+            # All cells are LIVE, and even the oldest counts.
+            return record[at + 2 : end], end + 21 * count, ()
         dead = []
         for index, (kind, written, local_time) in enumerate(_metas_of(record[end : end + 21 * count])):
             if written <= floor or kind > TOMBSTONE:
