@@ -244,8 +244,8 @@ class Route:
 
     def reads_as(self, other: Route) -> bool:
         """Whether reads on both routes go to the same nodes."""
-        return self.other is other.other is None and sorted(self.replicas.nodes) == sorted(
-            other.replicas.nodes
+        return self.other is other.other is None and (
+            self is other or sorted(self.replicas.nodes) == sorted(other.replicas.nodes)
         )
 
     def check_write(self, level: int) -> None:

@@ -124,6 +124,9 @@ class Bundle:
 
     def divide(self, routes: KeyspaceRoutes) -> list[tuple[Route, Bundle]]:
         """Return a bundle for each set of replicas."""
+        if len(self.positions) == 1:
+            route = routes.find(self.positions[0])
+            return [(route.alike or route, self)]
         by_route = routes.divide(self.positions)
         if len(by_route) == 1:
             return [(route, self) for route in by_route]
