@@ -194,6 +194,7 @@ class RocksStore:
             raise
         self._waiting: list[Callable[[Exception | None], None]] = []
         self._flush_wanted: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._synced = 0
         self._flushing = False
         self._closed = False
         self._flusher = threading.Thread(target=self._flush_loop, name="ouro-flusher", daemon=True)
@@ -590,7 +591,7 @@ class RocksStore:
     def sync_now(self) -> None:
         self.settle()
         try:
-            self._flush()
+            self._record_synced(self._sync_log())
         except Exception as error:
             raise self._told(error) from error
 
@@ -605,27 +606,36 @@ class RocksStore:
         self.sync(lambda error: None)
 
     def _flush_loop(self) -> None:
-        """The flusher thread."""
+        """The flusher thread. It makes no system call but the fsync: after each it waits for a busy loop's GIL."""
         while self._flush_wanted.get():
             # What is appended to ``_waiting`` after this line was settled after it, and waits for the next round.
             waiting, self._waiting = self._waiting, []
-            failure: Exception | None = None
-            if self._trouble is Trouble.FULL:
-                failure = self._refusal()
-            else:
-                try:
-                    self._flush()
-                except Exception as error:
-                    failure = self._told(error)
-            self._scheduler.from_thread(lambda w=waiting, f=failure: self._flushed(w, f))  # type: ignore[misc]
+            outcome: int | Exception
+            try:
+                outcome = self._refusal() if self._trouble is Trouble.FULL else self._sync_log()
+            except Exception as error:
+                outcome = self._told(error)
+            self._scheduler.from_thread(partial(self._flushed, waiting, outcome))
 
-    def _flush(self) -> None:
-        sequence = self._db.latest_sequence_number()
+    def _sync_log(self) -> int:
+        """Fsync the write-ahead log. Returns the sequence number up to which it is on disk."""
+        sequence: int = self._db.latest_sequence_number()
         self._db.flush_wal(True)
-        write_synced(self._synced_file, sequence)
+        return sequence
 
-    def _flushed(self, waiting: list[Callable[[Exception | None], None]], failure: Exception | None) -> None:
+    def _record_synced(self, sequence: int) -> None:
+        if sequence > self._synced:
+            write_synced(self._synced_file, sequence)
+            self._synced = sequence
+
+    def _flushed(self, waiting: list[Callable[[Exception | None], None]], outcome: int | Exception) -> None:
         """Finish an fsync on the loop, and run its callbacks."""
+        failure = outcome if isinstance(outcome, Exception) else None
+        if isinstance(outcome, int) and not self._closed:
+            try:
+                self._record_synced(outcome)
+            except OSError as error:
+                failure = self._told(error)
         self._flushing = False
         self.syncs += 1
         if failure is not None and not isinstance(failure, StoreReadOnly):
@@ -731,7 +741,7 @@ class RocksStore:
             self.settle()
             if self._trouble is Trouble.FULL:
                 raise self._refusal()
-            self._flush()
+            self._record_synced(self._sync_log())
         except Exception as error:
             failure = self._told(error)
             log.error("the store's last writes failed", reason=str(failure))

@@ -90,7 +90,8 @@ def _updated(stored: bytes, incoming: bytes, ids: bytes) -> bytes | None:
         at += 21 * count
     if incoming[1] & MARKER:
         marker = meta[1:]
-    values, passed, new_at = [], 0, _IDS_AT[incoming[1]] + len(ids)
+    values: list[bytes] = []
+    passed, new_at = 0, _IDS_AT[incoming[1]] + len(ids)
     for place in places:
         metas[21 * place : 21 * place + 21] = meta
         kept_from = kept_to = at
