@@ -18,11 +18,14 @@ from ourodb.storage.rows import Rows
 from ourodb.storage.write.apply import TableUse, apply_all
 
 
-def apply_new(rows: Rows, chunk: Sequence[Mutation], now_s: int) -> Sequence[Mutation]:
+def apply_new(
+    rows: Rows, chunk: Sequence[Mutation], now_s: int, copied_us: int = ALL_COPIED
+) -> Sequence[Mutation]:
     """Apply as copies the partitions that need no merge, and return the others. Raises as ``Rows.apply``.
 
     Args:
         chunk: partitions of one table, none of them empty, with all keys in order.
+        copied_us: as for ``apply_all``.
     """
     records = sum([len(partition.writes) for partition in chunk])
     if not limits.APPLIED_RECORDS_MAX < records <= limits.CHUNK_KEYS_PER_PASS:
@@ -43,7 +46,7 @@ def apply_new(rows: Rows, chunk: Sequence[Mutation], now_s: int) -> Sequence[Mut
             others.append(partition)
         else:
             new.append((use, partition))
-    wait = apply_all(rows.store, new, now_s, copied_us=ALL_COPIED, are_new=True)
+    wait = apply_all(rows.store, new, now_s, copied_us=copied_us, are_new=True)
     assert wait is None
     return others
 

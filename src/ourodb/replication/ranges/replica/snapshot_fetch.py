@@ -51,6 +51,7 @@ from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import Slice
 from ourodb.storage.records.mutation import Mutation, in_pieces
 from ourodb.storage.records.record import CorruptRecord
+from ourodb.storage.write.copies import apply_new
 from ourodb.storage.write.past import past_key
 from ourodb.storage.write.range_deletion import RangeDeletion
 
@@ -317,6 +318,7 @@ class SnapshotFetch:
         run, rows, writes = self._run, self._bulk.rows, self._bulk.writes
         now_s = self._bulk.now_s()
         left: deque[tuple[list[Mutation], int, int | None]] = deque()
+        partitions: list[Mutation] = []
         end = None
         try:
             for entry in entries:
@@ -331,15 +333,20 @@ class SnapshotFetch:
                 for partition in chunk.partitions:
                     partition.stamped_at = now_s
                     self.rows += len(partition.writes)
-                pieces = in_pieces(chunk.partitions, limits.APPLIED_RECORDS_MAX)
-                left += [(piece, now_s, self._copied_us) for piece in pieces]
+                partitions += chunk.partitions
         except CorruptRecord as error:
             self.failed(run, f"the chunk can't be read: {error}")
             return
         batches_lost = rows.batches_lost
 
         def step() -> Wait | None:
-            while left:
+            while left or partitions:
+                if not left:
+                    met = apply_new(rows, partitions, now_s, self._copied_us)
+                    pieces = in_pieces(met, limits.APPLIED_RECORDS_MAX)
+                    left.extend((piece, now_s, self._copied_us) for piece in pieces)
+                    partitions.clear()
+                    continue
                 mutations, at_s, copied_us = left[0]
                 wait = rows.apply_many(mutations, at_s, copied_us=copied_us) if mutations else None
                 if wait is not None:
