@@ -88,7 +88,7 @@ class TableUse:
         past: keeps the old values of rows, for reads as of a time; so every write reads. It stays once it is set.
         indexes: the table's current indexes; None if it has none.
         changes: makes the entries of its index of changes; None if it has none.
-        is_written: the table has changed since repair last reset this.
+        is_written: the table has changed since repair last reset this, at ``unchanged_since_s``.
         dead_bytes: what deletions and the purge have removed since the store was last told.
         cleared: will list the ranges that are deleted from now on.
     """
@@ -96,6 +96,7 @@ class TableUse:
     def __init__(self, incarnation: bytes, gc_grace_s: int, *, has_headers: bool) -> None:
         self.incarnation = incarnation
         self.is_written = True
+        self.unchanged_since_s = 0
         self.dead_bytes = 0
         self.cleared = Cleared()
         self.gc_grace_s = self.purged_after_s = self.carried_s = gc_grace_s

@@ -52,8 +52,6 @@ class Answers:
     def __init__(self, bulk: BulkContext, view: Callable[[], ClusterView]) -> None:
         self._life = bulk.ports.random.below(1 << 62)
         """Identifies this process among the node's runs."""
-        self._written: dict[int, int] = {}
-        """For each table: the time, in seconds, since which it is known to be unchanged."""
         self._view = view
         self._bulk = bulk
         self._rows = bulk.rows
@@ -126,8 +124,8 @@ class Answers:
         use, now_s = self._rows.known(incarnation).use, self._bulk.now_s()
         if use.is_written:
             use.is_written = False
-            self._written[incarnation] = now_s
-        return self._written.get(incarnation, now_s)
+            use.unchanged_since_s = now_s
+        return use.unchanged_since_s
 
     def _differing(self, part: ComparePart) -> SlicedWork[bytes]:
         rows = self._rows.known(part.incarnation)
