@@ -25,7 +25,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-alone tests-apart tests-demo \
-  tests-compiled seeds-compiled thorough sweep soak soak-tests check lint types layers format accept figures compiled lock clean \
+  tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours check lint types layers format accept figures compiled lock clean \
   quick-instructions instructions wheels wheel-tried
 
 help:
@@ -35,6 +35,7 @@ help:
 	@echo "make test-all the other tests: faults, planted mistakes, other drivers, compiled code; a missing tool fails"
 	@echo "make sweep   clusters in the simulator, by a fixed set of seeds, as sources and compiled"
 	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"
+	@echo "make soak-hours a part of it: three real nodes for two hours, under load and faults; is anything lost, or leaking?"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
@@ -143,11 +144,17 @@ sweep: $(VENV)/.stamp-dev build/$(BUILD)/.stamp
 	tail -n 1 reports/sweep.txt | diff - reports/compiled.txt
 
 # For a machine that does nothing else. Each command shows its seed, so it can be replayed.
-soak: soak-tests sweep
+soak: soak-tests soak-hours sweep
 	$(BIN)/python -m ourodb.sim --soak --shrink
 
 soak-tests: setup
 	OURO_FULL=1 OURO_SEED=$(or $(OURO_SEED),$(shell date +%s)) $(PYTEST) --tier soak
+
+SOAK_SECONDS ?= 7200
+
+soak-hours: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.soak reports/soak-$(shell date +%Y%m%d-%H%M%S) \
+	  --seconds $(SOAK_SECONDS) --seed $(or $(OURO_SEED),$(shell date +%s))
 
 check: lint types layers
 

@@ -1,0 +1,35 @@
+"""Runs three real nodes for hours without an operator, and then plots and judges the run's journal."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+from tests.soak import journal, verdict
+from tests.soak.plot import plot
+from tests.soak.run import soak
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
+    parser.add_argument("folder", type=Path, help="for the nodes' data and logs, the journal and the plot")
+    parser.add_argument("--seconds", type=int, default=verdict.GROWTH_SECONDS_MIN, help="of the load")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--judge", action="store_true", help="run nothing: take the journal in the folder")
+    chosen = parser.parse_args()
+    folder = chosen.folder.absolute()
+    if not chosen.judge:
+        if folder.exists():
+            parser.error(f"{folder} exists: name a new folder, or add --judge")
+        soak(folder, chosen.seconds, chosen.seed)
+    entries = journal.read(folder)
+    (folder / "plot.svg").write_text(plot(entries))
+    problems = verdict.problems(entries)
+    print(*verdict.summary(entries), f"plot: {folder / 'plot.svg'}", *problems, sep="\n")
+    print("verdict:", "failed" if problems else "ok")
+    return bool(problems)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
