@@ -641,13 +641,13 @@ def run(config: Config) -> int:
         )
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_file_limit()
-    has_huge_heap = keep_large_blocks_apart() and config.memtable_mb << 20 > limits.MEMTABLE_BYTES
+    is_heap_ours = keep_large_blocks_apart()
     # A node trusts only --tls-ca. Importing aiohttp would load all of the system's authorities, twice, for its client.
     os.environ["SSL_CERT_FILE"] = os.devnull
-    return uvloop.run(_serve(config, has_huge_heap))
+    return uvloop.run(_serve(config, is_heap_ours))
 
 
-async def _serve(config: Config, has_huge_heap: bool) -> int:
+async def _serve(config: Config, is_heap_ours: bool) -> int:
     loop = asyncio.get_running_loop()
     stopped = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -665,7 +665,7 @@ async def _serve(config: Config, has_huge_heap: bool) -> int:
         garbage = Garbage(daemon.scheduler, lambda: len(daemon.member.slicer) > 0, lambda: compiler.planned)
         garbage.start()
         daemon.passes.add_flusher(garbage.end_pass)
-        if has_huge_heap:
+        if is_heap_ours and daemon.config.memtable_mb << 20 > limits.MEMTABLE_BYTES:
             daemon.passes.add_flusher(HugeHeap().end_pass)
         sys.stdout.write(
             f"OuroDB {__version__} ready: CQL on {config.listen}:{daemon.cql_port},"

@@ -11,7 +11,7 @@ MEMTABLES_COUNTED: Final = 3
 """Two for rows, and one for history: the bound of the write-ahead log flushes them before all four are full."""
 
 MEMTABLE_MB_MIN: Final = 8
-MEMTABLE_MB_MAX: Final = 128
+MEMTABLE_MB_MAX: Final = 64
 """A restart replays the log of two memtables."""
 
 MEMTABLES_IN_RESERVE: Final = 8
