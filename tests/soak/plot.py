@@ -60,7 +60,7 @@ def _times(entries: Sequence[Entry]) -> Iterator[str]:
 
 
 def _lines(entries: Sequence[Entry], lines: Lines) -> Iterator[str]:
-    samples = [one for one in of_kind(entries, "sample") if "memory" in one["nodes"][0]]
+    samples = [one for one in of_kind(entries, "sample") if "anonymous" in one["nodes"][0]]
     series = {
         name: [(one["at_s"] / entries[0]["seconds"], value(one)) for one in samples if value(one) is not None]
         for name, value in lines.items()

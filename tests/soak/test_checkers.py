@@ -67,7 +67,7 @@ def journal_of(*growing, checked=9, has_backups=True):
             return 1e8 * (1 + at_s % 420 / 1260) * (1.07 ** (at_s / 3600) if name in growing else 1)
 
         node = {
-            "memory": value("memory"),
+            "anonymous": value("memory"),
             "files": {"socket": value("files")},
             "disk": {"wal": value("disk")},
         }

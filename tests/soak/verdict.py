@@ -20,7 +20,8 @@ WINDOWS = ((3 / 8, 4 / 8), (7 / 8, 1))
 MIB = 1 << 20
 
 MEASURES: dict[str, Callable[[Entry], float]] = {
-    "memory, MiB": lambda node: node["memory"] / MIB,
+    # The kernel takes the pages of mapped files away when it likes, which would hide a leak.
+    "anonymous memory, MiB": lambda node: node["anonymous"] / MIB,
     "open files": lambda node: sum(node["files"].values()),
     "disk, MiB": lambda node: sum(node["disk"].values()) / MIB,
 }
@@ -28,7 +29,7 @@ MEASURES: dict[str, Callable[[Entry], float]] = {
 
 def windows(entries: Sequence[Entry]) -> list[list[Entry]]:
     seconds = entries[0]["seconds"]
-    samples = [one for one in of_kind(entries, "sample") if "memory" in one["nodes"][0]]
+    samples = [one for one in of_kind(entries, "sample") if "anonymous" in one["nodes"][0]]
     return [[one for one in samples if start <= one["at_s"] / seconds < end] for start, end in WINDOWS]
 
 
