@@ -28,7 +28,6 @@ from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
-from ourodb.base import limits
 from ourodb.base.addresses import format_address
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import raise_file_limit
@@ -76,7 +75,7 @@ from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.garbage import Garbage
 from ourodb.server.net.gate import Gate
-from ourodb.server.net.heap import HugeHeap, keep_large_blocks_apart, resident_bytes
+from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
 from ourodb.server.net.names import Resolver, family_of, resolved
 from ourodb.server.net.peers import PeerTransport
@@ -641,13 +640,13 @@ def run(config: Config) -> int:
         )
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_file_limit()
-    is_heap_ours = keep_large_blocks_apart()
+    keep_large_blocks_apart()
     # A node trusts only --tls-ca. Importing aiohttp would load all of the system's authorities, twice, for its client.
     os.environ["SSL_CERT_FILE"] = os.devnull
-    return uvloop.run(_serve(config, is_heap_ours))
+    return uvloop.run(_serve(config))
 
 
-async def _serve(config: Config, is_heap_ours: bool) -> int:
+async def _serve(config: Config) -> int:
     loop = asyncio.get_running_loop()
     stopped = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -665,8 +664,6 @@ async def _serve(config: Config, is_heap_ours: bool) -> int:
         garbage = Garbage(daemon.scheduler, lambda: len(daemon.member.slicer) > 0, lambda: compiler.planned)
         garbage.start()
         daemon.passes.add_flusher(garbage.end_pass)
-        if is_heap_ours and daemon.config.memtable_mb << 20 > limits.MEMTABLE_BYTES:
-            daemon.passes.add_flusher(HugeHeap().end_pass)
         sys.stdout.write(
             f"OuroDB {__version__} ready: CQL on {config.listen}:{daemon.cql_port},"
             f" peers on {config.listen}:{daemon.peer_port}, admin on {config.listen}:{daemon.admin_port},"
