@@ -13,11 +13,12 @@ from tests.storage.stores import store_of
 from tests.storage.tables import PLAIN
 
 from ourodb.base import limits
-from ourodb.base.time_slices import finish
+from ourodb.base.time_slices import SlicedWork, finish
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.read.estimates import estimate, estimate_ordered
+from ourodb.storage.read.sizes import stored_size
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.tokens import TOKENS
 
@@ -87,3 +88,16 @@ def test_an_empty_table_has_nothing(keys: TableKeys) -> None:
     store = store_with(keys, 0, 0)
     ranges = [*RANGES, (TOKEN_MAX - 1, TOKEN_MAX)]
     assert finish(estimate(store, keys, ranges, TOKENS, lambda start, end: 0)) == [(0, 0)] * len(ranges)
+
+
+def test_a_range_of_large_rows_is_measured_by_few_of_them(keys: TableKeys) -> None:
+    count, value = 4_000, bytes(100_000)
+    positions = sorted(keys.position([number.to_bytes(4, "big")]) for number in range(count))
+    store = store_of(DATA, [(keys.row_key(position, b""), value) for position in positions])
+
+    def measuring() -> SlicedWork[tuple[int, int]]:
+        table, most = (keys.incarnation, keys.end), limits.ESTIMATE_KEYS_MAX
+        return stored_size(store, table, (b"", None), most, lambda start, end: 0, by_hash=True)
+
+    assert sum(measuring()) < count / 10
+    assert finish(measuring()) == pytest.approx((count, count * len(value)), rel=0.15)

@@ -264,10 +264,10 @@ class Fetch:
         answers = self._answers
         answers[node] = body
         if len(answers) >= self._required:
-            if self.command.is_long or (len(body) == DIGEST_BYTES and self._has_large_row()):
-                context.writes.slicer.add(
-                    self._check_in_slice(), lambda error: self._finish(None, self._failure())
-                )
+            if self.command.is_long:
+                context.writes.slicer.add(self._check_in_slice(), self._check_failed)
+            elif len(body) == DIGEST_BYTES and self._has_large_row():
+                context.writes.slicer.put_off(self._check_in_slice(), self._check_failed)
             else:
                 self._check_replies()
         return self.is_done
@@ -545,6 +545,9 @@ class Fetch:
         """Run ``_check_replies`` in a time slice, since many replies may arrive in one loop pass."""
         self._check_replies()
         yield from ()
+
+    def _check_failed(self, error: Exception) -> None:
+        self._finish(None, self._failure())
 
     def _weigh(self) -> None:
         """Finish if the replies agree; otherwise reconcile or merge them."""

@@ -478,7 +478,8 @@ def test_a_bundle_is_bounded(insert: Statement, twin: int) -> None:
 
     assert taken(30) == limits.BUNDLE_REQUESTS_MAX
     assert taken(limits.LARGE_REQUEST_BYTES) == limits.BUNDLE_BYTES_MAX // limits.LARGE_REQUEST_BYTES
-    assert taken(limits.LARGE_REQUEST_BYTES + 1) == 0
+    assert taken(limits.BUNDLED_EXECUTE_BYTES_MAX) == 2
+    assert taken(limits.BUNDLED_EXECUTE_BYTES_MAX + 1) == 0
 
 
 def test_the_twin_in_c_keeps_no_reference_and_no_memory(statements: list[Statement]) -> None:

@@ -325,6 +325,35 @@ def test_large_rows_wait_until_the_client_has_taken_some(
     assert pipeline.run(SELECT, keys.keys) == found[:4]
 
 
+@pytest.mark.parametrize("has_leaders", [False, True])
+def test_bundles_follow_the_size_of_their_rows(rings: Any, bundled: Bundled, has_leaders: bool) -> None:
+    ring, keys = rings(3, has_leaders), Keys(16)
+    select = "SELECT v AS sized FROM ks.t WHERE k = ?"
+
+    def write(pipeline: Pipeline, size: int) -> list[int]:
+        writes = pipeline.start(INSERT, [(key, b"%*d" % (size, key)) for key in keys.all], Consistency.ALL)
+        assert not any(pipeline.results(writes))
+        return bundled.of(pipeline, writes)
+
+    def read(pipeline: Pipeline, size: int) -> list[int]:
+        ring.seen.clear()
+        reads = pipeline.start(select, keys.keys, Consistency.QUORUM)
+        assert pipeline.results(reads) == [[[b"%*d" % (size, key)]] for key in keys.all]
+        return bundled.of(pipeline, reads)
+
+    # At least one of the two doesn't lead.
+    for pipeline in Pipeline(ring, 0), Pipeline(ring, 1):
+        pipeline.prepare(INSERT, select)
+        assert all(write(pipeline, 20_000))
+        assert any(all(read(pipeline, 20_000)) for _ in range(4))
+        write(pipeline, 70_000)
+        for _ in range(2):
+            read(pipeline, 70_000)
+        assert Verb.READ_KEYS not in [one.verb for one in ring.seen]
+        write(pipeline, 10)
+        assert any(all(read(pipeline, 10)) for _ in range(64))
+
+
 def test_an_intent_holds_up_only_its_own_partition(rings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     ring = rings(3, True)
     sides = [range(-COUNT, 0), Keys().all]

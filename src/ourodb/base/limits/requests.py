@@ -121,6 +121,9 @@ BUNDLE_REQUESTS_MAX: Final = 64
 BUNDLE_BYTES_MAX: Final = 128 * KIB
 """Of the requests that recipes bind at once, and so of a bundle (``query.session.bundles``)."""
 
+BUNDLED_EXECUTE_BYTES_MAX: Final = 63 * KIB
+"""A longer EXECUTE takes the ordinary way, which checks whether a value is too long for an index."""
+
 TTL_SECONDS_MAX: Final = 20 * 365 * 24 * 60 * 60
 
 OVERDUE_MS: Final = 500
@@ -203,6 +206,9 @@ PARTITIONS_APART_MAX: Final = 8
 
 ESTIMATE_KEYS_MAX: Final = 16_384
 """Keys sampled to estimate a table's size (``storage.read.estimates``)."""
+
+SAMPLED_KEY_BYTES: Final = 2 * KIB
+"""The sample of a range has so many bytes for each key that it may have, so it has fewer large rows."""
 
 ESTIMATES_KEPT_MS: Final = 10_000
 """How long such an estimate is cached."""

@@ -9,6 +9,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from ourodb.base import limits
 from ourodb.cql.schema.index_classes import IndexKind, kind_of
 from ourodb.cql.schema.model import Column, Index, Table
 from ourodb.cql.types.collection import SetType
@@ -19,6 +20,7 @@ from ourodb.storage.records.record import Row, decode_element, decode_header, de
 
 TOO_LONG: Final = 0xFFFF
 """Bytes of the shortest value that is refused."""
+assert limits.BUNDLED_EXECUTE_BYTES_MAX < TOO_LONG, "bundles aren't checked"
 
 _COLUMN = struct.Struct(">H")
 

@@ -21,7 +21,7 @@ enum { HEAD_BYTES = 18, TTL_BYTES = 12, MARKER_BYTES = 20, CELL_BYTES = 21 };
 typedef enum { FAILED = -1, NOT_MINE, DONE } Outcome;
 
 static PyObject *Mutation, *merge, *OuroError, *Unset, *row_byte, *header_byte;
-static Py_ssize_t requests_max, bytes_max, request_bytes_max, ttl_max;
+static Py_ssize_t requests_max, bytes_max, execute_bytes_max, query_bytes_max, ttl_max;
 
 enum { IS_NULL = -1, IS_UNSET = -2 };
 
@@ -564,6 +564,7 @@ static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t c
     if (count < 6 || !PyList_Check(arguments[0])) return PyErr_Format(PyExc_TypeError, "see bind in recipe.py");
     PyObject *requests = arguments[0], *as_execute = count > 6 && arguments[6] != Py_None ? arguments[6] : NULL;
     Py_ssize_t start = PyLong_AsSsize_t(arguments[1]), room = bytes_max;
+    Py_ssize_t body_bytes_max = as_execute ? query_bytes_max : execute_bytes_max;
     Binding binding = {
         .version = PyLong_AsLong(arguments[2]),
         .recipe_of = arguments[3],
@@ -583,7 +584,7 @@ static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t c
         PyObject *body = PyTuple_GET_ITEM(request, 3);
         if (PyLong_AsLong(PyTuple_GET_ITEM(request, 1)) != (as_execute ? QUERY : EXECUTE)) break;
         if (PyLong_AsLong(PyTuple_GET_ITEM(request, 2)) & FLAG_TRACING || !PyBytes_Check(body)) break;
-        if (PyBytes_GET_SIZE(body) > request_bytes_max || (room -= PyBytes_GET_SIZE(body)) < 0) break;
+        if (PyBytes_GET_SIZE(body) > body_bytes_max || (room -= PyBytes_GET_SIZE(body)) < 0) break;
         Py_INCREF(request);
         body = as_execute ? PyObject_CallOneArg(as_execute, body) : Py_NewRef(body);
         outcome = !body ? FAILED : PyBytes_Check(body) ? bind_one(&binding, request, body) : NOT_MINE;
@@ -738,7 +739,8 @@ PyMODINIT_FUNC PyInit_recipe(void) {
     header_byte = imported("ourodb.storage.records.keys", "HEADER_BYTE");
     requests_max = limit("BUNDLE_REQUESTS_MAX");
     bytes_max = limit("BUNDLE_BYTES_MAX");
-    request_bytes_max = limit("LARGE_REQUEST_BYTES");
+    execute_bytes_max = limit("BUNDLED_EXECUTE_BYTES_MAX");
+    query_bytes_max = limit("LARGE_REQUEST_BYTES");
     ttl_max = limit("TTL_SECONDS_MAX");
     PyObject *module = PyErr_Occurred() ? NULL : PyModule_Create(&definition);
     if (module && (PyModule_AddType(module, &RecipeType) || PyModule_AddIntMacro(module, READ) ||

@@ -205,6 +205,7 @@ def bind(
     by_head: dict[bytes, tuple[Recipe, Bound]] = {}
     heads: dict[tuple[int, bytes], bytes] = {}
     room = limits.BUNDLE_BYTES_MAX
+    body_bytes_max = limits.BUNDLED_EXECUTE_BYTES_MAX if as_execute is None else limits.LARGE_REQUEST_BYTES
     end = start
     for request in requests[start : start + limits.BUNDLE_REQUESTS_MAX]:
         _, opcode, header_flags, body, _ = request
@@ -214,7 +215,7 @@ def bind(
             or header_flags & codes.FLAG_TRACING
         ):
             break
-        if len(body) > limits.LARGE_REQUEST_BYTES or room < 0:
+        if len(body) > body_bytes_max or room < 0:
             break
         if as_execute is not None and not (body := as_execute(body) or b""):
             break

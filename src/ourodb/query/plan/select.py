@@ -182,6 +182,7 @@ class SelectPlan:
         slice_recipe: finds the partition in an EXECUTE that reads slices of just one (``query.session.slices``), or
             None.
         slice_debt: grows with each slice that was read in vain, and falls with each request (``query.session.slices``).
+        record_bytes: the mean size of the rows that its bundles have fetched lately.
         encode: makes a result row, if that has only plain columns; else None.
         is_long: the text is long, so it may name thousands of keys.
         called: the user-defined functions that it calls.
@@ -203,6 +204,7 @@ class SelectPlan:
         "partition_key_indexes",
         "point",
         "recipe",
+        "record_bytes",
         "slice_debt",
         "slice_recipe",
         "specs",
@@ -256,6 +258,7 @@ class SelectPlan:
         self.recipe = self._recipe()
         self.slice_recipe = self._slice_recipe()
         self.slice_debt = 0
+        self.record_bytes = 0
 
     @property
     def copier(self) -> RowCopier | None:

@@ -9,6 +9,9 @@ Two kinds of writes read first, and form bundles only on the ring: increments of
 (``replication.ring.counters``), and statements with conditions, if it is the only one
 (``query.coordinator.cas_round``).
 
+A replica's reply is bounded, so reads of large rows are fetched in smaller bundles, by the size that the statement's
+rows had lately.
+
 A bundle has no meaning of its own. Whatever is wrong or rare, it *declines*: the request then takes the ordinary way
 through the processor, as if it had arrived alone. Only a write that may have taken place is never declined.
 """
@@ -55,7 +58,7 @@ from ourodb.replication.replica.writes import as_request_error, log_if_bug
 from ourodb.replication.routes import KeyspaceRoutes, Route
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.bare import bare_rows
-from ourodb.storage.read.chunk import rows_of
+from ourodb.storage.read.chunk import Chunk, rows_of
 from ourodb.storage.read.row import LiveRow, Wait
 from ourodb.storage.read.tombstones import TooManyTombstones
 from ourodb.storage.records.keys import next_position
@@ -66,6 +69,8 @@ if TYPE_CHECKING:
     from ourodb.query.plan.recipe import Bound
 
 _SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
+_SIZE_DECAY: Final = 64
+"""``SelectPlan.record_bytes`` loses one of so many parts with each bundle that is declined for it."""
 
 
 class _AuditedRequest:
@@ -130,22 +135,25 @@ class Bundle:
         by_route = routes.divide(self.positions)
         if len(by_route) == 1:
             return [(route, self) for route in by_route]
-        parts: list[tuple[Route, Bundle]] = []
-        for route, places in by_route.items():
-            requests = [self.requests[at] for at in places]
-            positions, items = [self.positions[at] for at in places], [self.items[at] for at in places]
-            part = Bundle(
-                self.session,
-                self.statement,
-                self.level,
-                self.skips_metadata,
-                self.now_s,
-                requests,
-                positions,
-                items,
-            )
-            parts.append((route, part))
-        return parts
+        return [(route, self._part(places)) for route, places in by_route.items()]
+
+    def cut(self, requests_max: int) -> list[Bundle]:
+        """Return as few bundles of equal size as have at most so many requests each."""
+        total = len(self.requests)
+        count = -(-total // requests_max)
+        return [self._part(list(range(first, total, count))) for first in range(count)]
+
+    def _part(self, places: list[int]) -> Bundle:
+        return Bundle(
+            self.session,
+            self.statement,
+            self.level,
+            self.skips_metadata,
+            self.now_s,
+            [self.requests[at] for at in places],
+            [self.positions[at] for at in places],
+            [self.items[at] for at in places],
+        )
 
     def will_come(self) -> None:
         """Count the requests as in flight."""
@@ -470,6 +478,9 @@ class Bundles:
                 )
                 return []
             if len(bundle.requests) > 1 and plan.point is not None and coordinator.peers.has_release_3:
+                most = _fitting(plan.record_bytes, route)
+                if most < len(bundle.requests):
+                    return self._read_large(bundle, plan, route, most)
                 fetch = coordinator.fetch_together(
                     rows, bundle.positions, bundle.items, bundle.now_s, route, level
                 )
@@ -482,6 +493,17 @@ class Bundles:
         except RequestError:
             pass
         return bundle.decline_some()
+
+    def _read_large(self, bundle: Bundle, plan: SelectPlan, route: Route, most: int) -> list[Request]:
+        """As ``_begin_reads``, for rows of which a replica's reply holds only ``most``."""
+        if most < 2:
+            # Only bundles measure rows, so one has to try again some time.
+            plan.record_bytes -= plan.record_bytes // _SIZE_DECAY
+            return bundle.decline_some()
+        left: list[Request] = []
+        for part in bundle.cut(most):
+            left += self._begin_reads(part, plan, route)
+        return left
 
     def _confirmed(
         self, bundle: Bundle, plan: SelectPlan, rows: TableRows, is_certain: bool, error: RequestError | None
@@ -502,6 +524,7 @@ class Bundles:
         elif chunk is None or bundle.epoch != self._compiler.epoch:
             bundle.decline(bundle.requests)
         else:
+            plan.record_bytes = (plan.record_bytes + _record_bytes(chunk)) // 2
             end = chunk.end
             until = None if end is None else next_position(end[0]) if end[1] is None else end[0]
             bare = chunk.bare
@@ -588,6 +611,21 @@ class Bundles:
                 answered.append(request)
         bundle.count(answered)
         return left
+
+
+def _fitting(record_bytes: int, route: Route) -> int:
+    """How many such rows one fetch should ask for. Bare records need a margin: they come all or none."""
+    room = limits.BUNDLE_BYTES_MAX * 3 // 4 if route.range is None else limits.FIRST_CHUNK_BYTES
+    return room // max(record_bytes, 1)
+
+
+def _record_bytes(chunk: Chunk) -> int:
+    """The mean size of a chunk's records; bounded, so that one huge row is soon forgotten."""
+    if chunk.bare is None:
+        sizes = [len(record) for partition in chunk.partitions for _, record in partition.writes]
+    else:
+        sizes = [len(found) if found else 0 for found in chunk.bare]
+    return min(sum(sizes) // max(len(sizes), 1), limits.FIRST_CHUNK_BYTES)
 
 
 def _resolved(

@@ -22,6 +22,9 @@ SEEK_UNITS: Final = 4
 PARTITIONS_LEAST: Final = 4
 """The fewest tokens from which the density is extrapolated."""
 
+LARGE_ROWS_LEAST: Final = 64
+"""A sample isn't ended for its bytes before it has so many keys."""
+
 
 def stored_size(
     store: Store,
@@ -43,9 +46,9 @@ def stored_size(
     start, end = positions
     first, last = table[0] + start, table[1] if end is None else table[0] + end
     keys = size = tokens = 0
-    token = b""
+    token, bytes_max = b"", keys_max * limits.SAMPLED_KEY_BYTES
     for key, value in store.scan(DATA, first, last):
-        if keys >= keys_max:
+        if keys >= keys_max or (size > bytes_max and keys >= LARGE_ROWS_LEAST):
             break
         keys += 1
         size += len(key) + len(value)
