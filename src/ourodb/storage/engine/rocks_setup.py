@@ -1,6 +1,9 @@
 """Opens RocksDB: sets its options, checks its logs before the replay, and checks the result after it.
 
 The file ``SYNCED`` beside RocksDB's own records how far the log was on disk at the last acknowledged fsync.
+
+Large rows stay in the data files. RocksDB's blob files make reads and scans dearer, and make overwrites cheaper only
+while their garbage stays on the disk. Backups, too, rely on each file having bounds of keys.
 """
 
 from __future__ import annotations
