@@ -206,7 +206,7 @@ wheel-tried: build/compiled/.stamp
 
 # For `make sweep`: the same code by this machine's compiler, which takes less time without optimizing.
 build/unoptimized/.stamp: $(VENV)/.stamp-dev $(SOURCES)
-	rm -rf $(@D) build/bdist.* build/lib* build/ourodb build/ops.txt build/temp* build/*.c build/*.h
+	rm -rf $(@D) build/ourodb build/ops.txt build/*.c build/*.h
 	OURO_COMPILE=unoptimized nice $(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation --target $(@D) .
 	@touch $@
 

@@ -1,12 +1,15 @@
 """Compiles the modules in which nodes spend most of their time, if OURO_COMPILE=1 asks for it.
 
 Which ones is in pyproject.toml; everything else about the package is there, too. ``OURO_COMPILE=unoptimized`` is for
-tests: what they run is the same, a little slower, and is compiled sooner. deploy/wheels.py runs this
-file with another compiler.
+tests: what they run is the same, a little slower, and is compiled sooner. It takes the system's compiler.
+
+``OURO_COMPILE=1`` has pip fetch Zig's compiler, and uses it as deploy/wheels.py does, unless CC names another.
 """
 
 import os
+import platform
 import runpy
+import shutil
 import sys
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
@@ -24,6 +27,14 @@ COMPILED = os.environ.get("OURO_COMPILE")
 LEVELS = {"1": "2", "unoptimized": "0"}
 # mypy reads the types of what is imported.
 COMPILER = ["mypy>=2.4,<2.5", *SETTINGS["project"]["dependencies"]]
+ZIG = "ziglang>=0.17,<0.18"
+WANTS_ZIG = (
+    COMPILED == "1"
+    and not os.environ.get("CC")
+    and platform.machine() in ("x86_64", "aarch64")
+    and platform.libc_ver()[0] == "glibc"
+)
+BUILD = f"build/level-{COMPILED}"
 
 
 class BuildSideBySide(build_ext):
@@ -41,12 +52,24 @@ class BuildSideBySide(build_ext):
         super().build_extensions()
 
 
+def choose_zig() -> None:
+    """Give setuptools the compiler and the flags of this machine's wheel."""
+    wheels = runpy.run_path(str(Path(__file__).parent / "deploy" / "wheels.py"))
+    (target,) = wheels["targets"](["here"])
+    os.environ.update(wheels["variables"](target, wheels["headers"](target, sys.executable)))
+
+
 def extensions() -> list[Any]:
     """The compiled modules; none as long as pip only asks what it takes to build them, or how the package is called."""
     if not find_spec("mypyc") or "bdist_wheel" not in sys.argv:
         return []
     from mypyc.build import mypycify
 
+    # Without build isolation pip fetches nothing.
+    if WANTS_ZIG and find_spec("ziglang"):
+        choose_zig()
+    # setuptools would install what an earlier build has left there.
+    shutil.rmtree(BUILD, ignore_errors=True)
     paths = [f"src/{name.replace('.', '/')}.py" for name in SETTINGS["tool"]["ourodb"]["compiled"]]
     options = ["--config-file", "mypyc.ini"]
     native = [
@@ -59,6 +82,11 @@ def extensions() -> list[Any]:
 
 
 if COMPILED in LEVELS:
-    setup(setup_requires=COMPILER, ext_modules=extensions(), cmdclass={"build_ext": BuildSideBySide})
+    setup(
+        setup_requires=[*COMPILER, ZIG] if WANTS_ZIG else COMPILER,
+        options={"build": {"build_base": BUILD}},
+        ext_modules=extensions(),
+        cmdclass={"build_ext": BuildSideBySide},
+    )
 else:
     setup()

@@ -1,12 +1,13 @@
 # In the folder of the sources: docker build -f deploy/Dockerfile -t ourodb .
 FROM python:3.13-slim AS wheel
-RUN apt-get update && apt-get install --yes --no-install-recommends make
 WORKDIR /tmp/ourodb
-COPY Makefile pyproject.toml setup.py mypyc.ini MANIFEST.in README.md LICENSE ./
-COPY deploy/wheels.py deploy/
+# The compiler in its locked version, in place of the one that pip would fetch.
 COPY requirements requirements
+RUN pip install --require-hashes -r requirements/runtime.txt -r requirements/wheels.txt
+COPY pyproject.toml setup.py mypyc.ini MANIFEST.in README.md LICENSE ./
+COPY deploy/wheels.py deploy/
 COPY src src
-RUN make wheels WHEELS=here
+RUN OURO_COMPILE=1 pip wheel --no-build-isolation --no-deps --wheel-dir dist .
 
 FROM python:3.13-slim
 COPY requirements/runtime.txt /tmp/

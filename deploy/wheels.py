@@ -1,6 +1,7 @@
 """Builds compiled wheels into dist/, for other Pythons and machines too. `make wheels` runs it.
 
 setup.py does the work, as for ``OURO_COMPILE=1 pip install .``; this script gives it a Python, headers and a compiler.
+Under pip, setup.py takes the compiler from ``variables`` itself.
 
 - mypyc writes C for the Python that runs it, so each version has an environment of its own, on this machine.
 - The compiler is Zig's clang, from the package ziglang. It brings glibc's headers and symbols for each machine.
@@ -96,7 +97,7 @@ class Target(NamedTuple):
 
 
 def fail(why: str) -> NoReturn:
-    sys.exit(f"make wheels: {why}")
+    sys.exit(f"can't compile OuroDB: {why}")
 
 
 def targets(names: list[str]) -> list[Target]:

@@ -34,6 +34,11 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "data"
 
 
+def test_a_cap_of_memory_bounds_the_processes(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    machine(monkeypatch, 8)
+    assert [served(folder, f"--cores 0 --memory-mb {mb}").cores for mb in (256, 1536, 65536)] == [1, 3, 8]
+
+
 @pytest.mark.parametrize(
     ("cores", "memory_bytes", "count"),
     [(1, 64 * GIB, 1), (8, GIB // 2, 1), (8, 5 * GIB // 2, 2), (128, 512 * GIB, limits.CORES_CHOSEN_MAX)],

@@ -100,7 +100,7 @@ def test_cores_are_members_on_one_machine(served: Served) -> None:
     members = served.status()["members"]
     assert [member["state"] for member in members] == ["UP", "UP"]
     assert {member["host"] for member in members} == {"machine"}
-    assert served.errors.read_text().count("make wheels") == 1
+    assert served.errors.read_text().count("OURO_COMPILE=1") == 1
     assert {one["id"]: one["cql"] for one in members} == {1: f"127.0.0.1:{port}", 2: f"127.0.0.1:{port + 1}"}
     layout = (served.place / "data" / "ring.json").read_bytes()
     assert "run already" in refused(ouro(*served.arguments, "--cores=3", cwd=served.place))

@@ -104,6 +104,14 @@ def test_status_on_a_narrow_terminal_leaves_nothing_out(width: int) -> None:
     assert shown.rstrip().endswith("All: 16 tokens, epoch 7")
 
 
+def test_status_names_the_nodes_that_are_not_compiled() -> None:
+    fast, old, slow = member(1, is_compiled=True), member(2), member(3, is_compiled=False)
+    assert "compiled" not in text(status.rendered(report(fast, old, member(3, is_compiled=None)), 200), 200)
+    shown = text(status.rendered(report(fast, old, slow), 200), 200)
+    assert "Node 3 is not compiled" in shown
+    assert "OURO_COMPILE=1 pip install ." in shown
+
+
 def test_status_begins_with_the_worst_and_what_to_do() -> None:
     attention = [{"texts": ["rows are away"], "remedy": "Start them."}, {"texts": ["late"], "remedy": ""}]
     found = report(member(1), member(2, state="DOWN"), warnings=("late", "open", "rows are away"))

@@ -60,7 +60,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         text = said(ouro("up", *ports(free_ports()), *OPTIONS, cwd=place))
         assert "3 nodes are up and agreed" in text
         assert "Contact points  127.0.0.1,127.0.0.2,127.0.0.3, port" in text
-        assert "make wheels WHEELS=here" in text
+        assert "OURO_COMPILE=1" in text
         yield place
     finally:
         ouro("down", "--kill", cwd=place)

@@ -5,12 +5,17 @@ If this fails, `make wheels` builds other wheels than it was asked for, or users
 
 from __future__ import annotations
 
+import os
 import platform
+import re
 import sys
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 from zipfile import ZipFile
 
 import pytest
+from packaging.requirements import Requirement
 from tests.harness.native import ROOT, load
 from tests.harness.nodes import NodeProcess
 
@@ -19,6 +24,27 @@ from ourodb import NOT_COMPILED
 pytestmark = pytest.mark.slow
 
 wheels = load("wheels", ROOT / "deploy" / "wheels.py")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("level", "compiler", "fetches"), [("1", "", True), ("1", "cc", False), ("unoptimized", "", False)]
+)
+def test_pip_compiles_as_for_a_wheel(
+    monkeypatch: pytest.MonkeyPatch, level: str, compiler: str, fetches: bool
+) -> None:
+    asked: dict[str, Any] = {}
+    monkeypatch.setattr("setuptools.setup", asked.update)
+    monkeypatch.setattr(os, "environ", {**os.environ, "OURO_COMPILE": level, "CC": compiler})
+    setup = load("setup", ROOT / "setup.py")
+    assert (setup.ZIG in asked["setup_requires"]) == fetches
+    if fetches:
+        (locked,) = re.findall(r"ziglang==(\S+)", (ROOT / "requirements" / "wheels.txt").read_text())
+        assert locked in Requirement(setup.ZIG).specifier
+        monkeypatch.setitem(sys.modules, "ziglang", SimpleNamespace(__file__="/fetched/__init__.py"))
+        setup.choose_zig()
+        assert os.environ["CC"].startswith("/fetched/zig cc ")
+        assert os.environ["CFLAGS"].startswith(" ".join(wheels.FLAGS))
 
 
 def test_wheels_are_chosen_by_name() -> None:

@@ -192,6 +192,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "python3 -m venv": NEWCOMER,
         "pip install .": INSTALLS,
         "ouro demo": Does("http://127.0.0.1:7170/", after=(ORDER,)),
+        "OURO_COMPILE=1": WHEEL,
         "make wheels": WHEEL,
         "--force-reinstall": WHEEL,
     },

@@ -9,6 +9,7 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
+from ourodb import HOW_TO_COMPILE
 from ourodb.cli.admin import client_of, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
@@ -90,6 +91,7 @@ def rendered(
         [sentence(text) for text in told_of_locations(report)],
         [sentence(text) for text in told_of_feeds(report)],
         [sentence(text) for text in report.get("backups", {}).get("texts", ())],
+        [sentence(text) for text in told_of_compiling(members)],
     ]
     return Group(*[line for part in parts if part for line in (Text(""), *part)][1:])
 
@@ -111,6 +113,15 @@ def _attention(report: Mapping[str, Any]) -> list[Text]:
     if healing["is_paused"] and not healing["nodes"]:
         others.append("healing is paused (ouro heal --resume)")
     return [*lines, *(news(text) for text in others if text not in said)]
+
+
+def told_of_compiling(members: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Name the nodes that aren't compiled. Those of older releases don't say whether they are."""
+    slow = [member["id"] for member in members if member.get("is_compiled") is False]
+    if not slow:
+        return []
+    who = "all nodes are" if len(slow) == len(members) > 1 else nodes_are(slow)
+    return [f"{who.capitalize()} not compiled. For more speed, run {HOW_TO_COMPILE}, and restart"]
 
 
 def told_of_locations(report: Mapping[str, Any]) -> list[str]:

@@ -233,7 +233,6 @@ class Daemon:
                 log.warning(warning)
         for warning in self._exposure_warnings():
             log.warning(warning, address=config.listen)
-        log.info("memory", **{name: getattr(config, name) for name in (*SHARES, "joins_mb")})
         node.start()
         if not self._joined.done() and node.former is None:
             log.info("joining", seeds=config.join)
@@ -673,6 +672,7 @@ async def _serve(config: Config) -> int:
         if daemon.member.identity.asked == "" and not is_compiled():
             # The node has served no client before. Scripts may take the first line for the ready one.
             log.info(NOT_COMPILED)
+        log.info("memory", **{name: getattr(daemon.config, name) for name in (*SHARES, "joins_mb")})
         daemon.admin.start(daemon.routes, daemon.gate)
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
         if daemon.ended.done():

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from ourodb import __version__
+from ourodb import __version__, is_compiled
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.server.admin import bodies, last_hour, vitals
@@ -158,6 +158,8 @@ def test_all_hear_of_disk_and_memory_but_not_of_each_change(cluster: Cluster) ->
     assert heard(98 * gib, gib + gib // 10) == (__version__, 98 * gib, gib)
     assert heard(0, 2 * gib) == (__version__, 0, 2 * gib)
     assert heard(4096, 2 * gib) == (__version__, 0, 2 * gib)
+    for member in status_report(other)["members"]:
+        assert member["is_compiled"] is (is_compiled() if member["id"] == first.peers.me else None)
 
 
 def test_a_key_that_is_none_is_explained(cluster: Cluster) -> None:

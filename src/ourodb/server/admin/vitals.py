@@ -1,4 +1,4 @@
-"""Gossips a node's version, free disk space and memory use, for operators to see.
+"""Gossips a node's version, free disk space, memory use, and whether it is compiled, for operators to see.
 
 The daemon measures them and calls ``tell``, so a simulated node reports nothing, like a node of an older release. Every
 change spreads to every node, so a size is updated only when it has changed by a fraction of itself and by several
@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ourodb import __version__
-from ourodb.cluster.gossip.state import DISK_FREE_BYTES, MEMORY_BYTES, VERSION, NodeState, Value
+from ourodb import __version__, is_compiled
+from ourodb.cluster.gossip.state import COMPILED, DISK_FREE_BYTES, MEMORY_BYTES, VERSION, NodeState, Value
 from ourodb.node.member import Member
 
 NEWS_PARTS: Final = {DISK_FREE_BYTES: 64, MEMORY_BYTES: 8}
@@ -31,7 +31,7 @@ def tell(node: Member, disk_free_bytes: int, memory_bytes: int | None) -> None:
         for name, value in ((DISK_FREE_BYTES, disk_free_bytes), (MEMORY_BYTES, memory_bytes))
         if value is not None and _is_news(told[name], value, NEWS_PARTS[name])
     }
-    gossip.update(**{VERSION: __version__}, **news)
+    gossip.update(**{VERSION: __version__, COMPILED: int(is_compiled())}, **news)
 
 
 def _is_news(told: Value | None, value: int, parts: int) -> bool:
@@ -43,4 +43,4 @@ def vitals_of(state: NodeState | None) -> dict[str, Value | None]:
     fields = {} if state is None else state.fields
     return {
         name: fields[name][1] if name in fields else None for name in (VERSION, DISK_FREE_BYTES, MEMORY_BYTES)
-    }
+    } | {"is_compiled": bool(fields[COMPILED][1]) if COMPILED in fields else None}
