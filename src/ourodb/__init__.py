@@ -8,7 +8,7 @@ __version__ = "0.3.0"
 HOW_TO_COMPILE = "`OURO_COMPILE=1 pip install .` in OuroDB's folder"
 NOT_COMPILED = (
     "OuroDB isn't compiled here. A compiled node needs less processor time for a request;"
-    f" docs/internals/performance.md says how much. Run {HOW_TO_COMPILE}, and restart the nodes"
+    f" docs/internals/figures.md says how much. Run {HOW_TO_COMPILE}, and restart the nodes"
 )
 """A node logs this at the first start of its data folder, and ``ouro up`` prints it for a new ring."""
 

@@ -15,7 +15,7 @@ from ourodb.sql.engine.memory import PROCESS_BYTES, READERS
 
 
 def within(limit_mb: int, **options: Any) -> Config:
-    return memory.divided(Config(**options), limit_mb, limit_mb, 2048)
+    return memory.divided(Config(**options), limit_mb, limit_mb)
 
 
 def sizes(config: Config) -> tuple[int, int, int]:
@@ -27,10 +27,10 @@ def test_the_defaults_follow_the_machine() -> None:
         128: (32, 32, 16),
         512: (32, 32, 32),
         1024: (48, 88, 64),
-        2048: (128, 248, 136),
-        4096: (128, 888, 456),
-        12288: (128, 3619, 1821),
-        1 << 20: (128, 4096, 2048),
+        2048: (64, 376, 200),
+        4096: (64, 1016, 520),
+        12288: (64, 3747, 1885),
+        1 << 20: (64, 4096, 2048),
     }
     assert sizes(within(8192, processes=4)) == sizes(within(2048))
 
@@ -51,10 +51,6 @@ def test_a_size_that_was_set_wins_unless_a_cap_was_set_too() -> None:
     assert sizes(within(4096, memory_mb=1496, cache_mb=500, processes=2)) == (8, 500, 16)
     with pytest.raises(ConfigurationProblem, match="too small for a node: raise it to 256 or more"):
         within(4096, memory_mb=255)
-
-
-def test_the_reserve_of_a_small_disk_holds_the_flushes() -> None:
-    assert memory.divided(Config(), 65536, 0, 512).memtable_mb == 64
 
 
 def test_joins_get_what_the_node_leaves_of_a_limit() -> None:

@@ -11,7 +11,6 @@ the processes for joins, functions and backups borrow. That total is only an aim
 from __future__ import annotations
 
 import os
-import shutil
 from dataclasses import replace
 from typing import Any, Final
 
@@ -20,7 +19,6 @@ from ourodb.base.machine import memory_bytes, memory_limit_bytes
 from ourodb.config import SMALL_VARIABLE, Config
 from ourodb.errors import ConfigurationProblem
 from ourodb.sql.engine.memory import joining_mb_within
-from ourodb.storage.engine.reserve import reserve_bytes
 
 SHARES: Final = {
     "prepared_mb": (1, 16, limits.PREPARED_MB_MIN, limits.PREPARED_BYTES_MAX >> 20),
@@ -34,19 +32,16 @@ and its least and greatest size."""
 
 def fitted(config: Config) -> Config:
     """Return the config with every size of memory set for this machine. Raises as ``divided``."""
-    folder = config.data_path.absolute()
-    disk = shutil.disk_usage(next(path for path in (folder, *folder.parents) if os.access(path, os.F_OK)))
     machine_mb = 0 if os.environ.get(SMALL_VARIABLE) else memory_bytes() >> 20
-    return divided(config, machine_mb, (memory_limit_bytes() or 0) >> 20, reserve_bytes(disk.total) >> 20)
+    return divided(config, machine_mb, (memory_limit_bytes() or 0) >> 20)
 
 
-def divided(config: Config, machine_mb: int, limit_mb: int, reserve_mb: int) -> Config:
+def divided(config: Config, machine_mb: int, limit_mb: int) -> Config:
     """Return the config with every size of memory set.
 
     Args:
         machine_mb: the memory of the machine or control group; 0 for a node that stays small.
         limit_mb: the control group's limit; 0 for none.
-        reserve_mb: of the data folder's disk.
     Raises:
         ConfigurationProblem: ``memory_mb`` is too small.
     """
@@ -58,8 +53,7 @@ def divided(config: Config, machine_mb: int, limit_mb: int, reserve_mb: int) -> 
         raise ConfigurationProblem(_too_small(config, part_mb - spare_mb))
     for name, (count, parts, least, most) in SHARES.items():
         if name not in given and spare_mb > 0:
-            flushed_mb = reserve_mb // limits.MEMTABLES_IN_RESERVE if name == "memtable_mb" else most
-            sizes[name] = min(least + spare_mb // parts // count, most, flushed_mb)
+            sizes[name] = min(least + spare_mb // parts // count, most)
             spare_mb -= count * (sizes[name] - least)
     small = _small(limit_mb, given)
     if config.memory_mb:

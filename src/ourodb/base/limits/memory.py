@@ -12,10 +12,7 @@ MEMTABLES_COUNTED: Final = 3
 
 MEMTABLE_MB_MIN: Final = 8
 MEMTABLE_MB_MAX: Final = 64
-"""A restart replays the log of two memtables."""
-
-MEMTABLES_IN_RESERVE: Final = 8
-"""The disk's reserve has room for so many flushes."""
+"""A restart replays the log of two memtables, and the smallest reserve of a disk holds the flushes of eight."""
 
 BLOCK_CACHE_MB_MIN: Final = 8
 BLOCK_CACHE_MB_MAX: Final = 4096
