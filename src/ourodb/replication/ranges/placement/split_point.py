@@ -24,8 +24,11 @@ from ourodb.storage.tokens import TOKENS
 MARKS: Final = 256
 """A table's keys are summed in at least so many pieces; the split point is as exact as one piece."""
 
-SAMPLED_TOKENS: Final = 256
+SAMPLED_TOKENS: Final = 64
 """Partitions that are read in each of ``MARKS`` equal parts of a range's tokens."""
+
+KEYS_PER_UNIT: Final = 8
+"""Weighing a key is cheap, and a slice has to weigh more keys than a bulk load adds in a loop pass."""
 
 _TOKEN: Final = struct.Struct(">Q")
 
@@ -102,7 +105,7 @@ def _marks(
                 ]
                 step = max(2 * step, marks[0][1])
         if count % limits.STEP_UNITS == 0:
-            yield limits.STEP_UNITS
+            yield max(limits.STEP_UNITS // KEYS_PER_UNIT, 1)
     if first:
         marks.append((bound_at(keyspace, first[len(incarnation) :]), size))
     return marks
