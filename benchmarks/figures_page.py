@@ -36,7 +36,8 @@ METHOD: Final = f"""\
 - **Noisy**: the range is wider than the ratio's distance from 1, so only the range is shown.
 - **Below**: the median misses the project's target. The wheel should also have the lower p99.
 - Processor time is that of one operation. The server's is that of all its nodes until they are idle again, so it
-  includes the compaction that the run left. It leaves out Cassandra's JIT, whose share stands in the notes.
+  includes the compaction that the run left; only what still lies in a memtable falls to a later run. It leaves out
+  Cassandra's JIT, whose share stands in the notes.
 - **Not warm**: the JIT took more than {JIT_SHARE_MAX * 100:.0f} %, so Cassandra would be faster later, and the ratio smaller.
 
 ## Method
