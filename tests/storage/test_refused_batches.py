@@ -175,6 +175,7 @@ def test_a_batch_waits_for_a_short_stall(tmp_path: Path, monkeypatch: pytest.Mon
             store.apply([(DATA, b"key", b"%d" % number)])
             store.settle()
         assert set(ended) == {None}
+        assert store.puts == len(ended)
         assert list(store.scan(DATA, b"", END)) == [(b"key", b"%d" % limits.STALL_MS_MAX)]
 
 

@@ -538,7 +538,7 @@ class RocksStore:
 
     def _offer_pending(self) -> bool:
         """One try of ``_write_pending``; False if the engine stalls, and the batch may wait for it."""
-        batch = WriteBatch(raw_mode=True)
+        batch, puts = WriteBatch(raw_mode=True), 0
         for family, changed in enumerate(self._pending):
             if not changed:
                 continue
@@ -548,7 +548,7 @@ class RocksStore:
                     del batch[key]
                 else:
                     batch[key] = value
-            self.puts += len(changed)
+            puts += len(changed)
         try:
             self._db.write(batch, self._write_options)
         except Exception as error:
@@ -559,6 +559,7 @@ class RocksStore:
             if isinstance(refusal, Overloaded) and self._stalled_ms < limits.STALL_MS_MAX:
                 return False
             raise refusal from error
+        self.puts += puts
         written = self._pending[DATA]
         self._cache.follow(written)
         if self._fetching:
