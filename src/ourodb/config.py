@@ -236,7 +236,7 @@ class Config:
         " backups take theirs on top while they run. 0 for half of the machine, or of its control group.",
     )
     processes: int = _option(
-        1, "Number of processes that share --memory-mb; ouro serve --cores sets it.", least=1, hidden=True
+        1, "Number of processes that share --memory-mb, if not those of --cores.", least=1, hidden=True
     )
     prepared_mb: int = _option(0, "Memory for prepared statements, MiB.", least=1, most=1 << 20)
     memtable_mb: int = _option(

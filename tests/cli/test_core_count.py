@@ -12,11 +12,12 @@ import pytest
 from ourodb.base import limits
 from ourodb.cli import core_count, serve
 from ourodb.cli.core_count import count_for, counted
-from ourodb.cli.cores import planned
+from ourodb.cli.cores import Cores, planned
 from ourodb.client.local import layout
 from ourodb.client.local.ring import how_to_start
 from ourodb.config import Config, load
 from ourodb.errors import ConfigurationProblem
+from ourodb.server.memory import fitted
 
 GIB = 1 << 30
 
@@ -125,3 +126,13 @@ def test_by_default_a_folder_keeps_its_processes_whatever_the_options(folder: Pa
     (tmp_path / "single").mkdir()
     (tmp_path / "single" / "CURRENT").touch()
     assert served(tmp_path / "single").cores == 1
+
+
+def test_cores_share_the_memory_under_a_supervisor_of_any_release(folder: Path) -> None:
+    config = Config(data=str(folder), cores=4)
+    plan = planned(config)
+    layout.save(folder, plan)
+    core = Config(data=str(folder / plan.nodes[1].name), memory_mb=4096)
+    assert fitted(core).cache_mb == fitted(Config(data=str(folder / "other"), memory_mb=1024)).cache_mb
+    # An older release would refuse the option, and a snapshot would record it.
+    assert "--processes" not in " ".join(Cores(config, plan, ())._arguments(plan.nodes[1]))

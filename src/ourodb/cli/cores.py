@@ -272,7 +272,6 @@ class Cores:
         if self.config.join:
             seeds = ",".join(format_address(*seed) for seed in self.config.seeds)
             arguments.append(f"--join={seeds}")
-        arguments.append(f"--processes={len(self.cores)}")
         return ["serve", *self._shared, *arguments, "--cores=1", "--core-addresses="]
 
     async def _tell_when_ready(self) -> None:
