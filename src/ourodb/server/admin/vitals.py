@@ -31,7 +31,7 @@ def tell(node: Member, disk_free_bytes: int, memory_bytes: int | None) -> None:
         for name, value in ((DISK_FREE_BYTES, disk_free_bytes), (MEMORY_BYTES, memory_bytes))
         if value is not None and _is_news(told[name], value, NEWS_PARTS[name])
     }
-    gossip.update(**{VERSION: __version__, COMPILED: int(is_compiled())}, **news)
+    gossip.update(**{VERSION: __version__}, **{COMPILED: int(is_compiled())}, **news)
 
 
 def _is_news(told: Value | None, value: int, parts: int) -> bool:
