@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-from held_node import OURO, HeldNode, Meter, own_group, say
+from held_node import OURO, HeldNode, Meter, own_group, say, unscheduled_s
 from waves import COLUMNS, PAYLOAD_BYTES, ROWS_PER_TAG, TABLE, Keys, Waves
 
 import ourodb
@@ -52,6 +52,8 @@ REQUESTS_MAX: Final = 200_000
 """Of one measurement of reads, or of reads and writes."""
 PACED_CONNECTIONS: Final = 64
 EVICT_EVERY_S: Final = 0.25
+LOGS: Final = "[0-9]*.log"
+LOGGED_ROWS_MAX: Final = 3_000_000
 STEP_S_MAX: Final = 4 * 3600
 SUMS: Final = ("wall_s", "processor_s", "probe_failures", "failures")
 """The figures that add up over the parts of an interrupted load. The others are peaks."""
@@ -182,24 +184,29 @@ class Run:
         return self._requests(node, READ_WAVE // 2, capacity / 2) | {"capacity_per_s": capacity}
 
     def restart(self) -> Figures:
-        """From ``kill -9`` to the first row. The log has 80 % of the length at which the node last cut it."""
+        """From ``kill -9`` to the first row. The log is full: the node has just begun a new file, in order to flush."""
         node = self._on_copy()
         end, log_bytes, full_bytes = self._rows, 0, float("inf")
         with closing(Waves(node.address, connections=1)) as waves:
-            while log_bytes < 0.8 * full_bytes:
-                for _ in range(10):
-                    waves.send(writes=np.arange(end, end := end + LOAD_WAVE))
+            while end < self._rows + LOGGED_ROWS_MAX:
+                newest = max(node.folder.glob(LOGS))
+                waves.send(writes=np.arange(end, end := end + LOAD_WAVE))
                 waves.finish()
-                before, log_bytes = log_bytes, node.disk_bytes("[0-9]*.log")
+                before, log_bytes = log_bytes, node.disk_bytes(LOGS)
                 if log_bytes < before:
                     full_bytes = before
+                # The log also grows during a flush, so it had more when the node last cut it.
+                elif log_bytes > 0.7 * full_bytes and max(node.folder.glob(LOGS)) != newest:
+                    break
         node.kill()
-        log_bytes = node.disk_bytes("[0-9]*.log")
+        log_bytes = node.disk_bytes(LOGS)
         evict(node.folder)
         meter = Meter(node)
         node.start()
         check(node, np.array([end - 1]))
         figures = meter.figures(self._rows) | {"log_mib": log_bytes >> 20}
+        figures["read_wait_ms"] = round(figures["wall_s"] * 1e3)
+        figures["read_net_ms"] = round((figures["wall_s"] - unscheduled_s(node.pid)) * 1e3)
         check(node, np.arange(end - SAMPLE, end))
         check(node, self._random.integers(self._rows, end, SAMPLE))
         return self._checked(node, figures)
