@@ -48,7 +48,7 @@ READ_WAVE: Final = 100
 SAVED_EVERY: Final = 1_000_000
 """Rows of the load."""
 SAMPLE: Final = 2_000
-REQUESTS_MAX: Final = 200_000
+REQUESTS_MAX: Final = 100_000
 """Of one measurement of reads, or of reads and writes."""
 PACED_CONNECTIONS: Final = 64
 EVICT_EVERY_S: Final = 0.25

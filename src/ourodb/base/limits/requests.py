@@ -331,6 +331,9 @@ ENGINE_MANIFEST_BYTES_MAX: Final = 16 * MIB
 OPEN_DATA_FILES_MAX: Final = 512
 """Data files that the engine keeps open."""
 
+NODE_OPEN_DATA_FILES_MAX: Final = 32_768
+"""A node's own store may keep up to so many, within a quarter of the process's limit of open files."""
+
 ENGINE_LOG_BYTES_MAX: Final = 1 * MIB
 ENGINE_LOGS_MAX: Final = 3
 """Size and number of RocksDB's own info logs."""

@@ -9,6 +9,7 @@ while their garbage stays on the disk. Backups, too, rely on each file having bo
 from __future__ import annotations
 
 import os
+import resource
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -161,7 +162,7 @@ def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_bytes_per_sync(WRITTEN_BACK_BYTES)
     options.set_max_bytes_for_level_base(BASE_LEVEL_MEMTABLES * max(memtable_bytes, limits.MEMTABLE_BYTES))
-    options.set_max_open_files(limits.OPEN_DATA_FILES_MAX)
+    options.set_max_open_files(_open_files_max())
     options.set_max_background_jobs(2)
     options.set_max_log_file_size(limits.ENGINE_LOG_BYTES_MAX)
     options.set_max_manifest_file_size(limits.ENGINE_MANIFEST_BYTES_MAX)
@@ -189,6 +190,12 @@ def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
     table.set_pin_top_level_index_and_filter(True)
     options.set_block_based_table_factory(table)
     return options
+
+
+def _open_files_max() -> int:
+    """The engine divides this number among 64 shards, so reads reopen files once a store has about half as many."""
+    allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return max(min(allowed // 4, limits.NODE_OPEN_DATA_FILES_MAX), limits.OPEN_DATA_FILES_MAX)
 
 
 def _check_logs(path: Path) -> None:
