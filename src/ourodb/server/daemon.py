@@ -75,7 +75,7 @@ from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.garbage import Garbage
 from ourodb.server.net.gate import Gate
-from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes
+from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes, share_one_arena
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
 from ourodb.server.net.names import Resolver, family_of, resolved
 from ourodb.server.net.peers import PeerTransport
@@ -640,6 +640,7 @@ def run(config: Config) -> int:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_file_limit()
     keep_large_blocks_apart()
+    share_one_arena()
     # A node trusts only --tls-ca. Importing aiohttp would load all of the system's authorities, twice, for its client.
     os.environ["SSL_CERT_FILE"] = os.devnull
     return uvloop.run(_serve(config))

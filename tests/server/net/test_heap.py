@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from tests.harness.nodes import NodeProcess
 from tests.harness.raw import Raw
 
@@ -11,6 +14,29 @@ AT_ONCE = 4
 STATEMENT = "SELECT key FROM system.local -- " + "x" * (10 << 20)
 KEPT_MIB_MAX = 40
 """As much as the text of those that are there at once; it is in memory more than once."""
+
+REFILL = """
+from threading import Thread
+from ourodb.server.net.heap import resident_bytes, share_one_arena
+
+def fill():
+    for at in range(len(cache)):
+        cache[at] = b"x" * 8_000
+
+share_one_arena({})
+cache = [b""] * 4_000
+fill()
+top, before = cache.pop(), resident_bytes()
+reader = Thread(target=fill)
+reader.start()
+reader.join()
+print(resident_bytes() - before)
+"""
+
+
+@pytest.mark.slow
+def test_a_cache_that_another_thread_refills_takes_no_more_memory() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", REFILL])) < 8 << 20
 
 
 def test_a_node_gives_memory_back(own_node: NodeProcess) -> None:

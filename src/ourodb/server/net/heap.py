@@ -1,4 +1,4 @@
-"""Makes the C library return large freed blocks to the system.
+"""Makes the C library return large freed blocks to the system, and reuse small ones on any thread.
 
 glibc maps large blocks separately, and unmaps them when they are freed. But each time it also raises the threshold for
 "large", up to 32 MiB. Messages and statements of megabytes then lie between long-lived small blocks, and their memory
@@ -6,7 +6,10 @@ is never returned: after a few at once, the node holds more than it needs for ev
 keeps it fixed. It also keeps glibc from raising the free space that it leaves at the top of the heap, so the node sets
 that, too.
 
-Source: mallopt(3), M_MMAP_THRESHOLD and M_TRIM_THRESHOLD.
+glibc also gives each thread an arena, and a freed block serves only that arena. The loop and the reader threads take
+turns at filling the engine's block cache, so the node would hold that cache's memory twice. It keeps to one arena.
+
+Source: mallopt(3), M_ARENA_MAX, M_MMAP_THRESHOLD and M_TRIM_THRESHOLD.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ SPARE_BYTES: Final = 8 << 20
 
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
+M_ARENA_MAX: Final = -8
 
 SETTINGS: Final = ("MALLOC_MMAP_THRESHOLD_", "GLIBC_TUNABLES")
 """The environment variables by which the operator sets the threshold instead."""
@@ -38,6 +42,14 @@ def keep_large_blocks_apart(environment: Mapping[str, str] = os.environ) -> bool
     if mallopt is None:
         return False
     return bool(mallopt(M_MMAP_THRESHOLD, LARGE_BLOCK_BYTES) and mallopt(M_TRIM_THRESHOLD, SPARE_BYTES))
+
+
+def share_one_arena(environment: Mapping[str, str] = os.environ) -> None:
+    """Have the threads that start from now on use the loop's arena, unless the operator has set their number."""
+    is_set = "MALLOC_ARENA_MAX" in environment or "arena_max" in environment.get("GLIBC_TUNABLES", "")
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None and not is_set:
+        mallopt(M_ARENA_MAX, 1)
 
 
 def resident_bytes() -> int | None:
