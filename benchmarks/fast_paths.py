@@ -100,7 +100,7 @@ LOADS: Final = {
     ),
     "sum over two nodes": Load("subtotals cells.c", SCAN, 2, 2, SUM, replication(1)),
     "ring: reads": Load("bundles bare_chunks", replace(READS, keys=5_000), 3_000, 3),
-    "ring: slices of 100": Load("plain_digests pairs.c", replace(SLICES, keys=5_000), 200, 3),
+    "ring: slices of 100": Load("fetched_slices plain_digests pairs.c", replace(SLICES, keys=5_000), 200, 3),
     "ring: counters": Load("counter_merges", COUNTERS, 1_000, 3),
     "leaders: reads": Load(
         "confirmations", replace(READS, keys=5_000, follow_leaders=True), 4_000, 3, keyspace=LEADERS

@@ -96,6 +96,7 @@ ROWS: Final = {
     "ring-conditions": Row(replace(RING, workload="condition", reads=0.0), 3_000, 3),
     "ring-counters": Row(replace(RING, workload="counter", keys=20_000, reads=0.0), 15_000, 3),
     "group-reads": Row(replace(GROUP, reads=1.0), 20_000, 3, "group"),
+    "group-slices": Row(replace(RING, workload="range", reads=1.0), 3_000, 3, "group"),
     "group-inserts": Row(replace(GROUP, reads=0.0), 15_000, 3, "group"),
     "led-reads": Row(replace(LED, reads=1.0), 20_000, 3, "group", has_leaders=True),
     "led-inserts": Row(replace(LED, reads=0.0), 15_000, 3, "group", has_leaders=True),

@@ -36,6 +36,7 @@ PATCHES: Final = (
         "query/coordinator/coordinator",
         "route.range is None:\n            return self.fetch(Keys",
     ),
+    Patch("fetched_slices", "query/session/bundles", "plan.point is None and route.range is None"),
     Patch("recipes", "query/plan/modification", "recipe_of_write(modification", OR_NONE),
     Patch("shapes", "query/session/shapes", "not (parameters.values or"),
     Patch("shapes", "query/session/shapes", "is_useful and"),

@@ -14,7 +14,7 @@ from ourodb.base import limits
 from ourodb.cql.wire.codes import ERROR, FLAG_WARNING, Consistency
 from ourodb.cql.wire.primitives import UNSET
 from ourodb.query.plan import select
-from ourodb.query.session import bundles
+from ourodb.query.session import bundles, slices
 from ourodb.sim.tasks import S
 
 TABLES = {
@@ -42,19 +42,19 @@ INSERT = "INSERT INTO ks.plain (k, c, d, v) VALUES (?, ?, 0, 0)"
 FROM_ROW = "SELECT c FROM ks.plain WHERE k = ? AND c >= ?"
 
 
-def connected(kind: str = "'eventual'", seed: int = 1) -> tuple[Any, Pipeline]:
-    ring = settled_ring(1, seed)
-    replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
+def connected(kind: str = "'eventual'", seed: int = 1, nodes: int = 1) -> tuple[Any, Pipeline]:
+    ring = settled_ring(nodes, seed)
+    replication = f"{{'class': 'SimpleStrategy', 'replication_factor': {nodes}}}"
     ring.done(0, f"CREATE KEYSPACE ks WITH replication = {replication} AND consistency = {kind}")
     for name, columns in TABLES.items():
         ring.done(0, f"CREATE TABLE ks.{name} {columns}")
     return ring, Pipeline(ring, 0, 5, "lz4")
 
 
-def play(kind: str, seed: int) -> tuple[list[Any], tuple[int, int]]:
+def play(kind: str, seed: int, nodes: int) -> tuple[list[Any], tuple[int, int]]:
     """Return the responses to random slices, and how many the node has counted as warned and as failed."""
     draw = Random(seed)
-    ring, pipeline = connected(kind, seed)
+    ring, pipeline = connected(kind, seed, nodes)
     bounds = ring.node(0).processor.bundles._rows.tombstones
     if kind == "'eventual'":
         # With leaders the ordinary way reads chunks, which hold only the range tombstones up to their last row.
@@ -95,16 +95,22 @@ def play(kind: str, seed: int) -> tuple[list[Any], tuple[int, int]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "seed"), [("'eventual'", 1), ("'global'", 2)])
-def test_bundles_change_no_response(kind: str, seed: int) -> None:
+@pytest.mark.parametrize(
+    ("kind", "seed", "nodes"), [("'eventual'", 1, 1), ("'global'", 2, 1), ("'eventual'", 3, 3)]
+)
+def test_bundles_change_no_response(kind: str, seed: int, nodes: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(select, "recipe_of_read", lambda *_: None)
-        expected = play(kind, seed)
+        expected = play(kind, seed, nodes)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(limits, "SLICES_DECLINED", 0)
         taken, read_slice = [], bundles.read_slice
-        patch.setattr(bundles, "read_slice", lambda *given: taken.append(read_slice(*given)) or taken[-1])
-        responses, counted = play(kind, seed)
+        patch.setattr(
+            bundles if nodes == 1 else slices,
+            "read_slice",
+            lambda *given: taken.append(read_slice(*given)) or taken[-1],
+        )
+        responses, counted = play(kind, seed, nodes)
     for found, ordinary in zip(responses, expected[0], strict=True):
         assert found == ordinary
     assert counted == expected[1]
@@ -142,3 +148,11 @@ def test_admission_gets_its_say_after_a_turn_of_slices(monkeypatch: pytest.Monke
     found = pipeline.run(FROM_ROW, [(key, 0) for key in range(40)])
     assert found == [[[key.to_bytes(4, "big")]] for key in range(40)]
     assert started == [limits.REQUESTS_PER_TURN] * 2 + [40 - 2 * limits.REQUESTS_PER_TURN]
+
+
+def test_a_slice_goes_on_after_a_chunk_of_dead_rows() -> None:
+    ring, pipeline = connected(nodes=3)
+    ring.done(0, "INSERT INTO ks.static (k, c, d, s) VALUES (0, 0, 0, 0)", Consistency.ALL)
+    ring.done(0, "DELETE FROM ks.static WHERE k = 0 AND c IN (1, 2, 3) AND d = 0", Consistency.ALL)
+    found = pipeline.run("SELECT c, s FROM ks.static WHERE k = ? LIMIT 1", [(0,)], Consistency.QUORUM)
+    assert found == [[[bytes(4), bytes(4)]]]

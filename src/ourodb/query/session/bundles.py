@@ -52,7 +52,7 @@ from ourodb.query.session.plans import outdated
 from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.session import Session
 from ourodb.query.session.shapes import Queries, Shapes
-from ourodb.query.session.slices import read_slice
+from ourodb.query.session.slices import BoundSlice, FetchedSlice, note_outcome, read_slice
 from ourodb.query.session.statements import PreparedStatement, PreparedStatements
 from ourodb.replication.replica.writes import as_request_error, log_if_bug
 from ourodb.replication.routes import KeyspaceRoutes, Route
@@ -477,6 +477,9 @@ class Bundles:
                     route, bundle.positions, level, partial(self._confirmed, bundle, plan, rows)
                 )
                 return []
+            if plan.point is None and route.range is None and not rows.is_multicell:
+                self._fetch_slices(bundle, plan, rows, route)
+                return []
             if len(bundle.requests) > 1 and plan.point is not None and coordinator.peers.has_release_3:
                 most = _fitting(plan.record_bytes, route)
                 if most < len(bundle.requests):
@@ -504,6 +507,23 @@ class Bundles:
         for part in bundle.cut(most):
             left += self._begin_reads(part, plan, route)
         return left
+
+    def _fetch_slices(self, bundle: Bundle, plan: SelectPlan, rows: TableRows, route: Route) -> None:
+        session, version = bundle.session, bundle.session.connection.version
+        options = ExecuteOptions(self._clock, self._random, 0, bundle.now_s, version=version)
+        for at, request in enumerate(bundle.requests):
+            answer = bundle.answer_to(request)
+            answer.skips_metadata = bundle.skips_metadata
+            try:
+                bound = BoundSlice(
+                    plan, bundle.positions[at], decode_execute(version, request[3]).parameters, options
+                )
+                if bound.slices is None or len(bound.slices) == 1:
+                    FetchedSlice(self._coordinator, bound, rows, route, bundle.level, session, answer).start()
+                    continue
+            except Exception as error:
+                log_if_bug(error)
+            session.carry_out(answer)
 
     def _confirmed(
         self, bundle: Bundle, plan: SelectPlan, rows: TableRows, is_certain: bool, error: RequestError | None
@@ -594,8 +614,9 @@ class Bundles:
             try:
                 if plan.slice_debt <= limits.SLICES_DECLINED and not rows.is_held_up:
                     parameters = decode_execute(connection.version, request[3]).parameters
-                    found = read_slice(plan, rows, bundle.positions[at], parameters, options)
-                    plan.slice_debt += limits.SLICES_DECLINED if found is None else -min(plan.slice_debt, 1)
+                    bound = BoundSlice(plan, bundle.positions[at], parameters, options)
+                    found = read_slice(bound, rows, limits.ROWS_PER_STEP, False)
+                    note_outcome(plan, found is None)
             except TooManyTombstones as error:
                 # It is counted and logged already.
                 failure = tombstone_failure(plan.table, error, bundle.level, peers.packed_address(peers.me))
