@@ -103,8 +103,8 @@ def _updated(stored: bytes, incoming: bytes, ids: bytes) -> bytes | None:
         passed, new_at = place + 1, new_end
     least = stored[2:10]
     if not marker.startswith(least):
-        times = [metas[cell : cell + 8] for cell in range(1, len(metas), 21)]
-        least = bytes(min(*times, marker[:8] or meta[1:9], meta[1:9], key=_timestamp_at))
+        times = [bytes(metas[cell : cell + 8]) for cell in range(1, len(metas), 21)]
+        least = min([*times, marker[:8] or meta[1:9]], key=_timestamp_at)
     head = bytes((ROW_FORMAT, MARKER if marker else 0))
     return b"".join([head, least, incoming[10:18], marker, stored_ids, metas, *values, stored[at:]])
 
