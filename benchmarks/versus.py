@@ -32,6 +32,8 @@ SOURCES: Final = "not compiled"
 WARM_UP_STEP_S: Final = 1.0
 JIT_BUSY_MAX: Final = 0.15
 """A JVM is warm when its JIT wants a core for less than this share of a step."""
+FILLING_MIB_MIN: Final = 4
+"""A server that grows by more in a step is still filling its caches."""
 IDLE_S: Final = 0.2
 SETTLE_S_MAX: Final = 90.0
 REJOIN_S: Final = 1.0
@@ -211,11 +213,12 @@ class Side:
             _patiently(self._client.prepare, row)
             seconds, busy_max = 0.0, JIT_BUSY_MAX * len(self._server.hosts)
             while (left_s := seconds_max * row.warm_up - seconds) > 0.1:
-                before_s = sum(jvm.compilers_s(compilers))
+                before_s, before_mib = sum(jvm.compilers_s(compilers)), self._memory_mib()
                 step_s = _patiently(self._client.run, row, min(WARM_UP_STEP_S, left_s)).seconds
                 seconds += step_s
                 is_warm = sum(jvm.compilers_s(compilers)) - before_s < busy_max * step_s
-                if is_warm and round(seconds / WARM_UP_STEP_S) >= row.warm_up:
+                is_filling = self._memory_mib() - before_mib > FILLING_MIB_MIN
+                if is_warm and not is_filling and round(seconds / WARM_UP_STEP_S) >= row.warm_up:
                     break
             self._settle()
         return seconds
@@ -238,9 +241,12 @@ class Side:
             "processor_us": server_us - jit_us,
             "jit_us": jit_us,
             "client_us": client_us,
-            "memory_mib": sum(map(resident_mib, self._server.pids)),
+            "memory_mib": self._memory_mib(),
             "is_idle": is_idle,
         }
+
+    def _memory_mib(self) -> float:
+        return sum(map(resident_mib, self._server.pids))
 
     def _clocks_s(self) -> tuple[float, float, float]:
         jit_s, _ = jvm.compilers_s(self._compilers)
