@@ -176,10 +176,10 @@ class Run:
         self._follower.close()
 
     def _repeat(self, step: Callable[[], None], every_s: float) -> None:
-        """Steps that are late catch up at twice the pace, so that each round has the same load."""
+        """Late steps catch up at twice the pace, but only as many as a fault delays: no round inherits load."""
         due_s = next_s = time.monotonic()
         while not self._over.wait(next_s - time.monotonic()):
-            due_s += every_s
+            due_s = max(due_s, time.monotonic() - self._round_s / 4) + every_s
             next_s = max(due_s, time.monotonic() + every_s / 2)
             try:
                 with suppress(Unanswered):
