@@ -159,8 +159,17 @@ def _section(section: Section, measured: dict[str, dict[str, Any]]) -> Iterator[
         origins.setdefault(origin, []).append(row.title)
     for origin, titles in origins.items():
         yield f"{origin}." if len(origins) == 1 else f"{origin}: {'; '.join(titles)}."
+    if turns := [
+        run for _, entry in rows for one in entry["servers"].values() for run in one.get("runs", ())
+    ]:
+        stolen, others = (_shares([turn[name] for turn in turns]) for name in ("stolen", "others"))
+        yield f"Of the cores' time in a run, the machine's host took {stolen}, and other programs {others}."
     if missing := [row.title for name, row in section.rows.items() if name not in measured]:
         yield f"Not measured: {'; '.join(missing)}."
+
+
+def _shares(shares: list[float]) -> str:
+    return f"{statistics.median(shares) * 100:.0f} % (at most {max(shares) * 100:.0f})"
 
 
 def _distinct(texts: Iterable[str]) -> str:

@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import itertools
 import math
+import operator
 import os
 import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import jvm
@@ -227,7 +229,11 @@ class Side:
         """One measured turn."""
         with resumed(self._server):
             before = self._clocks_s()
+            cores_before = _cores_s()
             outcome = self._client.run(row, seconds)
+            busy_s, idle_s, stolen_s = map(operator.sub, _cores_s(), cores_before)
+            server_s, _, client_s = map(operator.sub, self._clocks_s(), before)
+            cores_s = busy_s + idle_s + stolen_s or math.inf
             is_idle = self._settle()
             server_us, jit_us, client_us = (
                 (end_s - start_s) / outcome.done * 1e6
@@ -243,6 +249,8 @@ class Side:
             "client_us": client_us,
             "memory_mib": self._memory_mib(),
             "is_idle": is_idle,
+            "stolen": stolen_s / cores_s,
+            "others": max(busy_s - server_s - client_s, 0) / cores_s,
         }
 
     def _memory_mib(self) -> float:
@@ -257,6 +265,16 @@ class Side:
         if self._server.pids:
             os.sync()
         return settle(self._server.pids, IDLE_S, SETTLE_S_MAX)
+
+
+def _cores_s() -> tuple[float, float, float]:
+    """How long this process's cores have been busy, idle, and taken by the host of a virtual machine."""
+    names = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    cores = [line for line in map(str.split, Path("/proc/stat").read_text().splitlines()) if line[0] in names]
+    user, nice, system, idle, iowait, irq, softirq, steal = (
+        sum(int(core[at]) for core in cores) / os.sysconf("SC_CLK_TCK") for at in range(1, 9)
+    )
+    return user + nice + system + irq + softirq, idle + iowait, steal
 
 
 def _patiently(load: Callable[..., Any], *arguments: Any) -> Any:

@@ -38,7 +38,7 @@ def page() -> ModuleType:
 def runs(*speeds: float, **others: object) -> dict[str, Any]:
     usual = {
         "by_second": [], "p99_ms": 5.0, "processor_us": 12.0, "client_us": 3.0, "jit_us": 0.0, "memory_mib": 2104.0,
-        "errors": 0, "is_idle": True,
+        "errors": 0, "is_idle": True, "stolen": 0.02, "others": 0.0,
     }  # fmt: skip
     return {"runs": [{"per_s": per_s, **usual, **others} for per_s in speeds]}
 
@@ -73,7 +73,7 @@ def test_the_spread_of_a_single_run_is_that_of_its_thirds(page: ModuleType) -> N
 
 def test_the_page_marks_what_fell_short_failed_or_is_missing(page: ModuleType) -> None:
     rows = {
-        "a": entry(runs(100, jit_us=12.0), runs(240, errors=7), runs(140, is_idle=False)),
+        "a": entry(runs(100, jit_us=12.0), runs(240, errors=7, stolen=0.4), runs(140, is_idle=False)),
         "e": entry({"failed": "it broke"}, runs(500), runs(300), commit="4567cdef"),
     }
     lines = page.markdown({"ycsb-group": rows}).splitlines()
@@ -86,6 +86,7 @@ def test_the_page_marks_what_fell_short_failed_or_is_missing(page: ModuleType) -
         "",
     ]
     assert "1 run of 15 s, commit 4567cdef: E: short scans." in lines
+    assert any("host took 2 % (at most 40), and other programs 0 % (at most 0)" in line for line in lines)
     sections, loads = (line for line in lines if line.startswith("Not measured"))
     assert sections.startswith("Not measured: YCSB, periodic; One node, periodic;")
     assert loads == "Not measured: B: 5 % updates; F: read and update; A, one thread; D: newest rows; load."
