@@ -138,12 +138,14 @@ class FetchedSlice:
         self._answer = answer
 
     def start(self) -> None:
-        """Ask the replicas."""
+        """Ask the replicas. If this raises, the slice never responds, so the caller may decline it."""
         self._answer.will_come()
-        self._fetch.wake = self._respond
         # The ordinary way repairs all chunks of a partition in one write (``query.coordinator.isolation``).
         self._fetch.hold_repair(always=False)
-        self._fetch.start()
+        if self._fetch.start().is_done:
+            self._respond()
+        else:
+            self._fetch.wake = self._respond
 
     def _respond(self) -> None:
         answer, error = self._answer, self._fetch.error
@@ -151,10 +153,10 @@ class FetchedSlice:
             return
         if answer.is_unread:
             answer.when_read(self._respond)
-        elif self._epoch != self._coordinator.cluster.epoch or isinstance(error, Outdated):
-            self._session.carry_out(answer)
-        elif error is not None:
+        elif error is not None and not isinstance(error, Outdated):
             answer.error(error)
+        elif error is not None or self._epoch != self._coordinator.cluster.epoch:
+            self._session.carry_out(answer)
         else:
             self._send_rows()
 
