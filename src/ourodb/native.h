@@ -55,6 +55,7 @@ enum { KEY_OF, VALUE_OF, STEP, ITERATOR, START, END, SEEK, ENDED, PAIR, HELD };
 typedef struct {
     PyObject_HEAD
     PyObject *held[HELD];
+    PyObject *weak_references;
 } Forward;
 
 static inline int forward_clear(PyObject *object) {

@@ -18,11 +18,12 @@ WRITING_OUT: Final = "rocksdb.num-running-flushes"
 
 def write_out(columns: Sequence[Any]) -> Iterator[None]:
     """Flush one family after the other, and yield while the engine is at work."""
-    for column in columns:
+    # By number: a variable with a family would keep a closed store's folder locked.
+    for family in range(len(columns)):
         while _is_writing_out(columns):
             # A flush would block until the running one has ended.
             yield
-        column.flush(False)
+        columns[family].flush(False)
     while _is_writing_out(columns):
         yield
 

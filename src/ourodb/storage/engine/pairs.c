@@ -2,6 +2,8 @@
 
 #include "native.h"
 
+#include <stddef.h>
+
 /* storage/records/record.py and storage/records/keys.py */
 enum { ROW_FORMAT = 1, UNIFORM = 1, MARKER = 2, HEAD_BYTES = 18, ROW = 0x40 };
 
@@ -12,6 +14,7 @@ static int forward_traverse(PyObject *object, visitproc visit, void *arg) {
 
 static void forward_dealloc(PyObject *object) {
     PyObject_GC_UnTrack(object);
+    if (((Forward *)object)->weak_references) PyObject_ClearWeakRefs(object);
     forward_clear(object);
     Py_TYPE(object)->tp_free(object);
 }
@@ -42,6 +45,15 @@ static PyObject *forward_next(PyObject *object) {
     return NULL;
 }
 
+/* Ends the scan and raises an exception of this class, as a generator does. */
+static PyObject *forward_throw(PyObject *object, PyObject *kind) {
+    forward_clear(object);
+    PyErr_SetNone(kind);
+    return NULL;
+}
+
+static PyMethodDef forward_methods[] = {{"throw", forward_throw, METH_O}, {NULL}};
+
 static PyTypeObject ForwardType = {
     PyVarObject_HEAD_INIT(NULL, 0)
     .tp_name = FORWARD_NAME,
@@ -52,6 +64,8 @@ static PyTypeObject ForwardType = {
     .tp_clear = forward_clear,
     .tp_iter = PyObject_SelfIter,
     .tp_iternext = forward_next,
+    .tp_methods = forward_methods,
+    .tp_weaklistoffset = offsetof(Forward, weak_references),
 };
 
 static PyObject *method_names[ITERATOR];

@@ -38,12 +38,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
 import structlog
 from rocksdict import Checkpoint, IngestExternalFileOptions, ReadOptions, WriteBatch, WriteOptions
@@ -53,6 +54,7 @@ from ourodb.base.machine import memory_bytes
 from ourodb.base.ports import LATER, Later, Pairs, Scheduler, Space, Timer, Write
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.storage.engine import inventory, memtables
+from ourodb.storage.engine.backward import backward
 from ourodb.storage.engine.families import DATA, EXPIRY, FIRST_FORMAT, FORMAT, FORMAT_KEY, METADATA, NAMES
 from ourodb.storage.engine.inventory import Ascending, Compactions, DataFile
 from ourodb.storage.engine.memory import overlaid
@@ -185,6 +187,9 @@ class RocksStore:
         self._fetching: dict[bytes, object] = {}
         """A mark for each key that a reader thread is fetching. A write removes it: what was read may be outdated."""
         self._frozen: WeakSet[FrozenEngine] = WeakSet()
+        self._scans: set[ref[Any]] = set()
+        """The scans that readers still hold. A ``WeakSet`` would cost each scan two calls in Python."""
+        self._forget_scan: Callable[[ref[Any]], None] = self._scans.discard
         self._memory_bytes = memory_bytes()
         try:
             self._check_format()
@@ -335,24 +340,17 @@ class RocksStore:
 
     def _pairs(self, iterator: Any, start: bytes, end: bytes, reverse: bool) -> Pairs:
         if reverse:
-            return self._backward(iterator, start, end)
-        return forward(iterator, start, end, self._seek, self._check_status)
+            pairs = backward(iterator, start, end, self._seek, self._check_status)
+        else:
+            pairs = forward(iterator, start, end, self._seek, self._check_status)
+        self._scans.add(ref(pairs, self._forget_scan))
+        return pairs
 
     def _seek(self, iterator: Any, key: bytes, reverse: bool = False) -> None:
         started_ns: int = time.perf_counter_ns()
         (iterator.seek_for_prev if reverse else iterator.seek)(key)
         self._sought_ns += max(time.perf_counter_ns() - started_ns - limits.DIRECT_GET_NS, 0)
         self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
-
-    def _backward(self, iterator: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        key_of, value_of, step = iterator.key, iterator.value, iterator.prev
-        self._seek(iterator, end, True)
-        if key_of() == end:
-            step()
-        while (key := key_of()) is not None and key >= start:
-            yield key, value_of()
-            step()
-        self._check_status(iterator, end)
 
     def _check_status(self, iterator: Any, end: bytes) -> None:
         """Raise if an iterator ended because of damage.
@@ -727,7 +725,7 @@ class RocksStore:
             raise self._told(error) from error
 
     def close(self) -> None:
-        """Write and fsync the pending writes, and release the folder."""
+        """Write and fsync the pending writes, and release the folder. Open scans end where they are."""
         if self._closed:
             return
         self._closed = True
@@ -757,6 +755,12 @@ class RocksStore:
         """Close the engine, which keeps the folder locked as long as anything refers to one of its families."""
         for frozen in list(self._frozen):
             frozen.let_go()
+        while self._scans:
+            scan = self._scans.pop()()
+            if scan is not None:
+                # Not ``close``: early versions of Python 3.12 keep a closed generator's variables.
+                with suppress(GeneratorExit):
+                    scan.throw(GeneratorExit)
         self._columns.clear()
         self._handles.clear()
         self._gets.clear()
