@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from typing import Any
+from urllib.error import HTTPError
 
 import pytest
 from cassandra.cluster import Session
@@ -46,6 +47,25 @@ def is_settled(node: NodeProcess, holders: set[int], copies: int = 3) -> bool:
     )
 
 
+def send_away(node: NodeProcess, how: str, number: int) -> None:
+    """Remove or decommission a member. A voter whose disk stalls leaves that in doubt, so ask until it is certain."""
+
+    def is_decided() -> bool:
+        try:
+            node.admin(how, {"node": number})
+        except HTTPError as error:
+            with error:
+                said = error.read().decode()
+        else:
+            return True
+        if all(one["movement"] for one in node.admin("status")["members"] if one["id"] == number):
+            return True
+        assert "is in doubt" in said or "is impossible now" in said, said
+        return False
+
+    eventually(is_decided, f"node {number} is going", MOVE_SECONDS_MAX)
+
+
 def open_bank(session: Session, accounts: int) -> list[Payer]:
     """So many accounts, and clients who are about to pay into the first ones."""
     session.execute(f"CREATE KEYSPACE bank WITH replication = {{{SIMPLE_3}}} AND consistency = 'global'")
@@ -79,7 +99,7 @@ def test_copies_go_where_the_nodes_are(make_ring: Callable[..., Ring]) -> None:
             eventually(
                 lambda: fourth.admin("status")["leader"] not in (None, 0, number), "somebody else decides"
             )
-            fourth.admin("remove", {"node": number})
+            send_away(fourth, "remove", number)
             eventually(lambda: len(states_of(fourth)) == 3, "who died is gone", MOVE_SECONDS_MAX)
             assert all({copy["node"] for copy in one["copies"]} == {2, 3, 4} for one in ranges(fourth))
             eventually(lambda: is_settled(fourth, {2, 3, 4}), "all are led")
@@ -98,7 +118,7 @@ def test_copies_go_where_the_nodes_are(make_ring: Callable[..., Ring]) -> None:
             MOVE_SECONDS_MAX,
         )
         leaver = ring.nodes.pop(0)
-        fourth.admin("decommission", {"node": number_of(ring, leaver)})
+        send_away(fourth, "decommission", number_of(ring, leaver))
         eventually(lambda: len(states_of(fourth)) == 2, "who leaves is gone", MOVE_SECONDS_MAX)
         leaver.kill()
         assert {row.id for row in session.execute("SELECT id FROM bank.accounts")} == set(range(ROWS))
