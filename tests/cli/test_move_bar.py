@@ -32,6 +32,7 @@ def move(done: int, copied: int, stage: str = "copying") -> dict[str, Any]:
 def test_pace() -> None:
     assert pace(2.0, ranges_left=30, ranges=10, bytes_=4_000_000) == "1.9 MiB/s, 6 s left"
     assert pace(2.0, ranges_left=40, ranges=0, bytes_=2_048) == "1.0 KiB/s"
+    assert pace(2.0, ranges_left=1, ranges=9, bytes_=2_048, bytes_left=102_400) == "1.0 KiB/s, 100 s left"
     assert pace(0.0, ranges_left=40, ranges=0, bytes_=0) == ""
 
 

@@ -28,26 +28,29 @@ class MoveBar:
         left = move.get("led_ranges_left", 0)
         self._led_ranges = max(self._led_ranges, left)
         total, done = total + self._led_ranges, done + self._led_ranges - left
-        pace = self._pace(total, done, copied) if move["stage"] == "copying" else ""
+        bytes_left = sum(one.get("bytes_left") or 0 for one in copying)
+        pace = self._pace(total, done, copied, bytes_left) if move["stage"] == "copying" else ""
         self._bar.show(told(move), done, total, pace)
 
-    def _pace(self, total: int, done: int, copied: int) -> str:
+    def _pace(self, total: int, done: int, copied: int, bytes_left: int) -> str:
         """Bytes a second, and seconds left, since this bar first saw the move."""
         now_s = time.monotonic()
         if self._first is None:
             self._first = now_s, done, copied
             return ""
         start_s, done_before, copied_before = self._first
-        return pace(now_s - start_s, total - done, done - done_before, copied - copied_before)
+        return pace(now_s - start_s, total - done, done - done_before, copied - copied_before, bytes_left)
 
 
-def pace(seconds: float, ranges_left: int, ranges: int, bytes_: int) -> str:
+def pace(seconds: float, ranges_left: int, ranges: int, bytes_: int, bytes_left: int = 0) -> str:
     """How fast a move is, and how long it will take if it goes on like that.
 
     Args:
         ranges, bytes_: copied within ``seconds``.
+        bytes_left: the nodes' estimate; 0: they have none, so all ranges count alike.
     """
     if seconds <= 0:
         return ""
     rate = f"{size(round(bytes_ / seconds))}/s"
-    return f"{rate}, {ranges_left * seconds / ranges:,.0f} s left" if ranges else rate
+    left, done = (bytes_left, bytes_) if bytes_left else (ranges_left, ranges)
+    return f"{rate}, {left * seconds / done:,.0f} s left" if done > 0 else rate

@@ -50,6 +50,8 @@ LEADS: Final = "leads"
 """The term in which it leads the metadata log; 0 when it doesn't."""
 COPYING: Final = "copying"
 """Its streaming progress in a move, as text for display."""
+BYTES_LEFT: Final = "bytes_left"
+"""Its estimate of what it has yet to copy in a move, for display; 0: it has none."""
 HANDS_OVER: Final = "hands_over"
 """Not empty: the node has lost ranges in a move, and has yet to hand over their rows
 (``replication.ring.streaming.cleanup``)."""

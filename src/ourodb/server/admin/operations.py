@@ -221,9 +221,12 @@ def _under_way(operation: Operation, move: Mapping[str, Any], now_ms: int) -> di
     seconds = max(0.0, (now_ms - operation.began_ms) / 1000) if operation.began_ms else None
     is_copying = move["stage"] == "copying"
     rate = bytes_ / seconds if seconds and is_copying else None
-    left_s = (
-        seconds * (ranges - ranges_done) / ranges_done if seconds and is_copying and ranges_done else None
-    )
+    # The slowest node decides.
+    shares = [one["bytes_left"] / one["bytes"] for one in copying if one["bytes_left"] and one["bytes"]]
+    if not shares and ranges_done:
+        # Nodes of older releases count only ranges.
+        shares = [(ranges - ranges_done) / ranges_done]
+    left_s = seconds * max(shares) if seconds and is_copying and shares else None
     return {
         **_named(operation),
         "stage": move["stage"],

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.state import COMPARED, COPYING, HINTS, LOAD_BYTES
+from ourodb.cluster.gossip.state import BYTES_LEFT, COMPARED, COPYING, HINTS, LOAD_BYTES
 from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.topology import model
@@ -180,6 +180,7 @@ def moves_report(node: Member) -> dict[str, Any]:
             "ranges_done": progress.ranges if is_over else progress.ranges_done,
             "rows": progress.rows,
             "bytes": progress.bytes,
+            "bytes_left": 0 if is_over else node.gossip.state_of(id).number(BYTES_LEFT) or None,
             "waits": progress.waits,
         }
     return {

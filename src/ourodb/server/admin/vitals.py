@@ -1,4 +1,4 @@
-"""Gossips a node's version, free disk space, memory use, and whether it is compiled, for operators to see.
+"""Gossips a node's version, free disk space, memory use, whether it is compiled, and the bytes left of its move.
 
 The daemon measures them and calls ``tell``, so a simulated node reports nothing, like a node of an older release. Every
 change spreads to every node, so a size is updated only when it has changed by a fraction of itself and by several
@@ -10,7 +10,15 @@ from __future__ import annotations
 from typing import Final
 
 from ourodb import __version__, is_compiled
-from ourodb.cluster.gossip.state import COMPILED, DISK_FREE_BYTES, MEMORY_BYTES, VERSION, NodeState, Value
+from ourodb.cluster.gossip.state import (
+    BYTES_LEFT,
+    COMPILED,
+    DISK_FREE_BYTES,
+    MEMORY_BYTES,
+    VERSION,
+    NodeState,
+    Value,
+)
 from ourodb.node.member import Member
 
 NEWS_PARTS: Final = {DISK_FREE_BYTES: 64, MEMORY_BYTES: 8}
@@ -31,6 +39,9 @@ def tell(node: Member, disk_free_bytes: int, memory_bytes: int | None) -> None:
         for name, value in ((DISK_FREE_BYTES, disk_free_bytes), (MEMORY_BYTES, memory_bytes))
         if value is not None and _is_news(told[name], value, NEWS_PARTS[name])
     }
+    left = node.stream_receiver.bytes_left() or 0
+    if left != gossip.state_of(node.peers.me).number(BYTES_LEFT):
+        news[BYTES_LEFT] = left
     gossip.update(**{VERSION: __version__}, **{COMPILED: int(is_compiled())}, **news)
 
 

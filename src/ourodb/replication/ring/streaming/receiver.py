@@ -23,6 +23,7 @@ copying, since all their writes go to both sets.
 from __future__ import annotations
 
 import struct
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -43,6 +44,7 @@ from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.pipeline import Pipeline, Pipelines
 from ourodb.replication.range_scan import following
 from ourodb.replication.ring.paxos.acceptor import Acceptor
+from ourodb.replication.ring.streaming.forecast import Sample, bytes_left, tokens_before
 from ourodb.replication.ring.streaming.range_reset import MARK, RangeReset
 from ourodb.replication.ring.streaming.source import Question, StreamRows, StreamStates, decode_states, encode
 from ourodb.replication.single_request import Heard, bulk_outcome
@@ -145,6 +147,15 @@ class _Task:
         self.start, self.slices = self.moved.start, None
         self.states_start, self.are_states_here = self.moved.start, False
 
+    def add_to(self, sample: Sample) -> None:
+        """Add the task to the sample of its table. Each source has an equal share of the work."""
+        first = tokens_before(self.moved.start)
+        tokens = tokens_before(self.moved.end) - first
+        passed = (self.number * tokens + tokens_before(self.start) - first) // max(len(self.sources), 1)
+        sample.tokens += tokens
+        sample.tokens_passed += tokens if self.is_over else passed
+        sample.bytes_copied += self.bytes_copied
+
     def key(self, move: int) -> bytes:
         """Return the key of the task's progress in METADATA."""
         return MARK + _NOTE_KEY.pack(move, self.table.incarnation) + self.moved.start
@@ -168,6 +179,7 @@ class _Session:
     """The copying of one move."""
 
     move: Move
+    tasks: list[_Task]
     waiting: list[_Task] = field(default_factory=list)
     running: dict[_Task, Pipeline] = field(default_factory=dict)
     is_told: bool = False
@@ -225,6 +237,14 @@ class StreamReceiver:
                 self.progress = Progress(move.id, len(self._tasks(view)))
                 self._reset.begin(move)
 
+    def bytes_left(self) -> int | None:
+        """Estimate what this node has yet to copy of the users' tables; None if it can't tell, or copies nothing."""
+        samples: defaultdict[int, Sample] = defaultdict(Sample)
+        for task in () if self._session is None else self._session.tasks:
+            if not is_system_keyspace(task.table.keyspace):
+                task.add_to(samples[task.table.incarnation])
+        return bytes_left(samples.values())
+
     def _end(self) -> None:
         """Stop, since this node has nothing (more) to copy."""
         self._close()
@@ -246,7 +266,7 @@ class StreamReceiver:
         self.progress = Progress(view.move.id, len(tasks))
         self._resume(view.move.id, tasks)
         self._close()
-        self._session = _Session(view.move, [task for task in tasks if not task.is_over])
+        self._session = _Session(view.move, tasks, [task for task in tasks if not task.is_over])
         self._scheduler.soon(self._go_on)
 
     def _wait(self, why: str) -> None:
@@ -298,6 +318,7 @@ class StreamReceiver:
                 self._ask(session, task)
             else:
                 task.begin(())
+                task.is_over = True
                 self._count(task)
         session.waiting += put_off
         if put_off and not session.running:
