@@ -6,6 +6,7 @@ A failure here means that drivers can't connect, that a broken client isn't told
 from __future__ import annotations
 
 import itertools
+import random
 import struct
 
 import pytest
@@ -562,3 +563,23 @@ def test_our_client_authenticates() -> None:
     client.receive(server.take_outgoing())
     assert client.state is State.READY
     assert server.options["DRIVER_NAME"] == "bench"
+
+
+@EVERY_WAY
+@pytest.mark.parametrize(("beyond", "counts"), [(-1, [3, 4, 3]), (0, [3, 4, 3]), (1, [4, 4, 2])])
+def test_large_responses_leave_in_pieces_of_whole_messages(
+    version: int, compression: str, beyond: int, counts: list[int]
+) -> None:
+    driver, connection = Driver(version, compression), ready(version, compression)
+    # A Void with bytes behind it, which don't compress.
+    body = struct.pack(">i", codes.RESULT_VOID) + random.Random(1).randbytes(70_000)
+    for stream in range(0, 10, 2):
+        connection.send_result(stream, body)
+        connection.send_void(stream + 1)
+    three_bytes = 3 * 9 + 2 * len(body) + 4
+    pieces = []
+    while piece := connection.take_outgoing(three_bytes + beyond):
+        pieces.append([stream for stream, _ in driver.decode(piece)])
+    assert list(map(len, pieces)) == counts
+    assert list(itertools.chain(*pieces)) == list(range(10))
+    assert connection.outgoing_bytes == 0

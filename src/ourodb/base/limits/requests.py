@@ -55,6 +55,9 @@ LONG_READ_WEIGHT: Final = 256
 OUTGOING_BYTES_HIGH: Final = 4 * MIB
 """Bytes that wait to be written to one client; past it, nothing more is read from it."""
 
+WRITE_BYTES: Final = 192 * KIB
+"""Responses that one write to a client joins. Their copies stay in the processor's cache, and need no fresh pages."""
+
 OUTGOING_BYTES_LOW: Final = 1 * MIB
 """The node resumes reading from a client when no more than this waits to be written to it."""
 

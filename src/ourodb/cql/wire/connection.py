@@ -387,14 +387,25 @@ class ServerConnection:
         """Push an EVENT (stream -1)."""
         self.send(EVENT_STREAM, EVENT, body)
 
-    def take_outgoing(self) -> bytes:
-        """All that is to be written, packed as tightly as the protocol allows; b"" when there is nothing."""
+    def take_outgoing(self, enough_bytes: int = 0) -> bytes:
+        """What is to be written, packed as tightly as the protocol allows; b"" when there is nothing.
+
+        Args:
+            enough_bytes: leave the messages after the one that reaches this size; 0 takes all.
+        """
         outgoing, unframed, self._unframed = self._outgoing, self._unframed, b""
         if not outgoing:
             return unframed
+        if 0 < enough_bytes < self.outgoing_bytes:
+            count = size = 0
+            while count < len(outgoing) and size < enough_bytes:
+                size += len(outgoing[count])
+                count += 1
+            outgoing, self._outgoing = outgoing[:count], outgoing[count:]
+            self.outgoing_bytes = max(self.outgoing_bytes - size, 0)
+        else:
+            self._outgoing, self.outgoing_bytes = [], 0
         data = encode_segments(outgoing, bool(self.compression)) if self._segmented else b"".join(outgoing)
-        outgoing.clear()
-        self.outgoing_bytes = 0
         self.writes += 1
         return unframed + data if unframed else data
 

@@ -125,8 +125,7 @@ class ClientProtocol(asyncio.Protocol):
         transport = self._transport
         if transport.is_closing() or self.is_ended:
             return
-        outgoing = self.connection.take_outgoing()
-        if outgoing:
+        while not transport.is_closing() and (outgoing := self.connection.take_outgoing(limits.WRITE_BYTES)):
             transport.write(outgoing)
         if self.connection.closing:
             transport.close()
