@@ -1,0 +1,82 @@
+"""A blocking client of open transactions, on the Unix socket of the seat's gateway."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from ourodb.errors import OuroError
+from ourodb.replication.ranges.open_transactions import protocol
+
+SCAN_ROWS: Final = 1_000
+
+
+class GatewayError(OuroError):
+    """The gateway has refused a request with a status of ``protocol``."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class Answer(NamedTuple):
+    status: int
+    flags: int
+    moment: int
+    cells: list[bytes | None]
+
+
+class KeyClient:
+    """One connection. Its methods raise ``GatewayError``, and ``OSError`` once the seat has ended."""
+
+    def __init__(self, path: Path, seat: int) -> None:
+        self._socket = socket.socket(socket.AF_UNIX)
+        self._reader = self._socket.makefile("rb")
+        try:
+            self._socket.connect(str(path))
+            self.ask(protocol.HELLO, moment=seat)
+        except OSError:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._reader.close()
+        self._socket.close()
+
+    def ask(self, verb: int, cells: Iterable[bytes | None] = (), **fields: int) -> Answer:
+        """Send a request with the ``fields`` of ``encode_request``, and return its final answer."""
+        self._socket.sendall(protocol.encode_request(0, verb, cells, **fields))
+        while True:
+            size, _, status, flags, moment = protocol.ANSWER.unpack(self._read(protocol.ANSWER.size))
+            found = protocol.decode_cells(self._read(size - protocol.ANSWER.size))
+            if status >= protocol.ABORTED:
+                raise GatewayError(status, (found[0] or b"").decode())
+            if status != protocol.WAITING:
+                return Answer(status, flags, moment, found)
+
+    def get(self, key: bytes) -> bytes | None:
+        return self.ask(protocol.GET, [key], moment=protocol.NEWEST).cells[0]
+
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """The keys in [start, end) with their values, as of one moment."""
+        first: bytes | None = start
+        moment = protocol.NEW
+        while first is not None:
+            _, flags, moment, cells = self.ask(protocol.SCAN, [first, end], count=SCAN_ROWS, moment=moment)
+            first = cells.pop() if flags & protocol.MORE else None
+            for key, value in zip(cells[::2], cells[1::2], strict=True):
+                assert key is not None
+                assert value is not None
+                yield key, value
+
+    def commit(self, writes: Mapping[bytes, bytes | None]) -> int:
+        """Write all or none; return the commit's time."""
+        return self.ask(protocol.COMMIT, [cell for pair in sorted(writes.items()) for cell in pair]).moment
+
+    def _read(self, size: int) -> bytes:
+        data = self._reader.read(size)
+        if len(data) < size:
+            raise ConnectionResetError("the gateway has closed the connection")
+        return data

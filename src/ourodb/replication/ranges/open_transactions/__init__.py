@@ -1,0 +1,1 @@
+"""Open transactions on ordered keys, with row locks. ``protocol`` has their requests."""

@@ -1,0 +1,145 @@
+"""The requests of open transactions, as a client sends them to the seat's gateway. All numbers are big-endian.
+
+request: ``u32 size | u32 number | u8 verb | u8 mode | u16 flags | u32 count | u64 moment | cells``
+answer:  ``u32 size | u32 number | u8 status | u8 0 | u16 flags | u64 moment | cells``
+cell:    ``i32 length | bytes``; the length -1 is *null*
+
+The size includes the header. A connection has one transaction at a time, which its first request begins. The gateway
+carries out a connection's requests in their order, and an answer repeats its request's number. A client that gives up
+on an answer skips it when it comes. Reads show only what is committed or loaded: the client keeps its own writes.
+
+Client and gateway come in one package, so this protocol is no promise between releases.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from typing import Final
+
+REQUEST: Final = struct.Struct(">IIBBHIQ")
+ANSWER: Final = struct.Struct(">IIBxHQ")
+LENGTH: Final = struct.Struct(">i")
+NULL: Final = LENGTH.pack(-1)
+
+# Verbs
+
+HELLO: Final = 1
+"""The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection."""
+MOMENT: Final = 2
+"""Answers with a new moment."""
+GET: Final = 3
+"""Cells: keys. Answers with the moment, and the value of each key or null; with ``MORE``, only of the first ones."""
+SCAN: Final = 4
+"""Cells: the first key, and the end, which is left out. Answers with the moment, and key and value of ``count`` rows
+at most. With ``MORE`` there may be any fewer, and a last cell has the new first key, or with ``BACKWARD`` the new end.
+"""
+LOCK: Final = 5
+"""Cells: distinct keys, locked in ``mode`` and in any order. ``count`` is the savepoint, and ``moment`` the *tag* that
+waiters hear. Answers with the newest value of each key, null, or ``MOVED``; before that perhaps with ``WAITING``.
+"""
+UNLOCK: Final = 6
+"""Ends a wait, and undoes the locks of the savepoints from ``count`` on; 0 ends the transaction. It has no answer."""
+COMMIT: Final = 7
+"""Cells: ``count`` pairs of a space and its fate, then pairs of a key and its value, null or ``MOVED``, ascending.
+Ends the transaction whatever the answer, and answers with the commit's time. Loaded spaces that it omits are dropped.
+"""
+LOAD: Final = 8
+"""Cells: pairs of a distinct key and its value or null, all of one new space. Writes them at once, not atomically."""
+
+# Moments
+
+NEW: Final = 0
+"""The gateway takes a new moment."""
+NEWEST: Final = (1 << 64) - 1
+"""Each key's newest value, which needs no history. Several keys need not be of one moment."""
+
+# Modes
+
+KEY_SHARE: Final = 0
+SHARE: Final = 1
+NO_KEY_UPDATE: Final = 2
+UPDATE: Final = 3
+CONFLICTS: Final = (0b1000, 0b1100, 0b1110, 0b1111)
+"""For each mode, a bit for each mode that it waits for."""
+
+# Flags of requests
+
+BACKWARD: Final = 1
+NO_WAIT: Final = 2
+"""Answer ``BUSY`` if an open transaction holds the key; for one key."""
+IF_PRESENT: Final = 4
+"""After the wait, keep no lock on a key without a value."""
+IF_ABSENT: Final = 8
+"""A *claim*: wait only for holders in the mode ``UPDATE``, and keep no lock on a key with a value."""
+
+# Flags of answers
+
+MORE: Final = 1
+
+# Statuses. From ``ABORTED`` on, the only cell is a message in UTF-8.
+
+OK: Final = 0
+WAITING: Final = 1
+"""``moment`` is the tag of a holder that the lock waits for. Another answer follows."""
+BUSY: Final = 2
+ABORTED: Final = 3
+"""Nothing was committed, and a new transaction may succeed."""
+HISTORY_GONE: Final = 4
+TOO_LARGE: Final = 5
+DISK_FULL: Final = 6
+FAILED: Final = 7
+"""For another cause; nothing was committed. If a commit's outcome stays unknown, the connection closes instead."""
+
+# Values and spaces
+
+MOVED: Final = b""
+"""A deletion which tells later locks, as long as history lasts, that the row has another key. Reads see no value."""
+SPACE_BYTES: Final = 8
+"""A *space* is the keys with one prefix of this length. Dropping a shorter prefix drops all spaces under it."""
+MADE: Final = b"m"
+DROPPED: Final = b"d"
+
+
+def encode_cells(cells: Iterable[bytes | None]) -> bytes:
+    return b"".join([NULL if cell is None else LENGTH.pack(len(cell)) + cell for cell in cells])
+
+
+def decode_cells(data: bytes, at: int = 0) -> list[bytes | None]:
+    """The cells from an offset to the end.
+
+    Raises:
+        ValueError: the last one is cut off.
+    """
+    cells: list[bytes | None] = []
+    end = len(data)
+    while at + 4 <= end:
+        length: int = LENGTH.unpack_from(data, at)[0]
+        at += 4
+        if length < 0:
+            cells.append(None)
+        else:
+            cells.append(data[at : at + length])
+            at += length
+    if at != end:
+        raise ValueError("a cell is cut off")
+    return cells
+
+
+def encode_request(
+    number: int,
+    verb: int,
+    cells: Iterable[bytes | None] = (),
+    *,
+    mode: int = 0,
+    flags: int = 0,
+    count: int = 0,
+    moment: int = NEW,
+) -> bytes:
+    body = encode_cells(cells)
+    return REQUEST.pack(REQUEST.size + len(body), number, verb, mode, flags, count, moment) + body
+
+
+def encode_answer(number: int, status: int, moment: int = 0, body: bytes = b"", flags: int = 0) -> bytes:
+    """``body`` has the encoded cells."""
+    return ANSWER.pack(ANSWER.size + len(body), number, status, flags, moment) + body
