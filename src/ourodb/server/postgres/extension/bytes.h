@@ -1,0 +1,68 @@
+/* Strings of bytes: the keys and values of the store. New ones lie in the current memory context. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "port/pg_bswap.h"
+
+typedef struct {
+    const char *data; /* NULL: there is no value. */
+    int length;
+} Bytes;
+
+typedef struct {
+    Bytes key;
+    Bytes value;
+} Pair;
+
+/* The keys from `first` on and before `end`. */
+typedef struct {
+    Bytes first;
+    Bytes end;
+} Span;
+
+#define NO_BYTES ((Bytes){NULL, 0})
+
+enum { SPACE_BYTES = 8 };
+
+static inline int bytes_compare(Bytes left, Bytes right) {
+    int order = memcmp(left.data, right.data, Min(left.length, right.length));
+    return order ? order : left.length - right.length;
+}
+
+static inline bool bytes_equal(Bytes left, Bytes right) {
+    return left.length == right.length && bytes_compare(left, right) == 0;
+}
+
+static inline Bytes bytes_from(Bytes bytes, int offset) { return (Bytes){bytes.data + offset, bytes.length - offset}; }
+
+/* The copy is aligned for any type. */
+static inline Bytes bytes_copy(MemoryContext context, Bytes bytes) {
+    if (!bytes.data) return bytes;
+    return (Bytes){memcpy(MemoryContextAlloc(context, bytes.length), bytes.data, bytes.length), bytes.length};
+}
+
+static inline Bytes bytes_join(Bytes head, Bytes tail) {
+    char *joined = palloc(head.length + tail.length);
+    memcpy(joined, head.data, head.length);
+    memcpy(joined + head.length, tail.data, tail.length);
+    return (Bytes){joined, head.length + tail.length};
+}
+
+/* The prefix of a space. */
+static inline Bytes space_of(Oid database, Oid number) {
+    uint32 both[] = {pg_hton32(database), pg_hton32(number)};
+    return bytes_copy(CurrentMemoryContext, (Bytes){(char *)both, SPACE_BYTES});
+}
+
+/* The keys that begin with a prefix, which has a byte below 255. */
+static inline Span span_under(Bytes prefix) {
+    int length = prefix.length;
+    while ((uint8)prefix.data[length - 1] == PG_UINT8_MAX) length--;
+    uint8 *end = memcpy(palloc(length), prefix.data, length);
+    end[length - 1]++;
+    return (Span){prefix, {(char *)end, length}};
+}
+
+static inline bool span_is_empty(Span span) { return bytes_compare(span.first, span.end) >= 0; }

@@ -1,0 +1,33 @@
+/* PostgreSQL's transaction in the store: its reads, locks and writes. A rollback to a savepoint undoes all of them. */
+
+#pragma once
+
+#include "gateway.h"
+
+/* A read sees the store as of a moment, and over it what this transaction's commands before `command` wrote. */
+typedef struct {
+    Moment *moment;
+    CommandId command;
+} View;
+
+/* The newest values, and all writes of this transaction. */
+View view_newest(void);
+
+/* Like gateway_get and gateway_scan, with this transaction's writes. */
+void transaction_get(View view, Pair *pairs, int count);
+int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs);
+
+/* Locks a key, and returns its value in the newest view. */
+Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);
+
+/* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */
+void transaction_put(Bytes key, Bytes value);
+
+/* The commit drops a space, or all spaces under a shorter prefix, and leaves out the writes to them. */
+void transaction_drop_space(Bytes prefix);
+
+/* From now on an error after the store's commit ends the whole server, whose catalog would be behind the store's. */
+void transaction_changes_catalog(void);
+
+/* Commits in the store. */
+void transaction_commit(void);
