@@ -31,6 +31,7 @@ SHELL = (
     "connectors",
     "server/net",
     "server/daemon.py",
+    "server/postgres",
     "server/sandbox",
     "testing",
     "sql",

@@ -34,6 +34,7 @@ SMALL_VARIABLE = "OURODB_SMALL"
 """Unless empty, a node's default sizes don't grow with the machine. Older releases refuse unknown ``OURO_`` names."""
 CONFIG_FILE_BYTES_MAX = 1 << 20
 DEFAULT_PEER_PORT = 7000
+DEFAULT_POSTGRES_PORT = 5432
 HOST_NAME = re.compile(r"[^\s:/?#@*\[\]]+")
 
 

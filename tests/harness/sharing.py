@@ -12,7 +12,10 @@ from pathlib import Path
 
 import pytest
 
-SHARED = {"node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target", "unforked_nodes"}
+SHARED = {
+    *("node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target", "unforked_nodes"),
+    *("postgres_node", "postgres_cluster", "ouro_postgres"),
+}
 """Fixtures of session scope that end early. Fixtures that depend on one of them end with it."""
 
 _last_users: dict[tuple[Path, str], pytest.Item] = {}

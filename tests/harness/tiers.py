@@ -59,7 +59,7 @@ def _is_wanted(item, option):
 def pytest_collection_modifyitems(config, items):
     wanted, others = [], []
     for item in filter(_has_meaning, items):
-        if "planted" in item.path.parts:
+        if "planted" in item.path.parts or "postgres_programs" in item.fixturenames:
             item.add_marker("thorough")
         if not NODES.isdisjoint(item.fixturenames):
             item.add_marker("slow")

@@ -37,3 +37,18 @@ def with_port(address: str, port: int) -> str:
     # A number alone was meant as a port, and would be taken for an address.
     is_host = address and not address.isdecimal() and ":" not in address.rpartition("]")[2]
     return f"{address}:{port}" if is_host else address
+
+
+def postgres_url(
+    addresses: Sequence[str], database: str = "postgres", login: str = "postgres", **more: str
+) -> str:
+    """Return the URL with which libpq tries each HOST:PORT in turn, and passes over a silent one.
+
+    Args:
+        login: USER or USER:PASSWORD.
+        more: further parameters of libpq.
+    """
+    parameters = urlencode({"connect_timeout": POSTGRES_CONNECT_SECONDS, **more}, safe="/", quote_via=quote)
+    return (
+        f"postgresql://{quote(login, safe=':')}@{','.join(addresses)}/{quote(database, safe='')}?{parameters}"
+    )

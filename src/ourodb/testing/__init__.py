@@ -11,6 +11,8 @@ With pytest, the fixtures ``ouro`` and ``ouro_keyspace`` are available automatic
 outlive the test: the kernel kills them when the test process dies (``process``). ``stage`` runs the simulator's
 workloads on them.
 
+With ``postgres=True``, or the fixtures ``ouro_postgres`` and ``ouro_postgres_url``, the ring runs PostgreSQL, too.
+
 Importing this package is cheap; its dependencies are imported when a ring is created.
 """
 
@@ -35,6 +37,7 @@ def cluster(
     options: Sequence[str] = (),
     tls: bool = False,
     login: bool = False,
+    postgres: bool = False,
 ) -> Iterator[Ring]:
     """Run a ring for the duration of the block; all its nodes see each other when the block starts.
 
@@ -43,13 +46,14 @@ def cluster(
         dcs, racks: data centres (``datacenter1``, ...) and racks in each (``rack1``, ...) to spread them over.
         tls: the nodes and ``Ring.connect`` use TLS.
         login: the nodes require a password, and ``Ring.connect`` logs in as ``Ring.user``.
+        postgres: the ring serves PostgreSQL's clients, too, at ``Ring.postgres_url()``.
         options: more options for ``ouro serve``, as in ``["--num-tokens=4"]``.
     Raises:
         RingError: the nodes couldn't be started; the message has the end of their logs.
     """
     from ourodb.testing.ring import Ring
 
-    ring = Ring(nodes, dcs=dcs, racks=racks, options=options, tls=tls, login=login)
+    ring = Ring(nodes, dcs=dcs, racks=racks, options=options, tls=tls, login=login, postgres=postgres)
     try:
         ring.start()
         yield ring

@@ -13,11 +13,13 @@ import random
 import shutil
 import socket
 import tempfile
+from collections.abc import Sequence
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Final
 
 from ourodb.client.local.process import started_at
+from ourodb.config import DEFAULT_POSTGRES_PORT
 
 PREFIX: Final = "ouro-testing-"
 PORTS: Final = (9042, 7000, 7070)
@@ -43,6 +45,14 @@ def free_network(nodes: int) -> tuple[str, tuple[int, int, int]]:
         if all(is_free(str(first + node), port) for node in range(nodes) for port in ports):
             return str(first), ports
     raise NoPlaceError("no loopback addresses with free ports were found")
+
+
+def free_postgres_port(addresses: Sequence[str]) -> int:
+    """Return a port that is free on all these addresses. Raises as ``free_network``."""
+    for port in range(DEFAULT_POSTGRES_PORT, DEFAULT_POSTGRES_PORT + TRIES):
+        if all(is_free(address, port) for address in addresses):
+            return port
+    raise NoPlaceError("no free port for PostgreSQL was found")
 
 
 def is_free(address: str, port: int) -> bool:

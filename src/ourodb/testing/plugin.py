@@ -36,14 +36,36 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("ouro_nodes", "Nodes of the ring in fixture `ouro`.", default=str(NODES))
 
 
+def _node_count(config: pytest.Config) -> int:
+    return int(config.getoption("--ouro-nodes") or config.getini("ouro_nodes"))
+
+
 @pytest.fixture(scope="session")
 def ouro(pytestconfig: pytest.Config) -> Iterator[Ring]:
     """A ring of real nodes that all tests of the run share."""
     from ourodb.testing import cluster
 
-    count = pytestconfig.getoption("--ouro-nodes") or int(pytestconfig.getini("ouro_nodes"))
-    with cluster(nodes=count) as ring:
+    with cluster(nodes=_node_count(pytestconfig)) as ring:
         yield ring
+
+
+@pytest.fixture(scope="session")
+def ouro_postgres(pytestconfig: pytest.Config) -> Iterator[Ring]:
+    """A ring with a PostgreSQL server that all tests of the run share."""
+    from ourodb.testing import cluster
+
+    with cluster(nodes=_node_count(pytestconfig), postgres=True) as ring:
+        yield ring
+
+
+@pytest.fixture
+def ouro_postgres_url(ouro_postgres: Ring) -> Iterator[str]:
+    """The URL of a fresh PostgreSQL database for this test.
+
+    Afterwards nodes that the test killed, paused or cut off are brought back, and the database is dropped.
+    """
+    with ouro_postgres.postgres_database() as url:
+        yield url
 
 
 @pytest.fixture

@@ -6,11 +6,16 @@ two, and don't wait for the disk.
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from ourodb.base.addresses import postgres_url
 from ourodb.base.trust import Trust
 from ourodb.client.admin import AdminError, call
 from ourodb.client.credentials import CA, Credentials
@@ -19,10 +24,11 @@ from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.client.local.layout import NodePlan
 from ourodb.client.local.process import clean_environment, staying_small
-from ourodb.testing.places import free_network, new_folder
+from ourodb.testing.places import free_network, free_postgres_port, new_folder
 from ourodb.testing.process import PATIENCE_S as PATIENCE_S
 from ourodb.testing.process import POLL_S, ServerProcess, start_node, until
 from ourodb.testing.process import RingError as RingError
+from ourodb.testing.psql import run_psql
 
 if TYPE_CHECKING:
     from cassandra.cluster import Session
@@ -99,6 +105,12 @@ class RingNode(ServerProcess):
         except AdminError as error:
             raise RingError(f"{self}: {error}\n{self.last_words()}") from error
 
+    @property
+    def postgres_pid(self) -> int | None:
+        """The process id of its PostgreSQL's postmaster; None unless it has one that serves."""
+        pid: int | None = self.status().get("postgres", {}).get("pid")
+        return pid
+
     def cut_off_from(self, others: Iterable[RingNode]) -> None:
         """Block all traffic between this node and these; earlier cuts to other nodes are healed."""
         self.status("/faults", {"cut": [other.peer for other in others if other is not self]})
@@ -113,6 +125,7 @@ class Ring:
         operator: the credentials for their admin ports.
         is_secure: they use TLS.
         user: the superuser's name and password; None if the nodes require no login.
+        postgres_port: the same on all nodes; 0 in a ring without PostgreSQL.
     """
 
     def __init__(
@@ -124,6 +137,7 @@ class Ring:
         options: Sequence[str] = (),
         tls: bool = False,
         login: bool = False,
+        postgres: bool = False,
     ) -> None:
         """Choose addresses and a folder for the ring; nothing runs yet. Arguments are as for ``cluster``.
 
@@ -140,6 +154,15 @@ class Ring:
             nodes, dcs=dcs, racks=racks, first_address=address, ports=ports, options=(*OPTIONS, *options)
         )
         self.nodes = [RingNode(self, number, plan) for number, plan in enumerate(self.plan.nodes)]
+        self.postgres_port = free_postgres_port(self.contact_points) if postgres else 0
+        if postgres:
+            more = [
+                f"--postgres={self.postgres_port}",
+                *([f"--postgres-password={USER[1]}"] if login else []),
+            ]
+            self.plan = replace(self.plan, options=(*more, *self.plan.options))
+        self._postgres_programs = Path()
+        self._database_numbers = itertools.count(1)
         self.is_secure = tls
         self.user = USER if login else None
         self.operator = Credentials("", "", str(self.folder), Trust())
@@ -174,6 +197,8 @@ class Ring:
         if self.user is not None:
             name, password = self.user
             self.nodes[0].status("/user", {"name": name, "password": password})
+        if self.postgres_port:
+            self.wait_for_postgres()
 
     def wait_until_all_up(self) -> None:
         """Wait until every node sees every other UP, and all have applied the same changes of schema and members.
@@ -274,6 +299,60 @@ class Ring:
                     node.launch()
         if has_come_back:
             self.wait_until_moved()
+        if self.postgres_port:
+            self.wait_for_postgres()
+
+    def postgres_url(self, database: str = "postgres", *, node: int | None = None) -> str:
+        """The superuser's URL for libpq. It finds the server on whichever node runs it, or only on ``node``."""
+        nodes = self.nodes if node is None else [self.nodes[node]]
+        login = "postgres" if self.user is None else f"postgres:{self.user[1]}"
+        tls = {"sslmode": "verify-full", "sslrootcert": str(self.folder / CA)} if self.is_secure else {}
+        return postgres_url([f"{one.address}:{self.postgres_port}" for one in nodes], database, login, **tls)
+
+    def wait_for_postgres(self) -> RingNode:
+        """Wait until a PostgreSQL server takes logins, and return its node.
+
+        Raises:
+            RingError: no node can start one, or it takes too long.
+        """
+        if not self.postgres_port:
+            raise RingError("this ring has no PostgreSQL: start it with cluster(postgres=True)")
+
+        def failure() -> str:
+            return "\n".join(
+                ["PostgreSQL doesn't serve", *(f"{one}:\n{one.last_words()}" for one in self.nodes)]
+            )
+
+        def serving() -> RingNode | None:
+            awake = [node for node in self.nodes if node.is_running and not node.is_paused]
+            reports = {node: node.status().get("postgres", {}) for node in awake}
+            for node, report in reports.items():
+                if report.get("pid"):
+                    self._postgres_programs = Path(report["programs"])
+                    with suppress(RingError):
+                        self.psql("SELECT 1", url=self.postgres_url(node=node.number))
+                        return node
+            if all(report.get("failed_starts", 0) > 1 for report in reports.values()):
+                raise RingError(failure())
+            return None
+
+        node: RingNode = until(serving, failure, pause_s=0.1, pause_s_max=0.5)
+        return node
+
+    def psql(self, *statements: str, url: str = "") -> str:
+        """Run statements in the database ``postgres``, or at a URL. Returns and raises as ``run_psql``."""
+        return run_psql(self._postgres_programs, url or self.postgres_url(), statements)
+
+    @contextmanager
+    def postgres_database(self) -> Iterator[str]:
+        """Yield the URL of a fresh database. Afterwards make the ring whole, and drop the database."""
+        name = f"test_{next(self._database_numbers)}"
+        self.psql(f"CREATE DATABASE {name}")
+        try:
+            yield self.postgres_url(name)
+        finally:
+            self.make_whole()
+            self.psql(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
 
     def connect(self, keyspace: str | None = None, *, node: int | None = None, **options: Any) -> Session:
         """A session of cassandra-driver (or of another that is called ``cassandra``); closed with the ring.

@@ -1,0 +1,76 @@
+"""Servers that the tests of PostgreSQL on OuroDB share. Each test takes a database of its own.
+
+``postgres_node``, ``postgres_cluster`` and ``plain_postgres`` are the servers; ``url``, ``cluster_url`` and
+``plain_url`` lead to a fresh database on them. ``connect`` opens connections, and closes them after the test.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.harness import conda
+from tests.harness.postgres import Postgres
+
+from ourodb.testing import cluster
+from ourodb.testing.ring import Ring
+
+
+@pytest.fixture(scope="session")
+def postgres_programs() -> Path:
+    """The folder with psql, pgbench and pg_dump. A test that depends on this fixture is ``thorough``."""
+    return conda.programs("postgresql")
+
+
+@pytest.fixture(scope="session")
+def postgres_node(postgres_programs: Path) -> Iterator[Ring]:
+    with cluster(nodes=1, postgres=True) as ring:
+        yield ring
+
+
+@pytest.fixture(scope="session")
+def postgres_cluster(postgres_programs: Path) -> Iterator[Ring]:
+    """Three nodes, whose ranges split early."""
+    with cluster(nodes=3, postgres=True, options=["--range-mb=4"]) as ring:
+        yield ring
+
+
+@pytest.fixture(scope="session")
+def plain_postgres(postgres_programs: Path) -> Iterator[Postgres]:
+    with Postgres(programs=postgres_programs) as server:
+        yield server
+
+
+@pytest.fixture
+def url(postgres_node: Ring) -> Iterator[str]:
+    with postgres_node.postgres_database() as url:
+        yield url
+
+
+@pytest.fixture
+def cluster_url(postgres_cluster: Ring) -> Iterator[str]:
+    """Nodes that the test has killed, paused or cut off come back afterwards."""
+    with postgres_cluster.postgres_database() as url:
+        yield url
+
+
+@pytest.fixture
+def plain_url(plain_postgres: Postgres) -> str:
+    return plain_postgres.url(plain_postgres.new_database())
+
+
+@pytest.fixture
+def connect() -> Iterator[Callable[[str], Any]]:
+    """``connect(url)`` returns a connection of psycopg2 that commits each statement outside BEGIN."""
+    import psycopg2
+
+    def connected(url: str) -> Any:
+        connection = opened.enter_context(closing(psycopg2.connect(url)))
+        connection.autocommit = True
+        return connection
+
+    with ExitStack() as opened:
+        yield connected
