@@ -1,0 +1,81 @@
+"""The clock of a seat, which gives the moments of its reads and the least times of its commits.
+
+The seat is the only writer, so its gateway hears the time of every commit. The clock is the latest of these times and
+the wall clock, and never falls. A leader stamps a commit later than the clock that it carries. So a moment is after all
+commits that have ended, and before all that begin later. A commit that is *in flight* meanwhile may land on either
+side, and a read of its keys waits for its outcome.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+
+
+class Flight:
+    """A commit without a final outcome.
+
+    Attributes:
+        keys: those that it writes, ascending.
+        after_us: its time will be later.
+        readers: called when it ends.
+    """
+
+    __slots__ = ("after_us", "key_set", "keys", "readers")
+
+    def __init__(self, keys: list[bytes], after_us: int) -> None:
+        self.keys = keys
+        self.key_set = set(keys)
+        self.after_us = after_us
+        self.readers: list[Callable[[], None]] = []
+
+
+class SeatClock:
+    """The clock, and the commits in flight."""
+
+    def __init__(self, wall_us: Callable[[], int]) -> None:
+        self._wall_us = wall_us
+        self._now_us = 0
+        self._flights: dict[Flight, None] = {}
+
+    def now_us(self) -> int:
+        """Take a moment."""
+        self._now_us = max(self._now_us, self._wall_us())
+        return self._now_us
+
+    def hear(self, at_us: int) -> None:
+        """Note the time of a commit or of a range, before a client sees what it covers."""
+        self._now_us = max(self._now_us, at_us)
+
+    def begin_commit(self, keys: list[bytes]) -> Flight:
+        """Note a commit of these ascending keys, which is about to be sent."""
+        flight = Flight(keys, self.now_us())
+        self._flights[flight] = None
+        return flight
+
+    def end_commit(self, flight: Flight, at_us: int) -> None:
+        """Note a commit's final outcome, after the floors have: its time, or 0 if it was aborted."""
+        self.hear(at_us)
+        del self._flights[flight]
+        while flight.readers:
+            flight.readers.pop()()
+
+    def flight_on(self, keys: list[bytes], at_us: int) -> Flight | None:
+        """Return a commit in flight that may change one of the keys up to a moment."""
+        for flight in self._flights:
+            if flight.after_us >= at_us:
+                break
+            for key in keys:
+                if key in flight.key_set:
+                    return flight
+        return None
+
+    def flight_between(self, first: bytes, end: bytes, at_us: int) -> Flight | None:
+        """The same for the keys in [first, end)."""
+        for flight in self._flights:
+            if flight.after_us >= at_us:
+                break
+            at = bisect_left(flight.keys, first)
+            if at < len(flight.keys) and flight.keys[at] < end:
+                return flight
+        return None
