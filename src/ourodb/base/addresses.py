@@ -1,7 +1,11 @@
 """Reads and writes HOST:PORT, where an IPv6 address stands in brackets."""
 
 import re
+from collections.abc import Sequence
 from ipaddress import IPv6Address
+from urllib.parse import quote, urlencode
+
+from ourodb.base.limits import POSTGRES_CONNECT_SECONDS
 
 PORT = re.compile(r"[0-9]{1,5}")
 
