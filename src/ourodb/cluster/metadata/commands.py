@@ -345,6 +345,23 @@ class RestoreSeen(_Command, frozen=True, tag="restore_seen"):
     restore: int
 
 
+class TakeSeat(_Command, frozen=True, tag="take_seat"):
+    """Gives a node the seat (``seat_state.Seat``). Only from RELEASE_4 on, as the next one.
+
+    Attributes:
+        after: the number of the seat that it succeeds.
+    """
+
+    node: int
+    after: int
+    claim: int
+    at_us: int
+
+
+class LeaveSeat(_Command, frozen=True, tag="leave_seat"):
+    number: int
+
+
 class ChangeSchema(_Command, frozen=True, tag="change_schema"):
     """Changes the schema.
 
@@ -397,6 +414,8 @@ Command: TypeAlias = (
     | FinishRestore
     | CancelRestore
     | RestoreSeen
+    | TakeSeat
+    | LeaveSeat
     | ChangeSchema
     | ChangeAccess
 )
@@ -474,6 +493,10 @@ def summary(command: Command) -> str:
         return f"{tag} {command.node} in restore {command.restore}"
     if isinstance(command, FinishRestore | CancelRestore | RestoreSeen):
         return f"{tag} {command.restore}"
+    if isinstance(command, TakeSeat):
+        return f"{tag} {command.after + 1}: node {command.node}"
+    if isinstance(command, LeaveSeat):
+        return f"{tag} {command.number}"
     peer = command.member.peer if isinstance(command, AddMember) else command.peer
     return f"{tag} {peer[0]}:{peer[1]}"
 

@@ -28,7 +28,7 @@ from uuid import UUID
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import FIRST_ROLE, RELEASE_1, RELEASE_2, RELEASE_3
-from ourodb.cluster.metadata import backups, merges, restore_rules
+from ourodb.cluster.metadata import backups, merges, restore_rules, seat_rules
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AddMember,
@@ -52,6 +52,7 @@ from ourodb.cluster.metadata.commands import (
     Heal,
     LeadRange,
     Leave,
+    LeaveSeat,
     NewMember,
     NodeCopied,
     NodeLoaded,
@@ -64,6 +65,7 @@ from ourodb.cluster.metadata.commands import (
     ScheduleBackups,
     SplitRange,
     Suspect,
+    TakeSeat,
     UpdateMember,
     decode_proposal,
 )
@@ -193,7 +195,7 @@ def carry_out(view: ClusterView, command: Command) -> tuple[ClusterView, tuple[S
                 after = _without_member(after, after.members[node])
     if after.move is not view.move:
         after = replace(after, operations=followed(after.operations, view.move, after.move, command))
-    return after, events
+    return seat_rules.followed(after), events
 
 
 def check_change(view: ClusterView, change: Change) -> tuple[ClusterView, tuple[SchemaChangeEvent, ...]]:
@@ -658,6 +660,13 @@ def _begin_restore(view: ClusterView, command: BeginRestore) -> _Step:
     return restore_rules.begun(view, command), events
 
 
+def _take_seat(view: ClusterView, command: TakeSeat) -> _Step:
+    view = seat_rules.taken(view, command)
+    for creation in seat_rules.CREATIONS:
+        view, _ = check_change(view, creation)
+    return view, ()
+
+
 def _change_access(view: ClusterView, command: ChangeAccess) -> _Step:
     access = apply_access(view.access, command.change)
     if access is view.access:
@@ -704,6 +713,8 @@ _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
         replace(view, backups=backups.scheduled(view.backups, command)),
         (),
     ),
+    TakeSeat: _take_seat,
+    LeaveSeat: lambda view, command: (seat_rules.left(view, command), ()),
     ChangeSchema: _change_schema,
     ChangeAccess: _change_access,
 }

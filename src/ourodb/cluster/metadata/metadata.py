@@ -40,6 +40,7 @@ from ourodb.cluster.metadata.messages import AwaitEpoch, decode_body
 from ourodb.cluster.metadata.move_driver import MoveDriver
 from ourodb.cluster.metadata.peers import Peers, Reports, SendMessage
 from ourodb.cluster.metadata.range_placement import RangePlacer
+from ourodb.cluster.metadata.seat_rules import recovered
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submissions
 from ourodb.cluster.metadata.view import ClusterView, blank_view
@@ -285,9 +286,13 @@ class Metadata:
         """For each member that is down, whether and when it will be evicted, as this node sees it."""
         return self._healing.prospects(self._consensus.now_ms)
 
-    def submit_member(self, command: Command, done: OnApplied) -> None:
-        """Change members, ranges or roles. ``done`` is called as for ``submit``; a misfit is an ``InvalidRequest``."""
-        self._submissions.submit_command(command, done)
+    def submit_member(self, command: Command, done: OnApplied, *, spreads: bool = True) -> None:
+        """Change members, ranges or roles. ``done`` is called as for ``submit``; a misfit is an ``InvalidRequest``.
+
+        Args:
+            spreads: wait until the other live members have applied it.
+        """
+        self._submissions.submit_command(command, done, spreads=spreads)
         self._arm()
 
     def catch_up(self, done: OnApplied) -> None:
@@ -328,6 +333,7 @@ class Metadata:
         view = replace(
             view, epoch=view.epoch + limits.RECOVERY_EPOCHS, voters=chosen, recoveries=view.recoveries + 1
         )
+        view = recovered(view)
         if consensus.is_forgetful:
             view = replace(view, backups=paused(view.backups))
             term = branched(term, self._ports.clock.wall_us())

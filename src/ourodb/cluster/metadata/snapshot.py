@@ -19,6 +19,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
+from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.metadata.view import ClusterView, by_id
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, Stage, Wish, ring_after
@@ -75,6 +76,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     put_off: tuple[Wish, ...] = ()
     restores: Restores | None = None
     backups: Backups | None = None
+    seat: Seat | None = None
 
 
 # The hook is for the options of a replication, which are a read-only mapping.
@@ -99,6 +101,7 @@ def encode_view(view: ClusterView) -> bytes:
         restores=None if view.restores == Restores() else view.restores,
         access=_written_access(view.access) if view.access else None,
         backups=None if view.backups == Backups() else view.backups,
+        seat=view.seat if view.seat.number else None,
     )
     return bytes([VERSION]) + zlib.compress(_encoder.encode(written), 1)
 
@@ -158,4 +161,5 @@ def decode_view(encoded: bytes) -> ClusterView:
         restores=read.restores or Restores(),
         access=_read_access(read.access),
         backups=read.backups or Backups(),
+        seat=read.seat or Seat(),
     )

@@ -21,6 +21,7 @@ from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_4
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
+from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, MovedRange, Wish, moved_ranges
 from ourodb.cluster.topology.placement import Placement, Ring
@@ -66,6 +67,7 @@ class ClusterView:
         histories: of the keyspaces with leaders, by name (``history``).
         access: roles and rights.
         backups: their schedule and their runs.
+        seat: the node that runs open transactions.
         feature_level: a level that all members have (``cluster.gossip.features``).
     """
 
@@ -95,6 +97,7 @@ class ClusterView:
     histories: Mapping[str, History] = field(default_factory=lambda: MappingProxyType({}))
     access: Access = field(default_factory=Access)
     backups: Backups = field(default_factory=Backups)
+    seat: Seat = field(default_factory=Seat)
 
     def member_of_host(self, host_id: UUID) -> Member | None:
         """The member with this host id."""

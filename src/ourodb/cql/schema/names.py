@@ -20,6 +20,12 @@ VIRTUAL_KEYSPACES: Final = ("system_views", "system_virtual_schema")
 REPLICATED_KEYSPACES: Final = ("system_auth", "system_distributed", "system_traces")
 SYSTEM_KEYSPACES: Final = (*LOCAL_KEYSPACES, *VIRTUAL_KEYSPACES, *REPLICATED_KEYSPACES)
 
+CLOSED_KEYSPACE: Final = "system-postgres"
+"""Holds the keys of open transactions, and is closed to CQL. No release lets a user's keyspace have this name. It is
+no system keyspace: nodes store, place and back it up as they do a user's.
+"""
+CLOSED_TABLE: Final = "rows"
+
 NO_KEYSPACE: Final = (
     "No keyspace has been specified. USE a keyspace, or explicitly specify keyspace.tablename"
 )

@@ -41,6 +41,7 @@ from ourodb.cluster.raft.messages import (
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept, NotLeading
 from ourodb.replication.ranges.replica.amnesia import Amnesia
@@ -504,8 +505,12 @@ class RangeReplica:
     @property
     def _snapshot_data(self) -> bytes:
         """The data of a snapshot as of the last applied entry."""
-        epochs = (self.epoch_applied, self.epoch_fetched) if self.range.since else (0, 0)
+        epochs = (self.epoch_applied, self.epoch_fetched) if self._keeps_epochs() else (0, 0)
         return self._encoded(State(self._stamp, *epochs, self.forced))
+
+    def _keeps_epochs(self) -> bool:
+        """Whether a split, or the fence of a seat, has to outlast its entry."""
+        return bool(self.range.since) or self.range.keyspace == CLOSED_KEYSPACE
 
     def _encoded(self, state: State) -> bytes:
         mark = self.intents.mark

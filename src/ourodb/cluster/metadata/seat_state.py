@@ -1,0 +1,24 @@
+"""The seat, as the metadata log has it. ``seat_rules`` changes it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.topology.placement import NOBODY
+
+
+class Seat(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The right of one node to run open transactions in the closed keyspace.
+
+    Attributes:
+        number: rises whenever a node takes the seat, and whenever a seat ends; 0: no node has had it.
+        node: 0 while the seat is free.
+        epoch: of the entry that gave it this number.
+        claim: the random number by which a process tells its own seat from that of an earlier process of its node.
+    """
+
+    number: int = 0
+    node: NodeId = NOBODY
+    epoch: int = 0
+    claim: int = 0
