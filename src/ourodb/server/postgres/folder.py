@@ -1,0 +1,219 @@
+"""Makes PostgreSQL's data folder from the store. The folder holds nothing that lasts, and each seat makes a new one.
+
+The first seat runs ``initdb``, and stores the result as the *image*: two runs would give collations different OIDs. The
+image has the shared catalogs, and one empty database. The store also has each catalog row that differs from the image
+(``extension/catalog_keys.h``). PostgreSQL *adopts* these rows in single-user mode, so no login sees the image's rights.
+"""
+
+from __future__ import annotations
+
+import encodings.cp437  # noqa: F401  (zipfile imports it late, when PostgreSQL's user may not reach Python's folder)
+import io
+import json
+import re
+import shutil
+import struct
+import subprocess
+import sys
+import zipfile
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from ourodb.client.keys import KeyClient
+from ourodb.errors import OuroError
+
+FORMAT: Final = 1
+"""Of all that the keyspace holds: image, catalog, rows and indexes."""
+
+SPACE: Final = struct.Struct(">II")
+FORMAT_KEY: Final = SPACE.pack(0, 1) + b"format"
+IMAGE_PREFIX: Final = SPACE.pack(0, 1) + b"image"
+DATABASES_PREFIX: Final = SPACE.pack(0, 2) + b"r" + (1262).to_bytes(4)
+"""Of the rows of pg_database."""
+OID_CEILING_KEY: Final = SPACE.pack(0, 3)
+ROW_DELETED: Final = b"-"
+IMAGE_PIECE_BYTES: Final = 128 << 10
+
+FIRST_USER_OID: Final = 16384
+SHARED_CATALOGS: Final = 0
+INITIAL_DATABASES: Final = (1, 4, 5)
+"""The OIDs of template1, template0 and postgres."""
+
+INITDB_OPTIONS: Final = """
+    --username=postgres --auth=reject --no-sync --no-data-checksums --wal-segsize=1
+    --encoding=UTF8 --locale-provider=builtin --builtin-locale=C.UTF-8 --locale=C --lc-ctype=C.UTF-8
+""".split()
+
+ACCESS_METHODS: Final = """\
+CREATE FUNCTION pg_catalog.ourodb_handler(internal) RETURNS table_am_handler LANGUAGE internal AS 'heap_tableam_handler'
+COMMENT ON FUNCTION ourodb_handler IS 'access method handler of the tables in OuroDB'
+CREATE ACCESS METHOD local_heap TYPE TABLE HANDLER heap_tableam_handler
+UPDATE pg_class c SET relam = a.oid FROM pg_am a WHERE amname = 'local_heap' AND relam = 2 AND c.oid >= 12000
+UPDATE pg_am SET amhandler = 'ourodb_handler'::regproc WHERE amname = 'heap'
+VACUUM FREEZE
+"""
+"""``heap`` becomes our method, so dumps name no other. Catalogs never ask pg_am. Temporary tables, and those of
+information_schema, get PostgreSQL's heap under another name. pg_dump omits these objects for their low OIDs.
+"""
+
+DEFAULTS: Final = """\
+timezone = UTC
+log_timezone = UTC
+lc_messages = C
+default_text_search_config = 'pg_catalog.english'
+jit = off
+autovacuum_naptime = 15s
+# The store makes a commit durable. No server ever replays the local log.
+synchronous_commit = off
+full_page_writes = off
+wal_init_zero = off
+min_wal_size = 8MB
+max_wal_size = 128MB
+checkpoint_warning = 0
+"""
+
+
+class FolderError(OuroError):
+    """This machine's PostgreSQL can't open what the store holds."""
+
+
+def settings(library: Path, socket: Path, seat: int) -> dict[str, str]:
+    """All settings that the extension depends on."""
+    return {
+        "shared_preload_libraries": f'"{library}"',
+        "ourodb.socket": str(socket),
+        "ourodb.seat": str(seat),
+        # catalog_changes.c finds changed rows by the counts, and by the positions of pages in the log.
+        "track_counts": "on",
+        "wal_level": "replica",
+        "allow_system_table_mods": "off",
+        "max_prepared_transactions": "0",
+        "max_logical_replication_workers": "0",
+        # Compiled expressions would call the built-in functions that builtins.c replaces.
+        "jit_provider": "none",
+    }
+
+
+def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int) -> None:
+    """Make ``folder`` ready for logins. The caller runs as PostgreSQL's user.
+
+    Raises:
+        OuroError: a program or the gateway has failed, or the store has another format.
+        OSError: the seat has ended, or the disk has failed.
+    """
+    with closing(KeyClient(socket, seat)) as store:
+        image = _image(store, programs, folder)
+        databases = _databases(store)
+        next_oid = int.from_bytes(store.get(OID_CEILING_KEY) or b"") or FIRST_USER_OID
+    folder.mkdir(mode=0o700)
+    with zipfile.ZipFile(io.BytesIO(image)) as archive:
+        archive.extractall(folder)
+    (folder / "postgresql.conf").write_text(DEFAULTS)
+    (folder / "pg_ident.conf").touch()
+    # With the seat as their epoch, the ids of pg_current_xact_id() rise across a takeover.
+    _run(programs / "pg_resetwal", f"--next-oid={next_oid}", f"--epoch={seat}", folder)
+    _adopt(programs, folder, databases, settings(library, socket, seat) | {"track_counts": "off"})
+
+
+def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> None:
+    """Raises ``FolderError`` unless this machine can read what the first seat's has stored."""
+    if stored["format"] != own["format"]:
+        raise FolderError(
+            f"PostgreSQL's data has format {stored['format']}, and this release reads format {own['format']}: "
+            "run the release of OuroDB that stored it, or a later one"
+        )
+    if (stored["major"], stored["layout"]) != (own["major"], own["layout"]):
+        raise FolderError(
+            f"the data is of PostgreSQL {stored['major']} ({stored['layout']}), and this machine has "
+            f"PostgreSQL {own['major']} ({own['layout']}): run the former, or move to a new cluster with pg_dumpall"
+        )
+
+
+def _own_format(programs: Path) -> dict[str, object]:
+    major = int(re.findall(r"\d+", _run(programs / "pg_resetwal", "--version"))[0])
+    return {
+        "format": FORMAT,
+        "major": major,
+        "layout": f"{8 * struct.calcsize('P')}-bit {sys.byteorder}-endian",
+    }
+
+
+def _image(store: KeyClient, programs: Path, scratch: Path) -> bytes:
+    own = _own_format(programs)
+    if stored := store.get(FORMAT_KEY):
+        check_format(json.loads(stored), own)
+        return b"".join(piece for _, piece in store.scan(IMAGE_PREFIX, IMAGE_PREFIX + b"\xff"))
+    image = _first_image(programs, scratch)
+    pieces = {
+        IMAGE_PREFIX + start.to_bytes(4): image[start : start + IMAGE_PIECE_BYTES]
+        for start in range(0, len(image), IMAGE_PIECE_BYTES)
+    }
+    store.commit({FORMAT_KEY: json.dumps(own).encode(), **pieces})
+    return image
+
+
+def _first_image(programs: Path, scratch: Path) -> bytes:
+    _run(programs / "initdb", *INITDB_OPTIONS, scratch)
+    _run_alone(programs, scratch, {}, ACCESS_METHODS)
+    omitted = re.compile(r"base/[45]|pg_wal/0|pg_stat/|postmaster|.*\.(conf|init)$")
+    image = io.BytesIO()
+    with zipfile.ZipFile(image, "w", zipfile.ZIP_DEFLATED) as archive:
+        for path in sorted(scratch.rglob("*")):
+            name = path.relative_to(scratch).as_posix()
+            if not omitted.match(name):
+                archive.write(path, name)
+    shutil.rmtree(scratch)
+    return image.getvalue()
+
+
+def _databases(store: KeyClient) -> dict[int, bool]:
+    """By the OID of each database, whether its catalog differs from the image's."""
+    rows = dict.fromkeys(INITIAL_DATABASES, b"")
+    for key, row in store.scan(DATABASES_PREFIX, DATABASES_PREFIX + b"\xff" * 5):
+        rows[int.from_bytes(key.removeprefix(DATABASES_PREFIX))] = row
+    return {
+        oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1)))
+        for oid, row in rows.items()
+        if row != ROW_DELETED
+    }
+
+
+def _adopt(programs: Path, folder: Path, databases: Mapping[int, bool], options: Mapping[str, str]) -> None:
+    """Each database is built in the place of the image's template1, which opens until the shared catalogs change."""
+    base, finished = folder / "base", folder / "finished"
+    template = base / "1"
+    empty = template.rename(base / "empty")
+    finished.mkdir()
+    for oid, differs in databases.items():
+        shutil.copytree(empty, template, copy_function=shutil.copyfile)
+        if differs:
+            _run_alone(programs, folder, options, f"SET ourodb.adopt = '{oid}'\n")
+        template.rename(finished / str(oid))
+    empty.rename(template)
+    _run_alone(programs, folder, options, f"SET ourodb.adopt = '{SHARED_CATALOGS}'\n")
+    shutil.rmtree(base)
+    finished.rename(base)
+
+
+def _run_alone(programs: Path, folder: Path, options: Mapping[str, str], statements: str) -> None:
+    """Run each line in template1, in single-user mode."""
+    alone = {
+        "exit_on_error": "on",
+        "fsync": "off",
+        "log_checkpoints": "off",
+        "shared_buffers": "16MB",
+        "dynamic_shared_memory_type": "mmap",
+    }
+    arguments = [f"--{name}={value}" for name, value in {**options, **alone}.items()]
+    _run(programs / "postgres", "--single", "-D", folder, *arguments, "template1", typed=statements)
+
+
+def _run(program: Path, *arguments: str | Path, typed: str = "") -> str:
+    done = subprocess.run(
+        [program, *arguments], input=typed, capture_output=True, errors="replace", check=False
+    )
+    if done.returncode:
+        raise FolderError(f"{program.name} has ended with status {done.returncode}: {done.stderr.strip()}")
+    return done.stdout
