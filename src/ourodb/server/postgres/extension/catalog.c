@@ -1,0 +1,174 @@
+/* The catalog rows that a transaction has changed join its commit in the store, so DDL is atomic with the rows.
+ *
+ * DDL runs on the local catalog, under PostgreSQL's own locks. The store commits before PostgreSQL does, and the next
+ * writer of a row waits for PostgreSQL's commit, so both see each row's changes in one order. Changes in place wait for
+ * no commit. Therefore the estimates of pg_class have their own keys, and adoption.c derives relhasindex.
+ */
+
+#include "catalog.h"
+
+#include "adoption.h"
+#include "builtins.h"
+#include "catalog_changes.h"
+#include "catalog_keys.h"
+#include "databases.h"
+#include "refusals.h"
+#include "sequences.h"
+#include "temporary.h"
+#include "transaction.h"
+#include "utility.h"
+
+#include <unistd.h>
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "access/xlog.h"
+#include "catalog/pg_am.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_statistic.h"
+#include "catalog/storage.h"
+#include "miscadmin.h"
+#include "storage/lwlock.h"
+#include "utils/memutils.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+enum { OIDS_RESERVED = 8192 };
+
+void catalog_init(void) {
+    builtins_init();
+    refusals_init();
+    databases_init();
+    sequences_init();
+    utility_init();
+    /* It must load at the start, and after us, so that its hooks call ours. Some systems package it apart. */
+    char *statements = psprintf("%s/pg_stat_statements%s", pkglib_path, DLSUFFIX);
+    if (IsPostmasterEnvironment && access(statements, R_OK) == 0) load_file(statements, false);
+}
+
+static Oid next_oid(void) {
+    LWLockAcquire(OidGenLock, LW_SHARED);
+    Oid next = TransamVariables->nextOid;
+    LWLockRelease(OidGenLock);
+    return next;
+}
+
+/* Raises the stored ceiling if the counter has passed it, and returns the ceiling. */
+static Oid raise_oid_ceiling(void) {
+    Pair pair = {OID_CEILING_KEY, NO_BYTES};
+    gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
+    uint32 stored = pg_hton32(FirstNormalObjectId);
+    if (pair.value.data) memcpy(&stored, pair.value.data, sizeof stored);
+    Oid ceiling = pg_ntoh32(stored);
+    Oid next = next_oid();
+    if (next < ceiling - OIDS_RESERVED || next > OID_MAX - OIDS_RESERVED) {
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("all OIDs are used up, and OuroDB reuses none"),
+                errhint("Restart the node. If the error stays, move to a new cluster with pg_dumpall."));
+    }
+    if (next <= ceiling) {
+        gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+        return ceiling;
+    }
+    stored = pg_hton32(next + OIDS_RESERVED);
+    pair.value = (Bytes){(char *)&stored, sizeof stored};
+    gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
+    return next + OIDS_RESERVED;
+}
+
+void catalog_reserve_oids(void) {
+    static Oid ceiling = InvalidOid;
+    Oid next = next_oid();
+    if (next > ceiling || next < ceiling - OIDS_RESERVED) ceiling = raise_oid_ceiling();
+}
+
+/* Each seat analyzes its own catalogs. */
+static bool is_local(HTAB *answers, Relation catalog, HeapTuple row) {
+    bool is_statistic = RelationGetRelid(catalog) == StatisticRelationId;
+    if (is_statistic && ((Form_pg_statistic)GETSTRUCT(row))->starelid < FirstNormalObjectId) return true;
+    return temporary_owns_row(answers, catalog, row);
+}
+
+static void remove_relation(Form_pg_class removed) {
+    HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(removed->oid));
+    if (!row) transaction_put(catalog_key(MyDatabaseId, KEY_ESTIMATES, removed->oid), NO_BYTES);
+    bool keeps_storage = row && ((Form_pg_class)GETSTRUCT(row))->relfilenode == removed->relfilenode;
+    if (removed->relkind == RELKIND_SEQUENCE && !keeps_storage) {
+        transaction_put(catalog_key(MyDatabaseId, KEY_SEQUENCE, removed->relfilenode), NO_BYTES);
+    }
+}
+
+static void add_relation(Form_pg_class added) {
+    if (added->oid < FirstNormalObjectId) return;
+    if (added->relkind == RELKIND_SEQUENCE) sequence_publish(added->oid);
+    if (RELKIND_HAS_TABLE_AM(added->relkind) && added->relam != HEAP_TABLE_AM_OID) {
+        refuse("lasting tables with another access method than heap", "Leave the access method as it is.");
+    }
+}
+
+/* Returns whether a lasting row has changed. An added row overwrites the removal of its key. */
+static bool publish_rows(HTAB *answers, Oid oid) {
+    Relation catalog = table_open(oid, AccessShareLock);
+    CatalogChanges changes = changed_rows(catalog);
+    bool has_changed = false;
+    foreach_ptr(HeapTupleData, row, changes.removed) {
+        if (is_local(answers, catalog, row)) continue;
+        if (oid == RelationRelationId) remove_relation((Form_pg_class)GETSTRUCT(row));
+        Bytes absence = catalog_row_may_be_in_image(catalog, row) ? ROW_DELETED : NO_BYTES;
+        transaction_put(catalog_row_key(MyDatabaseId, catalog, row), absence);
+        has_changed = true;
+    }
+    foreach_ptr(HeapTupleData, row, changes.added) {
+        if (is_local(answers, catalog, row)) continue;
+        if (oid == RelationRelationId) add_relation((Form_pg_class)GETSTRUCT(row));
+        if (oid == DependRelationId) temporary_check_dependency(answers, row);
+        transaction_put(catalog_row_key(MyDatabaseId, catalog, row), catalog_row_encode(catalog, row));
+        has_changed = true;
+    }
+    table_close(catalog, AccessShareLock);
+    return has_changed;
+}
+
+static void publish_estimates(Oid relation) {
+    HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(relation));
+    if (!row || ((Form_pg_class)GETSTRUCT(row))->relpersistence == RELPERSISTENCE_TEMP) return;
+    Bytes estimates = {(char *)GETSTRUCT(row) + ESTIMATES_OFFSET, ESTIMATES_BYTES};
+    transaction_put(catalog_key(MyDatabaseId, KEY_ESTIMATES, relation), estimates);
+}
+
+/* Each space has an empty local file, which PostgreSQL is about to delete. */
+static void drop_spaces(void) {
+    RelFileLocator *files;
+    int count = smgrGetPendingDeletes(true, &files);
+    for (int i = 0; i < count; i++) {
+        if (files[i].dbOid != MyDatabaseId || files[i].relNumber < FirstNormalObjectId) continue;
+        catalog_reserve_oids();
+        transaction_drop_space(space_of(MyDatabaseId, files[i].relNumber));
+    }
+}
+
+static void publish_catalogs(List *catalogs) {
+    /* Toasted values need a snapshot. */
+    PushActiveSnapshot(GetTransactionSnapshot());
+    HTAB *answers = temporary_answers();
+    bool has_changed = false;
+    foreach_oid(catalog, catalogs) has_changed |= publish_rows(answers, catalog);
+    PopActiveSnapshot();
+    if (!has_changed) return;
+    catalog_reserve_oids();
+    transaction_changes_catalog();
+}
+
+void catalog_publish(void) {
+    /* A change of the catalog writes to the local log, and a change of our tables does not. */
+    if (XactLastRecEnd == InvalidXLogRecPtr || adoption_has_run()) return;
+    MemoryContext outer = MemoryContextSwitchTo(TopTransactionContext);
+    CommandCounterIncrement();
+    List *catalogs = changed_catalogs();
+    if (catalogs) publish_catalogs(catalogs);
+    List *relations = changed_relations();
+    foreach_oid(relation, relations) publish_estimates(relation);
+    drop_spaces();
+    MemoryContextSwitchTo(outer);
+}

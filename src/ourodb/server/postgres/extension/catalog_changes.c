@@ -1,0 +1,75 @@
+/* PostgreSQL has no hook for changes of the catalog, but each leaves traces.
+ *
+ * The transaction's counts for pg_stat name the catalogs. A page that it has changed is not all-visible, and has a later
+ * position in the log than the backend's last commit. On such a page, the rows' transaction ids tell the rest. So the
+ * search reads only the pages that have changed since autovacuum's last visit.
+ */
+
+#include "catalog_changes.h"
+
+#include "access/htup_details.h"
+#include "access/visibilitymap.h"
+#include "access/xact.h"
+#include "access/xlog.h"
+#include "catalog/catalog.h"
+#include "storage/bufmgr.h"
+#include "storage/sinval.h"
+#include "utils/lsyscache.h"
+#include "utils/pgstat_internal.h"
+#include "utils/rel.h"
+
+List *changed_catalogs(void) {
+    List *catalogs = NIL;
+    for (PgStat_TableXactStatus *counts = pgstat_get_xact_stack_level(1)->first; counts; counts = counts->next) {
+        Oid table = counts->parent->id;
+        if (!IsCatalogRelationOid(table) || get_rel_relkind(table) != RELKIND_RELATION) continue;
+        catalogs = list_append_unique_oid(catalogs, table);
+    }
+    return catalogs;
+}
+
+static bool is_removed_here(HeapTupleHeader row) {
+    if (row->t_infomask & HEAP_XMAX_INVALID || HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask)) return false;
+    return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetUpdateXid(row));
+}
+
+static void search_page(Page page, CatalogChanges *changes) {
+    for (OffsetNumber offset = FirstOffsetNumber; offset <= PageGetMaxOffsetNumber(page); offset++) {
+        ItemId item = PageGetItemId(page, offset);
+        if (!ItemIdIsNormal(item)) continue;
+        HeapTupleData row = {.t_len = ItemIdGetLength(item), .t_data = (HeapTupleHeader)PageGetItem(page, item)};
+        bool is_added = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row.t_data));
+        if (is_added == is_removed_here(row.t_data)) continue;
+        List **rows = is_added ? &changes->added : &changes->removed;
+        *rows = lappend(*rows, heap_copytuple(&row));
+    }
+}
+
+CatalogChanges changed_rows(Relation catalog) {
+    CatalogChanges changes = {NIL, NIL};
+    Buffer map = InvalidBuffer;
+    BlockNumber count = RelationGetNumberOfBlocks(catalog);
+    for (BlockNumber block = 0; block < count; block++) {
+        if (VM_ALL_VISIBLE(catalog, block, &map)) continue;
+        Buffer buffer = ReadBuffer(catalog, block);
+        LockBuffer(buffer, BUFFER_LOCK_SHARE);
+        if (BufferGetLSNAtomic(buffer) > XactLastCommitEnd) search_page(BufferGetPage(buffer), &changes);
+        UnlockReleaseBuffer(buffer);
+    }
+    if (BufferIsValid(map)) ReleaseBuffer(map);
+    return changes;
+}
+
+List *changed_relations(void) {
+    SharedInvalidationMessage *messages;
+    bool invalidates_file;
+    int count = xactGetCommittedInvalidationMessages(&messages, &invalidates_file);
+    List *relations = NIL;
+    for (int i = 0; i < count; i++) {
+        if (messages[i].id != SHAREDINVALRELCACHE_ID || messages[i].rc.relId < FirstNormalObjectId) continue;
+        relations = lappend_oid(relations, messages[i].rc.relId);
+    }
+    list_sort(relations, list_oid_cmp);
+    list_deduplicate_oid(relations);
+    return relations;
+}

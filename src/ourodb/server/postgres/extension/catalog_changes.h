@@ -1,0 +1,22 @@
+/* Finds the catalog rows that the transaction has changed, when it is about to commit. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "nodes/pg_list.h"
+#include "utils/relcache.h"
+
+/* Copies of heap tuples. An updated row is in both lists. */
+typedef struct {
+    List *removed;
+    List *added;
+} CatalogChanges;
+
+/* The OIDs of the catalogs in which the transaction has inserted, updated or deleted. */
+List *changed_catalogs(void);
+
+CatalogChanges changed_rows(Relation catalog);
+
+/* The OIDs of the users' relations whose row of pg_class the transaction may have changed, also in place. */
+List *changed_relations(void);

@@ -1,0 +1,12 @@
+/* Logins, and what CREATE DATABASE and DROP DATABASE do in the store. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "nodes/parsenodes.h"
+
+void databases_init(void);
+
+/* Before the statement runs. */
+void database_will_be_created(CreatedbStmt *statement);

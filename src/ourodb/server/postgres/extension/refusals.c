@@ -1,0 +1,129 @@
+/* Statements, functions and settings that would work on this server alone, or promise more than the store does. */
+
+#include "refusals.h"
+
+#include "builtins.h"
+
+#include "access/xact.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_am.h"
+#include "catalog/pg_largeobject.h"
+#include "nodes/parsenodes.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/guc_hooks.h"
+#include "utils/guc_tables.h"
+
+#define REFUSAL "OuroDB does not support %s"
+#define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
+#define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
+#define SNAPSHOTS_HINT "Read in one session. Run pg_dump without --jobs."
+
+/* These keep nothing in the data folder that must last, and a test uses each. */
+static const char *const EXTENSIONS[] = {
+    "bloom",   "btree_gin", "btree_gist", "citext",    "cube",     "earthdistance", "fuzzystrmatch",
+    "hstore",  "intarray",  "isn",        "ltree",     "pg_stat_statements",
+    "pg_trgm", "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
+};
+
+static object_access_hook_type next_access_hook;
+
+void refuse(const char *what, const char *hint) {
+    ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg(REFUSAL, what), errhint("%s", hint));
+}
+
+static void check_extension(const char *name) {
+    StringInfo names = makeStringInfo();
+    for (size_t i = 0; i < lengthof(EXTENSIONS); i++) {
+        if (strcmp(name, EXTENSIONS[i]) == 0) return;
+        appendStringInfo(names, "%s%s", i ? ", " : "", EXTENSIONS[i]);
+    }
+    refuse(psprintf("the extension \"%s\"", name), psprintf("It supports %s.", names->data));
+}
+
+void refusals_check_statement(Node *statement) {
+    switch (nodeTag(statement)) {
+    case T_AlterSystemStmt: refuse("ALTER SYSTEM", "Use ALTER DATABASE ... SET or ALTER ROLE ALL SET.");
+    case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
+    case T_CreatePublicationStmt: refuse("publications", COPIES_HINT);
+    case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
+    case T_CreateExtensionStmt:
+        check_extension(((CreateExtensionStmt *)statement)->extname);
+        return;
+    case T_CreateAmStmt:
+        if (((CreateAmStmt *)statement)->amtype != AMTYPE_TABLE) return;
+        refuse("other access methods for tables", "Use heap. Run pg_dump with --no-table-access-method.");
+    case T_VariableSetStmt: {
+        VariableSetStmt *set = (VariableSetStmt *)statement;
+        if (set->kind != VAR_SET_MULTI || strcmp(set->name, "TRANSACTION SNAPSHOT") != 0) return;
+        refuse("SET TRANSACTION SNAPSHOT", SNAPSHOTS_HINT);
+    }
+    default: return;
+    }
+}
+
+/* An error here ends the transaction, as clients expect of a PREPARE TRANSACTION that fails. */
+static void on_transaction(XactEvent event, void *argument pg_attribute_unused()) {
+    if (event == XACT_EVENT_PRE_PREPARE) refuse("PREPARE TRANSACTION", "Use COMMIT, which is atomic over all nodes.");
+}
+
+static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument) {
+    if (next_access_hook) next_access_hook(access, catalog, object, part, argument);
+    if (access == OAT_POST_CREATE && catalog == LargeObjectRelationId) refuse("large objects", "Use bytea columns.");
+}
+
+static Datum refuse_function(PG_FUNCTION_ARGS) {
+    switch (fcinfo->flinfo->fn_oid) {
+    case F_PG_EXPORT_SNAPSHOT: refuse("pg_export_snapshot", SNAPSHOTS_HINT);
+    case F_PG_BACKUP_START: refuse("backups of the data folder", COPIES_HINT);
+    case F_PG_REPLICATION_ORIGIN_CREATE: refuse("replication origins", COPIES_HINT);
+    default: refuse("replication slots", COPIES_HINT);
+    }
+}
+
+/* The check of a setting raises no error itself. */
+static bool refuse_value(const char *what, const char *hint) {
+    GUC_check_errcode(ERRCODE_FEATURE_NOT_SUPPORTED);
+    GUC_check_errmsg(REFUSAL, what);
+    GUC_check_errhint("%s", hint);
+    return false;
+}
+
+static bool check_default_level(int *level, void **extra pg_attribute_unused(), GucSource source pg_attribute_unused()) {
+    return *level != XACT_SERIALIZABLE || refuse_value("SERIALIZABLE", SERIALIZABLE_HINT);
+}
+
+static bool check_level(int *level, void **extra, GucSource source) {
+    return check_default_level(level, extra, source) && check_transaction_isolation(level, extra, source);
+}
+
+static bool check_counts(bool *is_on, void **extra pg_attribute_unused(), GucSource source pg_attribute_unused()) {
+    return *is_on || refuse_value("track_counts = off", "Leave it on: the counts show which catalogs have changed.");
+}
+
+static bool check_system_tables(bool *is_on, void **extra pg_attribute_unused(), GucSource source pg_attribute_unused()) {
+    return !*is_on || refuse_value("allow_system_table_mods", "Leave the structure of the catalogs as it is.");
+}
+
+static void *setting(const char *name) { return find_option(name, false, false, FATAL); }
+
+/* BEGIN, SET, set_config, a login's options and the settings of roles, databases and functions all pass these checks. */
+static void guard_settings(void) {
+    if (DefaultXactIsoLevel == XACT_SERIALIZABLE) refuse("SERIALIZABLE", SERIALIZABLE_HINT);
+    ((struct config_enum *)setting("default_transaction_isolation"))->check_hook = check_default_level;
+    ((struct config_enum *)setting("transaction_isolation"))->check_hook = check_level;
+    ((struct config_bool *)setting("track_counts"))->check_hook = check_counts;
+    ((struct config_bool *)setting("allow_system_table_mods"))->check_hook = check_system_tables;
+}
+
+void refusals_init(void) {
+    guard_settings();
+    builtin_replace(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot, refuse_function);
+    builtin_replace(F_PG_BACKUP_START, pg_backup_start, refuse_function);
+    builtin_replace(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create, refuse_function);
+    builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot, refuse_function);
+    builtin_replace(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot, refuse_function);
+    RegisterXactCallback(on_transaction, NULL);
+    next_access_hook = object_access_hook;
+    object_access_hook = on_object_access;
+}

@@ -1,0 +1,5 @@
+/* The hook of all statements that have no plan. */
+
+#pragma once
+
+void utility_init(void);
