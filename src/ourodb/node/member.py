@@ -71,6 +71,7 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.ranges import removal
 from ourodb.replication.ranges.client.baselines import Baselines
 from ourodb.replication.ranges.client.requests import RangeClient
+from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.read_server import ReadServer
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.ranges.store import RangeStore
@@ -227,7 +228,10 @@ class Member:
             random,
             lambda command, done: self._evaluator.compile(command, done),
         )
-        write_server = WriteServer(participants, Branches(participants, notices), self.replica)
+        self.lock_server = LockServer(participants, notices)
+        write_server = WriteServer(
+            participants, Branches(participants, notices), self.lock_server, self.replica
+        )
         parallel = ParallelTransactions(participants, notices)
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
         self.serve(write_server, notices, OlderWrites(write_server, writes, self.rows))

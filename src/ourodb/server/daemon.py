@@ -28,6 +28,7 @@ from ourodb import NOT_COMPILED, __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
+from ourodb.base import limits
 from ourodb.base.addresses import format_address
 from ourodb.base.contact import Contact, publish
 from ourodb.base.machine import raise_file_limit
@@ -348,6 +349,8 @@ class Daemon:
             node.member.feeds.stop()
             if len(node.view.members) > 1:
                 node.member.hand_over()
+                ranges = node.member.range_store
+                await self._wait_for(lambda: not ranges.is_draining, 2 * limits.ROW_LOCK_DRAIN_MS / 1000)
                 await asyncio.sleep(HAND_OVER_S)
         await self._drain_clients()
         # The store is marked as stopped in order: no request may run after that.

@@ -36,6 +36,7 @@ from ourodb.base.limits.requests import (
     MIB,
     WRITE_TIMEOUT_MS,
 )
+from ourodb.base.limits.row_locks import *  # noqa: F403
 
 # --- Restoring -------------------------------------------------------------------------------------------------
 

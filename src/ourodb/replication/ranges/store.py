@@ -25,6 +25,7 @@ from ourodb.cluster.raft.messages import Message, decode_message, encode_message
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.difference import changed, difference
 from ourodb.cql.schema.model import HISTORY_SECONDS, Table
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import OuroError, ProtocolError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import Aborted, NotLeading
@@ -56,6 +57,7 @@ from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.quiescence import Quiescence
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.replica.scrub import Scrub
 from ourodb.replication.ranges.replica.seals import Seals
 from ourodb.replication.ranges.replica.snapshot_fetch import mark_unfinished
@@ -224,7 +226,9 @@ class RangeStore:
                 self.replicas[number] = self._starting[number] = RangeReplica(
                     each,
                     self._context,
-                    Intents(self._ledgers[each.keyspace]),
+                    (RowIntents if each.keyspace == CLOSED_KEYSPACE else Intents)(
+                        self._ledgers[each.keyspace]
+                    ),
                     self._pasts[each.keyspace],
                     self._send,
                     self._arm,
@@ -410,6 +414,11 @@ class RangeStore:
             if live:
                 replica.hand_over(min(live, key=replica.rank))
 
+    @property
+    def is_draining(self) -> bool:
+        """Whether a leader waits for open transactions before it hands over."""
+        return any(each.row_locks is not None and each.row_locks.drains for each in self.replicas.values())
+
     def stop(self) -> None:
         """Stop all replicas and the periodic work."""
         self._is_leaving = True
@@ -545,7 +554,7 @@ class RangeStore:
         is_first = has_claim(replica, node) or (node in nodes and epoch > self._view.epoch)
         if is_first and node in replica.voters and self._preferred_leader.may_follow(number, node):
             log.info("the leader hands over to the preferred leader", range=number, node=node)
-            replica.hand_over(node)
+            replica.hand_over(node, insists=False)
 
     # Status
 
@@ -556,7 +565,7 @@ class RangeStore:
 
         Args:
             done: called at once, or later if sizes are to be measured.
-            ranges: report only on these.
+            ranges: report only on these. To measure them begins a merge of the last one, so its row locks drain first.
         """
         # A range that another node leads is measured there.
         measured = [
@@ -589,8 +598,14 @@ class RangeStore:
                 )
             done(states)
 
+        def drain(sizes: Mapping[int, tuple[int, int]]) -> None:
+            if ranges and ranges[-1] in self.replicas:
+                self.replicas[ranges[-1]].drain(partial(tell, sizes))
+            else:
+                tell(sizes)
+
         if are_measured:
-            self._sizes.measure(self._view, measured, tell)
+            self._sizes.measure(self._view, measured, drain)
         else:
             tell({})
 

@@ -12,6 +12,7 @@ leader answers whenever some items have ended, until all have. A leader that fai
 ``Prepare``    Write its intents under that lock; in its first range, commit.
 ``Resolve``    A transaction has ended: apply its intents, or remove them.
 ``Status``     Has a transaction committed? If it hasn't, it never will, unless the answer says ``has_intent``.
+``RowRequest`` A step of an open transaction (``open_transactions.steps``).
 =============  =========================================================================================================
 """
 
@@ -160,11 +161,34 @@ class Prepare(msgspec.Struct, array_like=True, gc=False, tag=6):
     voters: Sequence[int]
 
 
+class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
+    """A step of an open transaction, for ascending keys of one range. Only from RELEASE_4 on.
+
+    Attributes:
+        turn: rises with each request of the transaction.
+        grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
+        anchor: the position of the transaction's record.
+        at_us: the earliest time of the entry.
+    """
+
+    step: int
+    transaction: bytes
+    turn: int
+    keys: Sequence[bytes]
+    grants: Sequence[bytes] = ()
+    values: Sequence[bytes | int | None] = ()
+    anchor: bytes = b""
+    at_us: int = 0
+    mode: int = 0
+    flags: int = 0
+    tag: int = 0
+
+
 class RangeWrite(msgspec.Struct, array_like=True, gc=False):
     """The body of RANGE_WRITE."""
 
     range: int
-    items: Sequence[bytes | Restore | Bundle | Command | Resolve | Status | Lock | Prepare]
+    items: Sequence[bytes | Restore | Bundle | Command | Resolve | Status | Lock | Prepare | RowRequest]
 
 
 class RangeOutcome(msgspec.Struct, array_like=True, gc=False):

@@ -42,6 +42,11 @@ class Floors:
         floor = self._floors.get(range_.id)
         return floor if floor is not None and floor.since == range_.since else None
 
+    def term_of(self, number: int) -> int:
+        """The term of the last entry that was noted for the range with this id."""
+        floor = self._floors.get(number)
+        return 0 if floor is None else floor.term
+
     def note(self, number: int, index: int, term: int) -> None:
         """Raise the floor of the range with this id to a committed entry."""
         floor = self._floors.get(number)

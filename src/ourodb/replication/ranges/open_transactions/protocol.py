@@ -35,7 +35,7 @@ SCAN: Final = 4
 at most. With ``MORE`` there may be any fewer, and a last cell has the new first key, or with ``BACKWARD`` the new end.
 """
 LOCK: Final = 5
-"""Cells: distinct keys, locked in ``mode`` and in any order. ``count`` is the savepoint, and ``moment`` the *tag* that
+"""Cells: distinct keys, locked in ``mode`` and in ascending order. ``count`` is the savepoint, and ``moment`` the *tag* that
 waiters hear. Answers with the newest value of each key, null, or ``MOVED``; before that perhaps with ``WAITING``.
 """
 UNLOCK: Final = 6
@@ -69,7 +69,7 @@ BACKWARD: Final = 1
 NO_WAIT: Final = 2
 """Answer ``BUSY`` if an open transaction holds the key; for one key."""
 IF_PRESENT: Final = 4
-"""After the wait, keep no lock on a key without a value."""
+"""Wait for no holder of a key without a value, and keep no lock on such a key."""
 IF_ABSENT: Final = 8
 """A *claim*: wait only for holders in the mode ``UPDATE``, and keep no lock on a key with a value."""
 

@@ -53,6 +53,7 @@ class AutoMerge:
             number: self._again_ms.get(number, now_ms)
             for number, replica in self._replicas.items()
             if replica.range.is_automatic and replica.may_split and self._loads.is_cold(number)
+            if replica.row_locks is None or not replica.row_locks.grants
         }
         due_ms, number = min(((at_ms, each) for each, at_ms in self._again_ms.items()), default=(0, 0))
         if not number or due_ms > now_ms:

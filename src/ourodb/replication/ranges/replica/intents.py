@@ -153,6 +153,9 @@ class Intents:
         groups = (self.records, *self.promises.values())
         return {(each.position, id): each.row for group in groups for id, each in group.items()}
 
+    def _key(self, place: tuple[bytes, bytes]) -> bytes:
+        return self._start + place[0] + _suffix(place[1])
+
     def load(self, store: Store, range_: Range) -> None:
         """Replace the content with the ledger's rows in the store."""
         self.promises.clear()
@@ -179,7 +182,7 @@ class Intents:
         """
         rows = self._rows()
         writes: list[Write] = [
-            (DATA, self._start + key[0] + _suffix(key[1]), rows.get(key))
+            (DATA, self._key(key), rows.get(key))
             for key in {**self._saved, **rows}
             if self._saved.get(key) != rows.get(key) and is_ours(key[0])
         ]

@@ -4,6 +4,7 @@ Locks are in memory and end with the leadership. Each grant has a number that th
 request finds no lock. A transaction's intents (``intents``) are durable, and hold a partition as well.
 
 A lock expires unless its coordinator renews the lease, but not while an entry of that transaction is in flight.
+Open transactions have theirs in ``Locks.rows``.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.ports import Scheduler
 from ourodb.replication.ranges.replica.intents import Intents
+from ourodb.replication.ranges.replica.row_locks import RowLocks
 
 GONE_MS: Final = 10_000
 """For so long at least a leader refuses a transaction that has had its turn here, or was given up."""
@@ -37,6 +39,8 @@ class Intent(IntEnum):
     """Report whether it still has the locks."""
     EVALUATE = 6
     """Read its partitions and change them, once no transaction holds them."""
+    GRANTED = 7
+    """Commit changes under row locks, which the change checks by itself."""
 
 
 class Holder:
@@ -86,12 +90,14 @@ class Locks:
         freed_ms: when, at the latest, a lock that a request waits for is released; ``ENDLESS``: unknown.
         on_wait: called with a partition for which a request begins to wait.
         tentative: by transaction, the locks of parallel transactions that may still wait in other ranges.
+        rows: the locks of open transactions; None until one asks.
     """
 
     def __init__(self, intents: Intents, now_ms: Callable[[], int], on_wait: Callable[[bytes], None]) -> None:
         self.freed_ms = ENDLESS
         self.on_wait = on_wait
         self.tentative: dict[bytes, Holder] = {}
+        self.rows: RowLocks | None = None
         self._intents = intents
         self.now_ms = now_ms
         self._holders: dict[bytes, Holder] = {}
@@ -178,7 +184,7 @@ class Locks:
         return lock is not None and lock.grant == holder.grant and holder.positions <= lock.positions
 
     def has_any(self, transaction: bytes) -> bool:
-        return transaction in self._grants
+        return transaction in self._grants or (self.rows is not None and transaction in self.rows.grants)
 
     def has_lost(self, holder: Holder) -> bool:
         """Whether the transaction comes too late for what it wants."""
@@ -196,6 +202,8 @@ class Locks:
         """Release a transaction's locks, and refuse it from now on."""
         self.drop(transaction)
         self.retire(transaction)
+        if self.rows is not None:
+            self.rows.void(transaction)
 
     def retire(self, transaction: bytes) -> None:
         """Refuse a transaction any further turn."""
@@ -212,6 +220,8 @@ class Locks:
         """Release the locks of the transactions that hold a partition at or after a position."""
         for lock in [lock for position, lock in self._holders.items() if position >= start]:
             self.drop(lock.transaction)
+        if self.rows is not None:
+            self.rows.take_out(start)
 
     def drop(self, transaction: bytes) -> None:
         """Release a transaction's locks."""

@@ -48,6 +48,7 @@ from ourodb.replication.ranges.replica.amnesia import Amnesia
 from ourodb.replication.ranges.replica.census import UNBORN
 from ourodb.replication.ranges.replica.commit_marks import CommitMark, joined
 from ourodb.replication.ranges.replica.context import ReplicaContext
+from ourodb.replication.ranges.replica.drain import Drain
 from ourodb.replication.ranges.replica.entries import BACKDATED, Head, State, changes_of, head_of
 from ourodb.replication.ranges.replica.epoch_wait import EpochWait
 from ourodb.replication.ranges.replica.group import Group
@@ -58,6 +59,7 @@ from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
+from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
 from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetch, end_of_log, finish
 from ourodb.replication.ranges.replica.startup import (
@@ -266,6 +268,8 @@ class RangeReplica:
         self.intents.mark = rest.intents.mark
         self._take_part(rest._stamp)
         if rest.leads and self._raft is not None:
+            if (row_locks := rest.row_locks) is not None:
+                self.locks.rows = row_locks.split_off(self.range.id, self.range.start, self.intents)
             self._driver.feed(self._raft.step(self._now_ms, self._me, TimeoutNow(1)))
 
     @property
@@ -354,8 +358,19 @@ class RangeReplica:
         """How many data centres with replicas the range prefers to a node's for its leader."""
         return self.group.ranks.get(node, len(self.group.ranks))
 
-    def hand_over(self, to: NodeId) -> None:
-        """Transfer the leadership to another replica, if this one leads."""
+    def hand_over(self, to: NodeId, *, insists: bool = True) -> None:
+        """Transfer the leadership to another replica, if this one leads; after a ``drain``."""
+        self.drain(partial(self._transfer, to), insists=insists)
+
+    def drain(self, then: Callable[[], None], *, insists: bool = True) -> None:
+        """Call ``then`` once no open transaction holds locks here (``Drain``); mostly at once."""
+        row_locks = self.row_locks
+        if row_locks is None or self.hangs:
+            then()
+        else:
+            Drain(row_locks, self._ports.scheduler, self.locks.now_ms, then, insists=insists).begin()
+
+    def _transfer(self, to: NodeId) -> None:
         if self._raft is not None and self.leads:
             self._driver.feed(self._raft.transfer(self._now_ms, to))
 
@@ -653,6 +668,19 @@ class RangeReplica:
     def is_current(self) -> bool:
         """Whether this replica leads, and has applied all entries of earlier terms."""
         return self.leads and self._log.term_at(self.applied) == self.term
+
+    @property
+    def may_grant(self) -> bool:
+        """Whether this replica leads, has the newest rows, and knows the range's bounds, as for a proposal."""
+        return (
+            self.can_give and self.is_current and not self.range.sealed and self._epoch_noted <= self._epoch()
+        )
+
+    @property
+    def row_locks(self) -> RowLocks | None:
+        """Those of this replica's present leadership."""
+        table = self.locks.rows
+        return table if table is not None and self.leads and table.term == self.term else None
 
     @property
     def last_us(self) -> int:

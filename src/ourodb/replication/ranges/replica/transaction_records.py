@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
 Place = tuple[str, bytes]
@@ -22,11 +24,24 @@ class Promise(msgspec.Struct, array_like=True, gc=False, omit_defaults=True, tag
     spans_keyspaces: bool = False
 
 
+WRITES: Final = 4
+
+
+class RowPromise(Promise, tag=0):
+    """The intent of an open transaction, which also reads as a ``Promise``.
+
+    Attributes:
+        mode: of its lock, plus ``WRITES`` if it has changes. This is the last byte of the encoding.
+    """
+
+    mode: int = 0
+
+
 class Record(msgspec.Struct, array_like=True, gc=False, omit_defaults=True, tag=1):
     """Says that a transaction has committed.
 
     Attributes:
-        others: the partitions whose intents name this record.
+        others: the partitions whose intents name this record; an open transaction lists none.
         spans_keyspaces: as in ``Promise``.
     """
 

@@ -44,7 +44,14 @@ class Vote(msgspec.Struct, array_like=True, gc=False, tag=2):
     at_us: int = 0
 
 
-Notice = Heartbeat | Wound | Vote
+class SeatHeartbeat(msgspec.Struct, array_like=True, gc=False, tag=3):
+    """Of a seat's open transactions up to the ``last``, all but these have ended."""
+
+    last: bytes
+    transactions: list[bytes]
+
+
+Notice = Heartbeat | Wound | Vote | SeatHeartbeat
 
 decode_notices = msgspec.msgpack.Decoder(list[Notice]).decode
 
@@ -67,7 +74,7 @@ class Notices:
 
     def send(self, node: NodeId, notice: Notice) -> None:
         """Send a notice to a node, which may be this one."""
-        if isinstance(notice, Heartbeat):
+        if isinstance(notice, (Heartbeat, SeatHeartbeat)):
             # It must not wait behind the transaction's own rows.
             self._send(node, URGENT, [notice])
             return

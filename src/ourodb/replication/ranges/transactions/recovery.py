@@ -23,6 +23,7 @@ from ourodb.replication.ranges.replica.intents import Noted, struck
 from ourodb.replication.ranges.replica.locks import Holder, Intent
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.replica.transaction_records import Place
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.transactions.gateway import OnOutcome, routes_of
@@ -46,10 +47,12 @@ class Recovery:
 
     Attributes:
         settled: intents that this node resolved because the first leader didn't, counted.
+        recover_rows: looks after the intents of open transactions in a range; set by their server.
     """
 
     def __init__(self, writes: RangeWrites) -> None:
         self.settled = 0
+        self.recover_rows: Callable[[RangeReplica], None]
         self._writes = writes
         self._client = writes.client
         self._due_ms: dict[Noted, int] = {}
@@ -153,6 +156,9 @@ class Recovery:
         due: dict[tuple[RangeReplica, bytes, Place], list[Noted]] = {}
         for replica in client.range_store.replicas.values():
             if replica.intents.promises and replica.leads:
+                if isinstance(replica.intents, RowIntents):
+                    self.recover_rows(replica)
+                    continue
                 for position, intents in replica.intents.promises.items():
                     for transaction, intent in intents.items():
                         due_ms = self._due_ms[intent] = before.get(intent, now_ms + LEFT_MS)
@@ -160,9 +166,9 @@ class Recovery:
                             self._due_ms[intent] = now_ms + AGAIN_MS
                             due.setdefault((replica, transaction, intent.promise.first), []).append(intent)
         for (replica, transaction, first), old in due.items():
-            self._ask_for_record(first, transaction, partial(self._resolve_here, replica, transaction, old))
+            self.ask_for_record(first, transaction, partial(self._resolve_here, replica, transaction, old))
 
-    def _ask_for_record(self, first: Place, transaction: bytes, told: OnOutcome) -> None:
+    def ask_for_record(self, first: Place, transaction: bytes, told: OnOutcome) -> None:
         routes = routes_of(self._writes, (first,), skips_dropped=True)
         if not routes:
             # The record has gone with its keyspace.
@@ -187,7 +193,7 @@ class Recovery:
         self._client.scheduler.after(RECORDS_MS, self._check_records)
         before, self._records = self._records, set()
         for replica in self._client.range_store.replicas.values():
-            if replica.intents.records and replica.leads:
+            if replica.intents.records and replica.leads and not isinstance(replica.intents, RowIntents):
                 for transaction, record in replica.intents.records.items():
                     self._records.add(transaction)
                     if transaction in before and replica.range.has(record.position):
@@ -208,8 +214,8 @@ def resolve(recovery: Recovery, replica: RangeReplica, item: Resolve, done: OnCo
     replica.lead(Change((), end, True, holder, least_us=item.at_us, make=make))
 
 
-def _resolution(replica: RangeReplica, item: Resolve, done: OnCommitted) -> list[Mutation] | None:
-    """The changes in a transaction's intents, and the end of these; as ``Change.make``."""
+def resolved_changes(replica: RangeReplica, item: Resolve) -> list[Mutation]:
+    """The changes in a transaction's intents, and the end of these."""
     ledger, transaction, at_us = replica.intents, item.transaction, item.at_us
     made: list[Mutation] = []
     for position in item.positions:
@@ -220,6 +226,12 @@ def _resolution(replica: RangeReplica, item: Resolve, done: OnCommitted) -> list
             # A record replaces the intent. At a replica that fetches its rows, a deletion would hide both.
             if not changes or changes[-1].incarnation != ledger.incarnation:
                 made.append(struck(ledger.incarnation, position, transaction, replica.last_us))
+    return made
+
+
+def _resolution(replica: RangeReplica, item: Resolve, done: OnCommitted) -> list[Mutation] | None:
+    """As ``Change.make``."""
+    made = resolved_changes(replica, item)
     if not made:
         # A deposed leader may not have the intents yet, and the record must stay for them.
         replica.read(partial(_found_none, item, done))

@@ -12,6 +12,7 @@ from ourodb.cql.wire.responses import encode_error
 from ourodb.errors import OuroError, RequestError
 from ourodb.replication.messages import Aborted, NotLeading, encode_failure
 from ourodb.replication.ranges.client.writes import MESSAGE_BYTES
+from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.transactions.branch import Branches
@@ -26,6 +27,7 @@ from ourodb.replication.ranges.write_messages import (
     Prepare,
     Resolve,
     Restore,
+    RowRequest,
     Status,
     WriteAnswer,
     decode_write,
@@ -38,9 +40,12 @@ from ourodb.storage.records.mutation import Mutation, decode_mutations
 class WriteServer:
     """Serves the writes of all ranges that one node leads."""
 
-    def __init__(self, participants: Participants, branches: Branches, replica: Replica) -> None:
+    def __init__(
+        self, participants: Participants, branches: Branches, lock_server: LockServer, replica: Replica
+    ) -> None:
         self._participants = participants
         self._branches = branches
+        self._lock_server = lock_server
         self._store = participants.client.range_store
         self._peers = participants.client.peers
         self._replica = replica
@@ -110,11 +115,14 @@ class WriteServer:
                 resolve(self._participants.recovery, replica, item, partial(answers.written, at))
             elif isinstance(item, Status):
                 is_alive = self._participants.heartbeats.is_alive(item.transaction)
+                is_alive = is_alive or self._lock_server.is_alive(item.transaction)
                 status(replica, item, partial(answers.add, at), is_alive=is_alive)
             elif isinstance(item, Lock):
                 self._branches.lock(replica, item, partial(answers.add, at))
             elif isinstance(item, Prepare):
                 self._branches.prepare(item, partial(answers.add, at))
+            elif isinstance(item, RowRequest):
+                self._lock_server.serve(replica, item, partial(answers.add, at))
             else:
                 assert isinstance(item, Restore)
                 self.write(replica, item.mutations, partial(answers.written, at), keeps_times=True)

@@ -1,0 +1,45 @@
+"""Bounds of the locks and commits of open transactions."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base.limits.requests import KIB, MIB, PAXOS_TIMEOUT_MS
+
+OPEN_KEYS_MAX: int = 1_000_000
+"""Keys that one transaction locks or writes. Large commits take turns to keep a seat's intents within it, too."""
+
+OPEN_LOCKED_BYTES_MAX: int = 64 * MIB
+"""The keys that one transaction locks, and the values in the answer to one LOCK."""
+
+ROW_LOCKS_BYTES_MAX: int = 512 * MIB
+ROW_LOCK_BYTES: Final = 256
+"""The row locks of one node's leaders, and what each counts beside its position."""
+
+OPEN_PIECE_KEYS_MAX: int = 512
+OPEN_PIECE_BYTES_MAX: int = 512 * KIB
+"""One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
+
+OPEN_PIECES_AT_ONCE_MAX: Final = 4
+"""Pieces in flight of a commit or a load with more keys than one piece takes."""
+
+OPEN_LEASE_MS: Final = 10_000
+"""How long locks outlast the last message of their gateway. A later seat ends them at once."""
+
+OPEN_PATIENCE_MS: Final = 30_000
+"""How long a gateway repeats a request that makes no progress."""
+
+ROW_LOCK_TICK_MS: Final = 50
+ROW_LOCK_POLL_MS: Final = 1_000
+"""How soon a waiter hears of its lock's holder, and after how long it has to ask again."""
+
+ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
+"""Locks of ended transactions that a leader frees in one tick."""
+
+COMMIT_WAIT_MS_MAX: Final = 2_000
+"""How long a commit waits for an older open transaction to free a key; twice as long for a younger one."""
+
+ROW_LOCK_DRAIN_MS: Final = 1_000
+"""How long a leader admits no new transactions and waits for the others, before it hands over or its range merges."""
+
+assert ROW_LOCK_POLL_MS + ROW_LOCK_TICK_MS < PAXOS_TIMEOUT_MS

@@ -1,0 +1,237 @@
+"""The commit of an open transaction, at its gateway.
+
+One locked key is the *anchor*. All keys outside its piece first get intents, also those that are only locked. Then one
+entry has the writes of that piece and, at the anchor, the record. That entry needs the anchor's lock, so a leader that
+has neither lock nor record knows that the transaction never commits. Unless it hears of the entry, the gateway asks for
+the record, which also voids the copies that are under way. Only then it tries again, or aborts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.ranges.open_transactions import protocol, steps
+from ourodb.replication.ranges.open_transactions.clock import Flight
+from ourodb.replication.ranges.open_transactions.errand import (
+    Answer,
+    Errand,
+    answer_failure,
+    answer_too_large,
+    is_stuck,
+)
+from ourodb.replication.ranges.open_transactions.leaders import Leaders, OnReply, Ticket
+from ourodb.replication.ranges.open_transactions.records import Records
+from ourodb.replication.ranges.open_transactions.rows import position_of
+from ourodb.replication.ranges.open_transactions.steps import Reply
+
+
+class Commits:
+    """What the commits of one seat share.
+
+    Attributes:
+        end_seat: called with the reason if an outcome stays unknown.
+        large_keys: the keys of the commits under way that have more than one piece takes.
+    """
+
+    def __init__(self, leaders: Leaders, end_seat: Callable[[str], None]) -> None:
+        self.leaders = leaders
+        self.records = Records(leaders)
+        self.end_seat = end_seat
+        self.large_keys = 0
+
+
+class Commit:
+    """One commit, until its intents are resolved."""
+
+    def __init__(
+        self,
+        commits: Commits,
+        ticket: Ticket,
+        anchor: bytes,
+        keys: list[bytes],
+        values: list[bytes | None],
+        answer: Answer,
+    ) -> None:
+        """
+        Args:
+            anchor: empty if the transaction holds no lock.
+            keys: those that it writes, ascending.
+        """
+        self._commits = commits
+        self._leaders = commits.leaders
+        self._ticket = ticket
+        self._is_blind = not anchor
+        self._anchor = anchor or keys[0]
+        self._written = keys
+        self._values = values
+        self._answer = answer
+        self._keys = keys
+        """The written and the locked keys that are to have no intents, ascending."""
+        self._promised: list[bytes] = []
+        self._large_keys = 0
+        self._began_ms = self._prepared_ms = self._leaders.peers.now_ms()
+
+    def begin(self) -> None:
+        self._leaders.slicer.begin(self._gathering(), self._broken)
+
+    def _gathering(self) -> SlicedWork[None]:
+        ticket, only_locked = self._ticket, []
+        for at, key in enumerate(self._written):
+            ticket.writes[key] = self._values[at]
+            if not (at + 1) % limits.STEP_UNITS:
+                yield 1
+        for at, key in enumerate(ticket.grants):
+            if key not in ticket.writes:
+                only_locked.append(key)
+            if not (at + 1) % limits.STEP_UNITS:
+                yield 1
+        if only_locked:
+            self._keys = sorted(self._written + only_locked)
+        ticket.anchor = position_of(self._anchor)
+        if len(self._keys) > limits.OPEN_KEYS_MAX:
+            self._leaders.end(ticket)
+            answer_too_large(self._answer)
+        elif self._written:
+            self._admit()
+        else:
+            self._run(steps.CONFIRM, self._keys, self._confirmed)
+
+    def _broken(self, error: Exception) -> None:
+        self._commits.end_seat(f"a commit has failed: {error!r}")
+
+    def _run(self, step: int, keys: list[bytes], done: OnReply, at_us: int = 0) -> None:
+        errand = Errand(self._leaders, self._ticket, step, keys, done)
+        errand.at_us = at_us
+        errand.go_on()
+
+    def _confirmed(self, reply: Reply) -> None:
+        if reply.status == steps.DONE:
+            self._undo()
+            self._answer(protocol.OK, self._leaders.clock.now_us(), [])
+        else:
+            self._abort(reply)
+
+    # Intents
+
+    def _admit(self) -> None:
+        """Begin, once the replicas' memory has room for the intents."""
+        if len(self._keys) > limits.OPEN_PIECE_KEYS_MAX:
+            if self._commits.large_keys + len(self._keys) > limits.OPEN_KEYS_MAX:
+                self._leaders.after(RETRY_MS, self._admit)
+                return
+            self._large_keys = len(self._keys)
+            self._commits.large_keys += self._large_keys
+        if self._is_blind:
+            self._run(steps.HOLD, [self._anchor], self._anchored)
+        else:
+            self._prepare()
+
+    def _anchored(self, reply: Reply) -> None:
+        if reply.status == steps.DONE:
+            self._ticket.grants[self._anchor] = reply.detail
+            self._prepare()
+        else:
+            self._abort(reply)
+
+    def _prepare(self) -> None:
+        """Write the intents of the keys that the anchor's entry can't have, by the ranges as they are now."""
+        keys, leaders = self._keys, self._leaders
+        at = bisect_left(keys, self._anchor)
+        start, end = leaders.range_start(keys, at), leaders.range_end(keys, at, len(keys))
+        if self._ticket.piece_end(keys, start, end) < end:
+            start, end = at, self._ticket.piece_end(keys, at, end)
+        if end - start == len(keys):
+            self._decide()
+            return
+        others, self._keys = keys[:start] + keys[end:], keys[start:end]
+        self._promised = sorted(self._promised + others) if self._promised else others
+        self._run(steps.PREPARE, others, self._prepared)
+
+    def _prepared(self, reply: Reply) -> None:
+        if reply.status == steps.DONE:
+            self._prepared_ms = self._leaders.peers.now_ms()
+            self._decide()
+        else:
+            self._abort(reply)
+
+    # The decision
+
+    def _decide(self) -> None:
+        """The clock has heard the times of all intents, so the commit is later."""
+        flight = self._leaders.clock.begin_commit(self._written)
+        request = self._ticket.request(steps.COMMIT, self._keys)
+        request.at_us = flight.after_us + 1
+        self._leaders.send(request, partial(self._decided, flight))
+
+    def _decided(self, flight: Flight, reply: Reply) -> None:
+        if reply.status == steps.DONE:
+            self._committed(flight, reply.at_us)
+        elif reply.is_final:
+            self._run(steps.ASK, [self._anchor], partial(self._told, flight, reply))
+
+    def _told(self, flight: Flight, refusal: Reply, outcome: Reply) -> None:
+        if outcome.status != steps.DONE:
+            self._commits.end_seat("no leader has told the outcome of a commit")
+            return
+        if outcome.at_us:
+            self._committed(flight, outcome.at_us)
+            return
+        self._leaders.clock.end_commit(flight, 0)
+        waited_ms = self._leaders.peers.now_ms() - self._prepared_ms
+        if is_stuck(self._leaders, self._ticket, refusal, waited_ms):
+            self._abort(Reply(steps.STUCK))
+        elif refusal.status <= steps.AGAIN and waited_ms < limits.OPEN_PATIENCE_MS:
+            self._leaders.after(RETRY_MS, self._prepare)
+        else:
+            self._abort(refusal)
+
+    def _committed(self, flight: Flight, at_us: int) -> None:
+        self._ticket.is_decided = True
+        self._resolve(at_us)
+        self._leaders.clock.end_commit(flight, at_us)
+        self._answer(protocol.OK, at_us, [])
+
+    def _abort(self, reply: Reply) -> None:
+        """Answer that nothing is committed. A transaction without locks of its own begins anew instead."""
+        self._undo()
+        has_time = self._leaders.peers.now_ms() - self._began_ms < limits.OPEN_PATIENCE_MS
+        if self._is_blind and reply.status == steps.LOST and has_time:
+            again = Commit(
+                self._commits, self._leaders.open(), b"", self._written, self._values, self._answer
+            )
+            again._began_ms = self._began_ms
+            again.begin()
+        else:
+            answer_failure(self._answer, reply)
+
+    # The cleanup
+
+    def _undo(self) -> None:
+        self._ticket.is_decided = True
+        self._run(steps.UNLOCK, sorted(self._promised + self._keys), partial(self._resolve, 0))
+
+    def _resolve(self, at_us: int, unlocked: Reply | None = None) -> None:
+        if self._promised:
+            self._run(steps.RESOLVE, self._promised, partial(self._resolved, at_us), at_us)
+        else:
+            self._end(at_us)
+
+    def _resolved(self, at_us: int, reply: Reply) -> None:
+        """The record stays until all ranges have answered; meanwhile the others may ask for it by themselves."""
+        if reply.status == steps.DONE or not at_us:
+            self._end(at_us)
+        elif reply.status != steps.DEPOSED:
+            self._end(0)
+            self._leaders.after(RETRY_MS, partial(self._resolve, at_us))
+
+    def _end(self, at_us: int) -> None:
+        self._leaders.end(self._ticket)
+        self._commits.large_keys -= self._large_keys
+        self._large_keys = 0
+        if at_us:
+            self._commits.records.forget(self._anchor, self._ticket.id)

@@ -1,0 +1,103 @@
+"""The steps that a gateway asks of leaders (``write_messages.RowRequest``), and the leaders' replies.
+
+A transaction's id is ``u64 seat | u64 number``, so every request names its seat. The gateway may repeat any step.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from typing import Final
+
+from ourodb.replication.ranges.write_messages import Outcome
+
+# Steps under the transaction's grant
+
+LOCK: Final = 1
+"""Lock the keys in ``mode``. The reply has the grant's name, and the records of the first keys or of all."""
+HOLD: Final = 2
+"""Lock keys for a write. The reply has the grant's name."""
+UNLOCK: Final = 3
+"""End a wait, and undo what the requests from the turn ``tag`` on have taken of the keys."""
+CONFIRM: Final = 4
+"""Check that the locks have lasted, and that the leader still leads."""
+PREPARE: Final = 5
+"""Lock the keys that name no grant, and replace all these locks with intents."""
+COMMIT: Final = 6
+"""Lock likewise, and write the values and the record. The reply has the commit's time."""
+ASK: Final = 7
+"""The reply has the time of the record at the only key; 0: no earlier ``COMMIT`` has taken place, or will."""
+LOAD: Final = 8
+"""Write the values under the lock of the first key, which ends with the entry."""
+
+# Steps without one
+
+RESOLVE: Final = 9
+"""Apply the intents as of ``at_us``; for 0, remove them."""
+FORGET: Final = 10
+"""Delete the records of the transactions in ``grants``, which lie between the two keys."""
+SURVEY: Final = 11
+"""``AGAIN`` while the range at ``anchor`` has intents of earlier seats. The reply has the range's end."""
+SWEEP: Final = 12
+"""Delete the records of earlier seats in the range at ``anchor``. The reply has its end, too."""
+
+LOCKED: Final = 0
+"""In place of a value: the key is only locked."""
+
+# Statuses
+
+DONE: Final = 0
+WAITING: Final = 1
+"""The reply has the holder's transaction and tag. After a final one the waiter keeps its place, and asks again."""
+AGAIN: Final = 2
+"""The step may have taken place or not."""
+LOST: Final = 3
+DEPOSED: Final = 4
+CROWDED: Final = 5
+FULL: Final = 6
+BROKEN: Final = 7
+"""This reply and the one before have the text of the store's error."""
+STUCK: Final = 8
+"""No leader says this: a commit has waited too long for an open transaction."""
+
+_ID: Final = struct.Struct(">QQ")
+_HEAD: Final = struct.Struct(">BIQQQ")
+
+
+def id_of(seat: int, number: int) -> bytes:
+    return _ID.pack(seat, number)
+
+
+def seat_of(transaction: bytes) -> int:
+    seat: int = _ID.unpack(transaction)[0]
+    return seat
+
+
+class Reply:
+    """A leader's answer to a step.
+
+    Attributes:
+        detail: as the step or the status says.
+        at_us: the time of the range's last change, unless the step says otherwise.
+        range, index, term: the last entry that the leader has applied.
+        records: as stored; empty for a key without one.
+    """
+
+    def __init__(self, status: int, detail: bytes = b"", at_us: int = 0) -> None:
+        self.status = status
+        self.detail = detail
+        self.at_us = at_us
+        self.range = self.index = self.term = self.tag = 0
+        self.records: Sequence[bytes] = ()
+        self.is_final = True
+
+    def encode(self) -> Outcome:
+        head = _HEAD.pack(self.status, self.range, self.index, self.term, self.tag)
+        return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
+
+
+def decode_reply(outcome: Outcome) -> Reply:
+    reply = Reply(DONE, outcome.rows[1], outcome.at_us)
+    reply.status, reply.range, reply.index, reply.term, reply.tag = _HEAD.unpack(outcome.rows[0])
+    reply.records, reply.is_final = outcome.rows[2:], outcome.is_final
+    return reply

@@ -1,0 +1,141 @@
+"""The ledger of the closed keyspace, where one transaction may have a million intents.
+
+It has the intents by transaction as well, and remembers which rows have changed since it was saved. So neither a read,
+nor recovery, nor the compaction of the log goes through all of them.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections.abc import Callable, Iterator
+
+from ourodb.base.ports import Store, Write
+from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.model import Table
+from ourodb.replication.ranges.replica.intents import Intents, Noted
+from ourodb.replication.ranges.replica.transaction_records import WRITES
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.reserve import apply_with_reserve
+
+
+def mode_of(intent: Noted) -> int:
+    """The mode of the lock that a ``RowPromise`` stands for."""
+    return intent.row[-1] & ~WRITES
+
+
+def writes(intent: Noted) -> bool:
+    """Whether a ``RowPromise`` has a change."""
+    return bool(intent.row[-1] & WRITES)
+
+
+class Promised:
+    """The intents of one transaction in one range. They come and go nearly in the order of their positions.
+
+    Attributes:
+        positions: ascending. Those before ``first`` are resolved, and later ones may be.
+        at_us: when one of the first was written. The commit is later.
+        asked_ms: when the leader last went on with their recovery; None: never.
+    """
+
+    def __init__(self, at_us: int) -> None:
+        self.positions: list[bytes] = []
+        self.first = 0
+        self.at_us = at_us
+        self.asked_ms: int | None = None
+
+
+class RowIntents(Intents):
+    """One replica's intents and records of open transactions.
+
+    Attributes:
+        transactions: those that have intents.
+    """
+
+    def __init__(self, table: Table) -> None:
+        super().__init__(table)
+        self.transactions: dict[bytes, Promised] = {}
+        self._changed: dict[tuple[bytes, bytes], None] = {}
+        """The position and transaction of the rows that the store lacks, or should lack."""
+
+    def find(self, position: bytes, transaction: bytes) -> Noted | None:
+        """The transaction's intent at a position."""
+        there = self.promises.get(position)
+        return None if there is None else there.get(transaction)
+
+    def between(self, transaction: bytes, start: bytes, end: bytes | None) -> Iterator[Noted]:
+        """Yield a transaction's intents in [start, end)."""
+        promised = self.transactions[transaction]
+        positions = promised.positions
+        last = len(positions) if end is None else bisect_left(positions, end, promised.first)
+        for at in range(bisect_left(positions, start, promised.first), last):
+            intent = self.find(positions[at], transaction)
+            if intent is not None:
+                yield intent
+
+    def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
+        for transaction, promised in self.transactions.items():
+            if (not at_us or promised.at_us < at_us) and any(
+                map(writes, self.between(transaction, start, end))
+            ):
+                return True
+        return False
+
+    def load(self, store: Store, range_: Range) -> None:
+        self.transactions.clear()
+        self._changed.clear()
+        super().load(store, range_)
+
+    def save(self, store: Store, is_ours: Callable[[bytes], bool]) -> None:
+        rows = {place: self._row_at(place[0], place[1]) for place in self._changed}
+        changes: list[Write] = [
+            (DATA, self._key(place), row)
+            for place, row in rows.items()
+            if self._saved.get(place) != row and is_ours(place[0])
+        ]
+        if changes:
+            apply_with_reserve(store, changes)
+        self._changed.clear()
+        for place, row in rows.items():
+            if row is None:
+                self._saved.pop(place, None)
+            else:
+                self._saved[place] = row
+
+    def keep(self, range_: Range) -> None:
+        super().keep(range_)
+        for transaction in list(self.transactions):
+            self._pass_resolved(transaction)
+
+    def _row_at(self, position: bytes, transaction: bytes) -> bytes | None:
+        if self._has_record(position, transaction):
+            return self.records[transaction].row
+        intent = self.find(position, transaction)
+        return None if intent is None else intent.row
+
+    def _follow(self, position: bytes, transaction: bytes, row: bytes) -> bool:
+        has_ended = super()._follow(position, transaction, row)
+        intent, place = self.find(position, transaction), (position, transaction)
+        if intent is not None:
+            self._add(transaction, intent)
+        elif has_ended:
+            self._pass_resolved(transaction)
+        if intent is not None or place in self._saved or self._has_record(position, transaction):
+            self._changed[place] = None
+        else:
+            self._changed.pop(place, None)
+        return has_ended
+
+    def _add(self, transaction: bytes, intent: Noted) -> None:
+        promised, at_us = self.transactions.get(transaction), intent.at_us
+        if promised is None:
+            promised = self.transactions[transaction] = Promised(at_us)
+        promised.at_us = min(promised.at_us, at_us)
+        insort(promised.positions, intent.position, promised.first)
+
+    def _pass_resolved(self, transaction: bytes) -> None:
+        promised = self.transactions[transaction]
+        while self.find(promised.positions[promised.first], transaction) is None:
+            promised.first += 1
+            if promised.first == len(promised.positions):
+                del self.transactions[transaction]
+                return

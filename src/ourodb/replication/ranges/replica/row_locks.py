@@ -1,0 +1,210 @@
+"""The part of a leader's lock table that open transactions use: locks in four modes, with a queue for each row.
+
+All locks of a transaction in a range belong to one *grant*. No other grant has its name, and the table ends with its
+term, so a transaction that names its grant learns whether a lock has lasted. A waiter waits only for holders whose
+modes conflict with its own, never for other waiters, so an upgrade can't wait for a transaction that waits for it.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.replication.ranges.replica.intents import Intents
+from ourodb.replication.ranges.replica.row_intents import mode_of, writes
+
+FIRST_TERM: Final = 2
+"""That of a range's first leader: every log begins with a snapshot of term 1."""
+
+Blocker = tuple[bytes, int]
+"""The transaction that a lock waits for, and its tag. An intent has no tag, and no transaction if its mode fits."""
+
+_pack_name: Final = struct.Struct(">IIQ").pack
+
+
+class RowGrant:
+    """One transaction in one table.
+
+    Attributes:
+        modes: the strongest mode in which it holds each position.
+        turn: the number of its latest request. Earlier ones are late, and are refused.
+        named_ms: when the gateway was first told its name; -1: never, so its loss aborts nothing.
+        is_writing: an entry of it is queued or in flight, so its locks stay.
+        is_void: it counts as lost, and its locks are about to go.
+        awaited, conflicts, wake: the position in whose queue it is, the modes that it waits for, and what goes on.
+    """
+
+    def __init__(self, transaction: bytes, name: bytes) -> None:
+        self.transaction = transaction
+        self.name = name
+        self.modes: dict[bytes, int] = {}
+        self.turn = 0
+        self.named_ms = -1
+        self.is_writing = False
+        self.is_void = False
+        self.awaited = b""
+        self.conflicts = 0
+        self.wake: Callable[[], None] | None = None
+
+
+class RowLock:
+    """A lock, or the upgrade of one, with the turn and the tag of the request that took it."""
+
+    __slots__ = ("grant", "mode", "tag", "turn")
+
+    def __init__(self, grant: RowGrant, mode: int, turn: int, tag: int) -> None:
+        self.grant = grant
+        self.mode = mode
+        self.turn = turn
+        self.tag = tag
+
+
+class RowLocks:
+    """The row locks of one range in one term.
+
+    Attributes:
+        grants: by transaction.
+        size: about the bytes that the locks take.
+        closed_until_ms: until then only transactions that hold locks here get more.
+        drains: how many wait for the holders to end (``drain``).
+    """
+
+    def __init__(self, number: int, term: int, intents: Intents) -> None:
+        self.term = term
+        self.grants: dict[bytes, RowGrant] = {}
+        self.size = 0
+        self.closed_until_ms = 0
+        self.drains = 0
+        self._number = number
+        self._intents = intents
+        self._last = 0
+        self._locks: dict[bytes, list[RowLock]] = {}
+        self._queues: dict[bytes, dict[RowGrant, None]] = {}
+
+    def grant_of(self, transaction: bytes) -> RowGrant:
+        """The transaction's grant, or a new one."""
+        grant = self.grants.get(transaction)
+        if grant is None:
+            self._last += 1
+            grant = RowGrant(transaction, _pack_name(self._number, self.term, self._last))
+            self.grants[transaction] = grant
+        return grant
+
+    def blocker(self, grant: RowGrant, position: bytes, conflicts: int) -> Blocker | None:
+        """Return another holder in one of these modes, or an intent that leaves the newest value open."""
+        locks = self._locks.get(position)
+        if locks is not None:
+            for lock in locks:
+                if conflicts >> lock.mode & 1 and lock.grant is not grant:
+                    return lock.grant.transaction, lock.tag
+        return self._blocking_intent(grant, position, conflicts)
+
+    def _blocking_intent(self, grant: RowGrant, position: bytes, conflicts: int) -> Blocker | None:
+        intents = self._intents.promises.get(position)
+        if intents is not None:
+            for transaction, intent in intents.items():
+                if transaction != grant.transaction:
+                    if conflicts >> mode_of(intent) & 1:
+                        return transaction, 0
+                    if writes(intent):
+                        return b"", 0
+        return None
+
+    def take(self, grant: RowGrant, position: bytes, mode: int, turn: int, tag: int) -> None:
+        """Lock a position that has no blocker."""
+        if grant.modes.get(position, -1) < mode:
+            grant.modes[position] = mode
+            self._locks.setdefault(position, []).append(RowLock(grant, mode, turn, tag))
+            self.size += limits.ROW_LOCK_BYTES + len(position)
+
+    def release(self, grant: RowGrant, position: bytes, turn: int = 0) -> None:
+        """Undo what the grant's requests from a turn on have taken at a position, and let its waiters go on."""
+        if grant.modes.pop(position, -1) < 0:
+            return
+        kept: list[RowLock] = []
+        for lock in self._locks.pop(position):
+            if lock.grant is not grant:
+                kept.append(lock)
+            elif lock.turn < turn:
+                kept.append(lock)
+                grant.modes[position] = lock.mode
+            else:
+                self.size -= limits.ROW_LOCK_BYTES + len(position)
+        if kept:
+            self._locks[position] = kept
+        self.wake(position)
+
+    # Queues
+
+    def wait(self, grant: RowGrant, position: bytes, conflicts: int, wake: Callable[[], None]) -> None:
+        """Put the grant into a position's queue. If it is there already, it keeps its place."""
+        if grant.awaited != position:
+            self.leave(grant)
+            self._queues.setdefault(position, {})[grant] = None
+        grant.awaited, grant.conflicts, grant.wake = position, conflicts, wake
+
+    def leave(self, grant: RowGrant) -> None:
+        """End the grant's wait, if it has one."""
+        if grant.awaited:
+            queue = self._queues[grant.awaited]
+            del queue[grant]
+            if not queue:
+                del self._queues[grant.awaited]
+            grant.awaited, grant.wake = b"", None
+
+    def wake(self, position: bytes) -> None:
+        """Let those waiters of a position go on, in their order, that have no blocker any more."""
+        queue = self._queues.get(position)
+        if queue is not None:
+            for grant in list(queue):
+                if grant.wake is not None and self.blocker(grant, position, grant.conflicts) is None:
+                    grant.wake()
+
+    # The end of grants
+
+    def void(self, transaction: bytes) -> None:
+        """Let no further entry of the transaction be made under its present grant."""
+        if transaction in self.grants:
+            self.grants[transaction].is_void = True
+
+    def expire(self, is_alive: Callable[[bytes], bool]) -> None:
+        """Void the grants of the transactions that have ended, and free some locks of void grants."""
+        left = limits.ROW_LOCKS_FREED_PER_TICK_MAX
+        for grant in list(self.grants.values()):
+            grant.is_void = grant.is_void or not is_alive(grant.transaction)
+            if grant.is_void and not grant.is_writing:
+                for position in list(islice(grant.modes, left)):
+                    self.release(grant, position)
+                    left -= 1
+                if not grant.modes:
+                    del self.grants[grant.transaction]
+
+    def take_out(self, start: bytes) -> dict[bytes, list[RowLock]]:
+        """Remove and return the locks from a position on."""
+        found = {position: locks for position, locks in self._locks.items() if position >= start}
+        for position, locks in found.items():
+            del self._locks[position]
+            for lock in locks:
+                lock.grant.modes.pop(position, None)
+                self.size -= limits.ROW_LOCK_BYTES + len(position)
+        return found
+
+    def split_off(self, number: int, start: bytes, intents: Intents) -> RowLocks:
+        """Return the table of a range that was split off. It counts only if this node is that range's first leader."""
+        table = RowLocks(number, FIRST_TERM, intents)
+        for old in self.grants.values():
+            grant = table.grants[old.transaction] = RowGrant(old.transaction, old.name)
+            grant.turn, grant.named_ms, grant.is_void = old.turn, old.named_ms, old.is_void
+        for position, locks in self.take_out(start).items():
+            for lock in locks:
+                table.take(table.grants[lock.grant.transaction], position, lock.mode, lock.turn, lock.tag)
+        return table
+
+    @property
+    def held_since_ms(self) -> int | None:
+        """Since when the oldest transaction holds locks that would abort without this table; None: none does."""
+        grants = [each for each in self.grants.values() if each.modes and not each.is_void]
+        return min([each.named_ms for each in grants if each.named_ms >= 0], default=None)
