@@ -35,7 +35,7 @@ SCAN: Final = 4
 at most. With ``MORE`` there may be any fewer, and a last cell has the new first key, or with ``BACKWARD`` the new end.
 """
 LOCK: Final = 5
-"""Cells: distinct keys, locked in ``mode`` and in ascending order. ``count`` is the savepoint, and ``moment`` the *tag* that
+"""Cells: distinct keys, locked in ``mode``, the least first. ``count`` is the savepoint, and ``moment`` the *tag* that
 waiters hear. Answers with the newest value of each key, null, or ``MOVED``; before that perhaps with ``WAITING``.
 """
 UNLOCK: Final = 6

@@ -263,7 +263,7 @@ class Turn:
         step = self._step
         self._grant.is_writing = True
         change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
-        change.done = partial(self._written, change)
+        change.done = step.store.loads.timed(partial(self._written, change))
         step.store.lead(step.replica, change, step.positions[0])
 
     def _make(self) -> Sequence[Mutation]:
