@@ -24,6 +24,7 @@ from ourodb.base.limits.cluster import (
 )
 from ourodb.base.limits.exporting import *  # noqa: F403
 from ourodb.base.limits.following import *  # noqa: F403
+from ourodb.base.limits.gateway import *  # noqa: F403
 from ourodb.base.limits.health import *  # noqa: F403
 from ourodb.base.limits.import_files import *  # noqa: F403
 from ourodb.base.limits.importing import *  # noqa: F403

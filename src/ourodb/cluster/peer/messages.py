@@ -113,6 +113,8 @@ class Verb(IntEnum):
     # The data plane, continued
     RANGE_READ = 39
     """Reads of one range; see ``replication.ranges.read_messages``."""
+    SEAT_READ = 58
+    """A question of a seat's gateway; see ``replication.ranges.open_transactions.read_messages``."""
     RANGE_WRITE = 40
     """Writes and commands for the leader of one range."""
     NOTICES = 57

@@ -18,6 +18,8 @@ from ourodb.storage.records.mutation import Mutation, decode_mutations
 FORMAT: Final = 1
 BACKDATED: Final = 2
 """The same format, with restored rows in it that keep their timestamps. Earlier releases don't look at this byte."""
+CLEARING: Final = 3
+"""The same format, with clearings among its mutations (``clearing``); from ``RELEASE_4`` on."""
 _HEAD: Final = struct.Struct(">BQQI")
 _STAMP: Final = struct.Struct(">Q")
 _EPOCH: Final = struct.Struct(">I")

@@ -9,7 +9,7 @@ from typing import Final
 from ourodb.base.ports import NodeId
 from ourodb.errors import OuroError, Overloaded
 from ourodb.replication.messages import Aborted, NotLeading
-from ourodb.replication.ranges.replica.entries import BACKDATED, FORMAT, Head, encode_changes
+from ourodb.replication.ranges.replica.entries import BACKDATED, CLEARING, FORMAT, Head, encode_changes
 from ourodb.replication.ranges.replica.locks import Holder, Intent, Locks
 from ourodb.storage.records.mutation import Mutation, encoded_bytes, latest_of
 from ourodb.storage.records.shift import with_commit_time
@@ -37,6 +37,7 @@ class Change:
         keeps_times: it was committed elsewhere and keeps its timestamps: newer changes win, even those earlier in the
             log.
         holder: the command that it belongs to; None: it commits whatever the rows contain.
+        clears: its mutations are clearings (``clearing``).
         least_us: its earliest commit timestamp.
         at_us: its commit timestamp; set by the leader.
         waited_for: the partition that it had to wait for, if any, behind a transaction or an entry in flight.
@@ -49,6 +50,7 @@ class Change:
 
     __slots__ = (
         "at_us",
+        "clears",
         "done",
         "holder",
         "is_bundle",
@@ -76,6 +78,7 @@ class Change:
         self.least_us = least_us
         self.make = make
         self.is_bundle = False
+        self.clears = False
         self.at_us = 0
         self.until_ms = 0
         self.waited_for = b""
@@ -87,8 +90,8 @@ class Change:
 
     @property
     def is_of_range(self) -> bool:
-        """Whether it only advances the range's time to a moment."""
-        return bool(self.least_us) and not self.mutations and self.holder is None
+        """Whether it only advances the range's time to a moment, or clears spans of it."""
+        return self.clears or (bool(self.least_us) and not self.mutations and self.holder is None)
 
     @property
     def positions(self) -> frozenset[bytes]:
@@ -344,6 +347,8 @@ def entry_of(changes: list[Change], head: Head) -> tuple[bytes, int, list[Mutati
     made: list[Mutation] = []
     for change in changes:
         stamp = change.at_us = max(stamp, change.least_us)
+        if change.clears:
+            format_ = CLEARING
         for mutation in change.mutations:
             if change.keeps_times:
                 # What comes later must be newer.

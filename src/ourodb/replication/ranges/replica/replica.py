@@ -46,10 +46,11 @@ from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept, NotLeading
 from ourodb.replication.ranges.replica.amnesia import Amnesia
 from ourodb.replication.ranges.replica.census import UNBORN
+from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.commit_marks import CommitMark, joined
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.drain import Drain
-from ourodb.replication.ranges.replica.entries import BACKDATED, Head, State, changes_of, head_of
+from ourodb.replication.ranges.replica.entries import BACKDATED, CLEARING, Head, State, changes_of, head_of
 from ourodb.replication.ranges.replica.epoch_wait import EpochWait
 from ourodb.replication.ranges.replica.group import Group
 from ourodb.replication.ranges.replica.intents import Intents
@@ -831,6 +832,8 @@ class RangeReplica:
             return False
         if entry.payload[0] == BACKDATED:
             self._past.spoil(head.stamp)
+        elif entry.payload[0] == CLEARING:
+            clear(self._rows, clearings_of(entry))
         mutations = self._changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < self.range.since:
             mutations = [each for each in mutations if self._may_write(each.position)]

@@ -40,6 +40,7 @@ from ourodb.errors import OuroError, RequestError
 from ourodb.replication.pipeline import Pipeline
 from ourodb.replication.range_scan import following
 from ourodb.replication.ranges.replica.census import NOT_WHOLE
+from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
@@ -319,6 +320,7 @@ class SnapshotFetch:
         now_s = self._bulk.now_s()
         left: deque[tuple[list[Mutation], int, int | None]] = deque()
         partitions: list[Mutation] = []
+        clearings: list[Mutation] = []
         end = None
         try:
             for entry in entries:
@@ -327,6 +329,7 @@ class SnapshotFetch:
                     here = [each for each in changes_of(entry) if self._range.has(each.position)]
                     here = [each for each in here if rows.has(each.incarnation)]
                     left.append((here, head_of(entry).stamp // MICROS, None))
+                    clearings += clearings_of(entry)
             if wanted.incarnation:
                 chunk = decode_chunk(given.rows)
                 end = chunk.end
@@ -352,6 +355,7 @@ class SnapshotFetch:
                 if wait is not None:
                     return wait
                 left.popleft()
+            clear(rows, clearings)
             return None
 
         def written(error: RequestError | None) -> None:

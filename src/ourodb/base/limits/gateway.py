@@ -1,0 +1,52 @@
+"""The bounds of a seat's gateway: its sessions, its reads, and the clearing of spaces."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base.limits.requests import KIB, MIB
+
+GATEWAY_REQUEST_BYTES_MAX: int = 64 * MIB
+"""One request, and so all writes of a transaction."""
+
+GATEWAY_KEY_BYTES_MAX: Final = 16 * KIB
+GATEWAY_VALUE_BYTES_MAX: Final = 3 * MIB
+
+GATEWAY_QUEUED_BYTES_MAX: int = MIB
+"""The gateway stops reading a connection whose waiting requests have more."""
+
+GATEWAY_REQUESTS_AT_ONCE_MAX: Final = 16
+"""Requests of one connection that the gateway begins in one loop pass."""
+
+GATEWAY_GET_KEYS_MAX: int = 1_024
+GATEWAY_SCAN_KEYS_MAX: int = 2_048
+"""Keys that one GET answers, and stored keys that one SCAN looks at, deleted ones included."""
+
+GATEWAY_OLD_VALUE_KEYS: Final = 8
+"""An old value counts as so many further keys of a scan, since it costs a seek."""
+
+GATEWAY_ANSWER_BYTES_MAX: int = 256 * KIB
+"""An answer ends with the row that reaches this size."""
+
+GATEWAY_PIECE_BYTES_MAX: int = 256 * KIB
+GATEWAY_PIECE_KEYS_MAX: int = 2_048
+"""A piece of a LOAD ends with the row that reaches either; a replica applies it without a pause."""
+
+GATEWAY_READ_MS_MAX: Final = 30_000
+"""How long a read, or the confirmation of the seat, looks for a replica that answers."""
+
+GATEWAY_PATIENCE_MS: Final = 1_000
+"""After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
+
+CLEANER_TICK_MS: Final = 1_000
+"""How often the cleaner looks for work while spaces await their clearing."""
+
+CLEANER_ABANDONED_MS: Final = 10_000
+"""An abandoned space is cleared after this time, when the grants of its last pieces have ended."""
+
+CLEARED_SPACES_MAX: int = 32
+"""Spaces that one entry of a range's log clears."""
+
+CLEARED_SINGLY_KEYS_MAX: int = 256
+CLEARED_SINGLY_BYTES_MAX: Final = 256 * KIB
+"""A replica deletes a space up to this size key by key. A range deletion empties the row cache, and slows scans."""

@@ -1,0 +1,111 @@
+"""Gives back the disk space of abandoned and dead spaces.
+
+A dead space stays for as long as the keyspace's history, as a truncated table does, so every moment that a read or a
+backup may name has its rows. One entry in each of its ranges then deletes it (``replica.clearing``), together with
+other spaces. Each step may be repeated, also by the next seat.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import MICROS
+from ourodb.cluster.metadata.history import retention_s
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.replication.ranges.open_transactions.protocol import OK
+from ourodb.replication.ranges.open_transactions.read_messages import DONE, Advance, Answer
+from ourodb.replication.ranges.open_transactions.read_requests import SeatRanges, within
+from ourodb.replication.ranges.open_transactions.rows import position_of
+from ourodb.replication.ranges.open_transactions.spaces import ABANDONED, DEAD, Spaces, end_of, state_key
+from ourodb.replication.ranges.open_transactions.transaction import Transactions
+
+
+class Cleaner:
+    """The cleaner of one seat. It has one step in flight, and no timer while there is no garbage."""
+
+    def __init__(self, ranges: SeatRanges, transactions: Transactions, wall_us: Callable[[], int]) -> None:
+        self._ranges = ranges
+        self._transactions = transactions
+        self._wall_us = wall_us
+        self._alarm = Alarm(ranges.client.scheduler, limits.CLEANER_TICK_MS, self._step)
+        self.spaces = Spaces(self._alarm.arm)
+        self._is_busy = False
+        self._chosen: list[bytes] = []
+        """The spaces that are being cleared, ascending."""
+        self._spans: list[tuple[bytes, bytes, int]] = []
+        """What is left of them, as ``Advance`` takes it."""
+
+    def _step(self) -> None:
+        if self._is_busy or self._ranges.is_closed:
+            return
+        if not self._chosen:
+            self._choose()
+        self._is_busy = True
+        if self._spans:
+            self._clear()
+        elif self._chosen:
+            self._commit(self._chosen, None)
+        elif self.spaces.orphans:
+            self._commit(sorted(self.spaces.orphans[: limits.CLEARED_SPACES_MAX]), ABANDONED)
+        else:
+            self._is_busy = False
+            if self.spaces.has_garbage:
+                self._alarm.arm()
+
+    def _stepped(self, has_succeeded: bool) -> None:
+        self._is_busy = False
+        if has_succeeded:
+            self._ranges.client.scheduler.soon(self._step)
+        else:
+            self._alarm.arm()
+
+    def _choose(self) -> None:
+        now_us, most = self._wall_us(), limits.CLEARED_SPACES_MAX
+        abandoned = self.spaces.take_ended(ABANDONED, now_us - limits.CLEANER_ABANDONED_MS * 1000, most)
+        dead = self.spaces.take_ended(DEAD, now_us - self._kept_s() * MICROS, most - len(abandoned))
+        self._chosen = sorted({**abandoned, **dead})
+        self._spans = [
+            (position_of(each), position_of(end_of(each)), dead.get(each, 0)) for each in self._chosen
+        ]
+
+    def _kept_s(self) -> int:
+        view = self._ranges.client.range_store.view
+        return retention_s(view, view.schema.keyspaces[CLOSED_KEYSPACE])
+
+    def _clear(self) -> None:
+        """Clear what lies in the first range that has any of the spans."""
+        range_ = self._ranges.at(self._spans[0][0])
+        cleared = [
+            (*within(range_, start, end), at_us) for start, end, at_us in self._spans if range_.has(start)
+        ]
+        item = Advance(self._ranges.clock.now_us(), cleared)
+        self._ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._cleared, range_.end))
+
+    def _cleared(self, border: bytes | None, answer: Answer) -> None:
+        if answer.outcome == DONE:
+            self._spans = [
+                (max(start, border), end, at_us)
+                for start, end, at_us in self._spans
+                if border is not None and end > border
+            ]
+        self._stepped(answer.outcome == DONE)
+
+    def _commit(self, spaces: list[bytes], state: bytes | None) -> None:
+        keys = [state_key(space) for space in spaces]
+        self._transactions.begin().commit(keys, [state] * len(keys), partial(self._committed, spaces, state))
+
+    def _committed(
+        self, spaces: list[bytes], state: bytes | None, status: int, at_us: int, cells: object
+    ) -> None:
+        if status == OK and state is None:
+            self._chosen = []
+            for space in spaces:
+                self.spaces.states.pop(space, None)
+        elif status == OK:
+            del self.spaces.orphans[: len(spaces)]
+            for space in spaces:
+                self.spaces.note(space, state, at_us)
+        self._stepped(status == OK)

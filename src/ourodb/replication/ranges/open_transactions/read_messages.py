@@ -1,0 +1,111 @@
+"""SEAT_READ as it travels: one question of a seat's gateway to a replica of one range, and its answer."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+
+class Get(msgspec.Struct, array_like=True, gc=False, tag=0):
+    """Asks for the values at some positions.
+
+    Attributes:
+        at_us: the moment. The read waits for earlier intents.
+        is_newest: it shows later changes, too.
+        bytes_max: the answer ends with the value that reaches this size.
+    """
+
+    positions: list[bytes]
+    at_us: int
+    is_newest: bool
+    bytes_max: int
+
+
+class Scan(msgspec.Struct, array_like=True, gc=False, tag=1):
+    """Asks for the rows at the positions [start, end), which lie in the range; otherwise as ``Get``.
+
+    Attributes:
+        has_times: each value is followed by the time of its commit (u64).
+    """
+
+    start: bytes
+    end: bytes
+    at_us: int
+    is_newest: bool
+    bytes_max: int
+    rows_max: int
+    is_backward: bool
+    has_times: bool
+
+
+class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):
+    """Asks the leader to have a majority confirm that the range's log has no later seat."""
+
+
+class Advance(msgspec.Struct, array_like=True, gc=False, tag=3):
+    """Asks the leader for an entry after a time, which names the sender's epoch or a later one.
+
+    Attributes:
+        cleared: the entry deletes these spans of the range: start, end, and since when no read needs the rows.
+    """
+
+    after_us: int
+    cleared: list[tuple[bytes, bytes, int]]
+
+
+class Question(msgspec.Struct, array_like=True, gc=False):
+    """The body of SEAT_READ.
+
+    Attributes:
+        range, since: its id and its ``Range.since``.
+        index, term: the range's floor; 0: only the confirmed leader may answer.
+    """
+
+    seat: int
+    range: int
+    since: int
+    index: int
+    term: int
+    item: Get | Scan | Confirm | Advance
+
+
+DONE: Final = 0
+ELSEWHERE: Final = 1
+"""Another replica may answer, or this one later."""
+NOT_KEPT: Final = 2
+"""The replica lacks the history of the moment."""
+BROKEN: Final = 3
+"""Its store has failed."""
+DEPOSED: Final = 4
+"""It knows a later seat."""
+
+
+class Answer(msgspec.Struct, array_like=True, gc=False):
+    """How a question has ended.
+
+    Attributes:
+        outcome: one of the constants above.
+        index, term, last_us: the replica's last applied entry, and the last time in its log.
+        values: of the first positions of a ``Get``.
+        cells, rows: the keys and values of a ``Scan`` as ``protocol`` encodes them, and the number of these pairs.
+        last_key: where the scan has stopped; None: at the end of its span.
+        leader: as far as the replica knows.
+        reason: why it is broken.
+    """
+
+    outcome: int
+    index: int = 0
+    term: int = 0
+    last_us: int = 0
+    values: list[bytes | None] = []
+    cells: bytes = b""
+    rows: int = 0
+    last_key: bytes | None = None
+    leader: int = 0
+    reason: str = ""
+
+
+encode = msgspec.msgpack.Encoder().encode
+decode_question = msgspec.msgpack.Decoder(Question).decode
+decode_answer = msgspec.msgpack.Decoder(Answer).decode

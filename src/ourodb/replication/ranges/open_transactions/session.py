@@ -1,0 +1,317 @@
+"""One client's connection to the gateway: carries out its requests in their order, and answers them (``protocol``).
+
+A request with wrong cells gets an error. Bytes that are no request, and a wrong greeting, close the connection. The
+session stops reading while many requests wait, and begins none while the client doesn't take its answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.replication.ranges.open_transactions.context import SessionContext
+from ourodb.replication.ranges.open_transactions.loading import Loader
+from ourodb.replication.ranges.open_transactions.protocol import (
+    ABORTED,
+    BACKWARD,
+    COMMIT,
+    GET,
+    HELLO,
+    LOAD,
+    LOCK,
+    MOMENT,
+    NEW,
+    NEWEST,
+    OK,
+    REQUEST,
+    SCAN,
+    SPACE_BYTES,
+    TOO_LARGE,
+    UNLOCK,
+    UPDATE,
+    WAITING,
+    decode_cells,
+    encode_answer,
+    encode_cells,
+)
+from ourodb.replication.ranges.open_transactions.reads import NO_MAJORITY, KeysRead, Read, SpanRead
+from ourodb.replication.ranges.open_transactions.requests import (
+    HEADER_BYTES,
+    VERB_AT,
+    Refused,
+    Requests,
+    fates_of,
+    keys_of,
+    locked_of,
+    span_of,
+    writes_of,
+)
+from ourodb.replication.ranges.open_transactions.spaces import state_key
+from ourodb.replication.ranges.open_transactions.transaction import Transaction
+
+IDLE: Final = -1
+AFTER_ALL_SAVEPOINTS: Final = 1 << 32
+
+
+class Session:
+    """A connection, and its transaction."""
+
+    def __init__(
+        self,
+        context: SessionContext,
+        send: Callable[[bytes], None],
+        set_reading: Callable[[bool], None] | None,
+        on_closed: Callable[[Session], None],
+    ) -> None:
+        self._context = context
+        self._ranges = context.ranges
+        self._send = send
+        self._set_reading = set_reading
+        self._on_closed = on_closed
+        self._requests = Requests()
+        self._loader = Loader(context.ranges, context.transactions, context.spaces)
+        self._transaction: Transaction | None = None
+        self._is_greeted = False
+        self._is_closed = False
+        self._is_reading = True
+        self._is_writable = True
+        self._is_beginning = False
+        self._may_commit = False
+        """A commit with writes is in flight."""
+        self._verb = IDLE
+        """Of the request in progress, as are the following."""
+        self._number = 0
+        self._flags = 0
+        self._count = 0
+        self._moment = 0
+        self._keys: list[bytes] = []
+
+    def receive(self, data: bytes) -> None:
+        """Take the next bytes from the client."""
+        if self._is_closed:
+            return
+        if self._requests.size <= 2 * limits.GATEWAY_REQUEST_BYTES_MAX and self._requests.add(data):
+            self._go_on()
+        else:
+            self.close()
+
+    def set_writable(self, is_writable: bool) -> None:
+        """Note whether the connection has room for more answers."""
+        self._is_writable = is_writable
+        self._go_on()
+
+    def close(self) -> None:
+        """End the transaction and the connection.
+
+        A commit in flight ends the seat: the client's own locks are gone, and only a fence stops the commit.
+        """
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._requests = Requests()
+        self._on_closed(self)
+        if self._may_commit:
+            self._ranges.end_seat("a connection has closed with a commit in flight")
+        elif self._verb != LOAD and self._verb != COMMIT:
+            self._end_transaction()
+
+    def _go_on(self) -> None:
+        """Begin the next requests. Some end at once, and call this again."""
+        if self._is_beginning:
+            return
+        self._is_beginning = True
+        try:
+            self._begin_some()
+        except BaseException:
+            # The client would wait for ever.
+            self.close()
+            raise
+        finally:
+            self._is_beginning = False
+        has_room = self._requests.size <= limits.GATEWAY_QUEUED_BYTES_MAX
+        if has_room != self._is_reading and self._set_reading is not None and not self._is_closed:
+            self._is_reading = has_room
+            self._set_reading(has_room)
+
+    def _begin_some(self) -> None:
+        for _ in range(limits.GATEWAY_REQUESTS_AT_ONCE_MAX):
+            if not self._requests.waiting:
+                return
+            if self._verb == LOCK:
+                self._cancel_wait()
+            if self._verb != IDLE or not self._is_writable:
+                return
+            try:
+                self._begin(self._requests.take())
+            except Refused as refusal:
+                self._refuse(refusal)
+        self._ranges.client.scheduler.soon(self._go_on)
+
+    def _cancel_wait(self) -> None:
+        """End a LOCK if an UNLOCK has arrived, unless a COMMIT before that needs the lock."""
+        for request in self._requests.waiting:
+            if request[VERB_AT] == COMMIT:
+                return
+            if request[VERB_AT] == UNLOCK:
+                self._verb = IDLE
+                self._open().unlock(AFTER_ALL_SAVEPOINTS)
+                return
+
+    def _begin(self, request: bytes) -> None:
+        size, self._number, self._verb, mode, self._flags, self._count, self._moment = REQUEST.unpack_from(
+            request
+        )
+        verb = self._verb
+        self._context.counters.requests += 1
+        if verb == HELLO and self._moment == self._ranges.seat:
+            self._is_greeted = True
+            self._reply(OK, 0, ())
+        elif verb == HELLO or not self._is_greeted:
+            self.close()
+        elif verb == UNLOCK:
+            self._unlock()
+        elif verb in (GET, SCAN, MOMENT):
+            self._read(_cells_of(request, size))
+        elif verb == LOCK and mode <= UPDATE:
+            keys = locked_of(_cells_of(request, size))
+            self._open().lock(keys, mode, self._flags, self._count, self._moment, self._locked)
+        elif verb == COMMIT:
+            self._commit(_cells_of(request, size))
+        elif verb == LOAD:
+            self._load(_cells_of(request, size))
+        else:
+            raise Refused(f"no request has the verb {verb} and the mode {mode}")
+
+    # Answers
+
+    def _refuse(self, refusal: Refused) -> None:
+        self._reply(refusal.status, 0, [str(refusal).encode()])
+
+    def _reply(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
+        if self._verb == LOAD and status != OK:
+            for key in self._keys:
+                self._loader.spoiled[key[:SPACE_BYTES]] = None
+        if self._verb == COMMIT:
+            self._context.counters.commits += status == OK
+            self._context.counters.aborts += status != OK
+        if self._verb == COMMIT or self._is_closed:
+            self._end_transaction()
+        self._moment = moment
+        self._finish(status, encode_cells(cells), 0)
+
+    def _finish(self, status: int, body: bytes, flags: int) -> None:
+        if not self._is_closed:
+            self._verb, self._keys = IDLE, []
+            self._send(encode_answer(self._number, status, self._moment, body, flags))
+            if self._requests.waiting and not self._is_beginning:
+                # Not at once: the caller may be in the midst of a replica's step.
+                self._ranges.client.scheduler.soon(self._go_on)
+
+    # Reads
+
+    def _read(self, cells: list[bytes | None]) -> None:
+        self._keys = span_of(cells) if self._verb == SCAN else keys_of(cells)
+        if self._verb == MOMENT:
+            self._moment, self._keys = NEW, []
+        if self._moment in (NEW, NEWEST):
+            self._context.confirmation.confirm(self._confirmed)
+        elif self._moment > self._ranges.clock.now_us():
+            raise Refused("the moment is none that this seat has given")
+        else:
+            self._read_as_of(self._moment)
+
+    def _confirmed(self, is_confirmed: bool) -> None:
+        if not is_confirmed:
+            self._refuse(Refused(NO_MAJORITY, ABORTED))
+        elif not self._is_closed:
+            now_us = self._ranges.clock.now_us()
+            self._moment = self._moment or now_us
+            self._read_as_of(now_us)
+
+    def _read_as_of(self, at_us: int) -> None:
+        """Raises ``Refused``, but not for a moment that was just taken."""
+        if not self._keys:
+            self._finish(OK, b"", 0)
+            return
+        keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
+        is_own = self._is_own(keys[0])
+        for place, key in enumerate(keys):
+            if place and self._is_own(key) != is_own:
+                keys = keys[:place]
+                break
+            self._context.spaces.check_moment(key, at_us)
+        read = Read(self._ranges, at_us, is_own or self._moment == NEWEST, self._finish)
+        if self._verb == SCAN:
+            most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
+            SpanRead(read, keys[0], self._keys[1], most, bool(self._flags & BACKWARD)).start()
+        else:
+            KeysRead(read, keys, len(self._keys)).start()
+
+    def _is_own(self, key: bytes) -> bool:
+        """Whether the transaction has loaded the key's space, which it then sees whatever its moment."""
+        return bool(self._loader.building) and key[:SPACE_BYTES] in self._loader.building
+
+    # Writes
+
+    def _open(self) -> Transaction:
+        if self._transaction is None:
+            self._transaction = self._context.transactions.begin()
+        return self._transaction
+
+    def _locked(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
+        if status == WAITING:
+            self._send(encode_answer(self._number, WAITING, moment))
+        else:
+            self._reply(status, moment, cells)
+
+    def _unlock(self) -> None:
+        self._verb = IDLE
+        if not self._count:
+            self._end_transaction()
+        elif self._transaction is not None:
+            self._transaction.unlock(self._count)
+
+    def _load(self, cells: list[bytes | None]) -> None:
+        if not cells:
+            self._reply(OK, 0, ())
+            return
+        self._keys = [cells[0] or b""]
+        keys, values = writes_of(cells)
+        self._loader.load(keys, values, self._reply)
+
+    def _commit(self, cells: list[bytes | None]) -> None:
+        states = self._loader.states_of(fates_of(cells, self._count)) if self._count else {}
+        keys, values = writes_of(cells[2 * self._count :])
+        if states:
+            stored = [space for space in states if states[space] or space in self._loader.building]
+            keys = [state_key(space) for space in stored] + keys
+            values = [states[space] for space in stored] + values
+        transaction, self._transaction = self._open(), None
+        self._may_commit = bool(keys)
+        transaction.commit(keys, values, partial(self._committed, states))
+
+    def _committed(
+        self, states: dict[bytes, bytes | None], status: int, at_us: int, cells: Sequence[bytes | None]
+    ) -> None:
+        self._may_commit = False
+        if status == OK and states:
+            self._loader.committed(states, at_us)
+        self._reply(status, at_us, cells)
+
+    def _end_transaction(self) -> None:
+        transaction, self._transaction = self._transaction, None
+        if transaction is not None:
+            transaction.unlock(0)
+        self._loader.end()
+
+
+def _cells_of(request: bytes, size: int) -> list[bytes | None]:
+    if size > len(request):
+        most = limits.GATEWAY_REQUEST_BYTES_MAX // limits.MIB
+        raise Refused(f"a transaction may write {most} MiB; change fewer rows at a time", TOO_LARGE)
+    try:
+        return decode_cells(request, HEADER_BYTES)
+    except ValueError as error:
+        raise Refused(str(error)) from None
