@@ -191,7 +191,7 @@ class Session:
 
     def _reply(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
         if self._verb == LOAD and status != OK:
-            for key in self._keys:
+            for key in self._keys or self._loader.building:
                 self._loader.spoiled[key[:SPACE_BYTES]] = None
         if self._verb == COMMIT:
             self._context.counters.commits += status == OK

@@ -65,7 +65,7 @@ class Spaces:
     def check_moment(self, key: bytes, at_us: int) -> None:
         """Refuse a read of a space as of a moment before its commit, which would miss rows of its table."""
         if self._made_us.get(key[:SPACE_BYTES], 0) > at_us:
-            text = "a table or an index was created or rewritten after the snapshot was taken; run the transaction again"
+            text = "a table or index was created or rewritten after the snapshot was taken; run the transaction again"
             raise Refused(text, ABORTED)
 
     def check_new(self, space: bytes) -> None:
