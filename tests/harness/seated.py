@@ -68,7 +68,7 @@ class Seated(Ring):
     def take_seat(self, index: int) -> None:
         self.seat_index, node, opened = index, self.node(index), []
         number = node.view.seat.number + 1
-        self.submit(TakeSeat(node=self.id(index), after=number - 1, claim=number))
+        self.submit(TakeSeat(self.id(index), number - 1, 0, node.ports.clock.wall_us()))
         self.until(lambda: node.view.seat.number == number)
         self.gateway = SeatGateway(node.open_transactions, number, self.ended.append)
         self.soon(index, lambda: self.gateway.open(lambda: opened.append(True)))

@@ -28,10 +28,6 @@ GATEWAY_OLD_VALUE_KEYS: Final = 8
 GATEWAY_ANSWER_BYTES_MAX: int = 256 * KIB
 """An answer ends with the row that reaches this size."""
 
-GATEWAY_PIECE_BYTES_MAX: int = 256 * KIB
-GATEWAY_PIECE_KEYS_MAX: int = 2_048
-"""A piece of a LOAD ends with the row that reaches either; a replica applies it without a pause."""
-
 GATEWAY_READ_MS_MAX: Final = 30_000
 """How long a read, or the confirmation of the seat, looks for a replica that answers."""
 

@@ -42,7 +42,7 @@ def clean(ring: Seated, after_s: int) -> None:
 
 @pytest.fixture(autouse=True)
 def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "GATEWAY_PIECE_KEYS_MAX", 4)
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 4)
     monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", 3)
     monkeypatch.setattr(limits, "CLEARED_SINGLY_KEYS_MAX", 4)
 

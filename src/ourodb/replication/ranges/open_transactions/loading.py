@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
-from ourodb.base import limits
+from ourodb.replication.ranges.open_transactions.errand import Answer
 from ourodb.replication.ranges.open_transactions.protocol import (
     ABORTED,
     FAILED,
@@ -27,9 +27,6 @@ from ourodb.replication.ranges.open_transactions.spaces import (
 )
 from ourodb.replication.ranges.open_transactions.transaction import Transactions
 
-OnOutcome = Callable[[int, int, Sequence[bytes | None]], None]
-"""Called with the status, the moment and the cells of an answer."""
-
 
 class Loader:
     """The spaces that one session's transaction builds.
@@ -46,24 +43,24 @@ class Loader:
         self._transactions = transactions
         self._spaces = spaces
 
-    def load(self, keys: list[bytes], values: list[bytes | None], done: OnOutcome) -> None:
+    def load(self, keys: list[bytes], values: list[bytes | None], done: Answer) -> None:
         """Write ascending keys. Raises ``Refused``."""
         space = keys[0][:SPACE_BYTES]
         if not keys[-1].startswith(space):
             raise Refused("the keys of a load lie in several spaces")
-        write = partial(self._write, keys, values, 0, done)
+        write = partial(self._transactions.begin().load, keys, values, done)
         self._check_whole(space)
         if space in self.building:
-            write(OK, 0, ())
+            write()
             return
         self._spaces.check_new(space)
         self._spaces.states[space] = BUILDING
+        begun = partial(self._begun, space, write, done)
         # A space with rows is live, and a failed build would have the cleaner take them.
-        read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._looked, space, write))
+        read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._looked, space, begun))
         SpanRead(read, space, end_of(space), 1, False).start()
 
-    def _looked(self, space: bytes, write: OnOutcome, status: int, cells: bytes, flags: int) -> None:
-        begun = partial(self._begun, space, write)
+    def _looked(self, space: bytes, begun: Answer, status: int, cells: bytes, flags: int) -> None:
         if status != OK:
             begun(status, 0, decode_cells(cells))
         elif cells:
@@ -72,35 +69,20 @@ class Loader:
             self._transactions.begin().commit([state_key(space)], [BUILDING], begun)
 
     def _begun(
-        self, space: bytes, write: OnOutcome, status: int, at_us: int, cells: Sequence[bytes | None]
+        self,
+        space: bytes,
+        write: Callable[[], None],
+        done: Answer,
+        status: int,
+        at_us: int,
+        cells: list[bytes | None],
     ) -> None:
         if status == OK:
             self.building[space] = None
+            write()
         else:
             del self._spaces.states[space]
-        write(status, at_us, cells)
-
-    def _write(
-        self,
-        keys: list[bytes],
-        values: list[bytes | None],
-        start: int,
-        done: OnOutcome,
-        status: int,
-        at_us: int,
-        cells: Sequence[bytes | None],
-    ) -> None:
-        """Write the piece from a place on, unless the step before has failed."""
-        if status != OK or start == len(keys):
             done(status, at_us, cells)
-            return
-        end, room = start, limits.GATEWAY_PIECE_BYTES_MAX
-        last = min(len(keys), start + limits.GATEWAY_PIECE_KEYS_MAX)
-        while end < last and room > 0:
-            room -= len(keys[end]) + len(values[end] or b"")
-            end += 1
-        written = partial(self._write, keys, values, end, done)
-        self._transactions.begin().load(keys[start:end], values[start:end], written)
 
     def _check_whole(self, space: bytes) -> None:
         if space in self.spoiled:
