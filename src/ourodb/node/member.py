@@ -71,7 +71,9 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.ranges import removal
 from ourodb.replication.ranges.client.baselines import Baselines
 from ourodb.replication.ranges.client.requests import RangeClient
+from ourodb.replication.ranges.open_transactions.context import SeatContext
 from ourodb.replication.ranges.open_transactions.lock_server import LockServer
+from ourodb.replication.ranges.open_transactions.read_server import SeatReadServer
 from ourodb.replication.ranges.read_server import ReadServer
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.ranges.store import RangeStore
@@ -234,7 +236,9 @@ class Member:
         )
         parallel = ParallelTransactions(participants, notices)
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
-        self.serve(write_server, notices, OlderWrites(write_server, writes, self.rows))
+        seat_reads = SeatReadServer(writes.client, self.replica, self.ports)
+        self.open_transactions = SeatContext(writes.client, seat_reads, self.lock_server, self.ports.clock)
+        self.serve(seat_reads, write_server, notices, OlderWrites(write_server, writes, self.rows))
 
     def _build_statements(self, secret: bytes) -> None:
         config, ports, peers, coordinator = self.config, self.ports, self.peers, self.coordinator
