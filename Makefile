@@ -25,7 +25,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-alone tests-apart tests-demo \
-  tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours check lint types layers format accept figures compiled lock clean \
+  tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
   quick-instructions instructions wheels wheel-tried
 
 help:
@@ -36,6 +36,7 @@ help:
 	@echo "make sweep   clusters in the simulator, by a fixed set of seeds, as sources and compiled"
 	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"
 	@echo "make soak-hours a part of it: three real nodes for two hours, under load and faults; is anything lost, or leaking?"
+	@echo "make soak-postgres another: pgbench and migrations through 50 kills and pauses"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
@@ -144,7 +145,7 @@ sweep: $(VENV)/.stamp-dev build/$(BUILD)/.stamp
 	tail -n 1 reports/sweep.txt | diff - reports/compiled.txt
 
 # For a machine that does nothing else. Each command shows its seed, so it can be replayed.
-soak: soak-tests soak-hours sweep
+soak: soak-tests soak-postgres soak-hours sweep
 	$(BIN)/python -m ourodb.sim --soak --shrink
 
 soak-tests: setup
@@ -155,6 +156,10 @@ SOAK_SECONDS ?= 7200
 soak-hours: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.soak reports/soak-$(shell date +%Y%m%d-%H%M%S) \
 	  --seconds $(SOAK_SECONDS) --seed $(or $(OURO_SEED),$(shell date +%s))
+
+soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/postgres-$(shell date +%Y%m%d-%H%M%S) \
+	  --seed $(or $(OURO_SEED),$(shell date +%s))
 
 check: lint types layers
 

@@ -27,6 +27,7 @@ class Wanted(msgspec.Struct, frozen=True):
         definition: as it was, with the names that it gets here (``cql.schema.definitions.definition_of``).
         replication: replaces the definition's if the keyspace is new; includes ``class``.
         tables: the names in the backup of the tables that have others here.
+        seat: the number of the backup's seat.
     """
 
     definition: bytes
@@ -36,6 +37,7 @@ class Wanted(msgspec.Struct, frozen=True):
     is_whole: bool = False
     replication: dict[str, str] | None = None
     tables: dict[str, str] = {}
+    seat: int = 0
 
 
 class Begin(msgspec.Struct, frozen=True):

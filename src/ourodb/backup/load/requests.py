@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Callable
 
 from ourodb.backup.load.messages import Begin, Begun, Roles, Wanted
-from ourodb.backup.plan.locations import change_of, placed_here
+from ourodb.backup.plan.locations import creation_of
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.commands import (
     PROPOSAL_ID_BYTES,
     BeginRestore,
@@ -20,12 +20,13 @@ from ourodb.cluster.metadata.commands import (
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.restore_rules import CANCEL
 from ourodb.cluster.metadata.restore_state import Restore, Source
+from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cql.auth.changes import RestoreRoles
-from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.changes import encode_change
 from ourodb.cql.schema.definitions import keyspace_of
 from ourodb.cql.schema.model import Keyspace
+from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 
@@ -105,6 +106,27 @@ def _check(node: Member, sources: tuple[Source, ...]) -> None:
         )
 
 
+def _last_seat(node: Member, asked: Begin, sources: tuple[Source, ...]) -> int:
+    """Return ``BeginRestore.seat``. Raises InvalidRequest if the closed keyspace can't be restored so."""
+    seat = 0
+    for wanted, source in zip(asked.keyspaces, sources, strict=True):
+        if CLOSED_KEYSPACE not in (source.keyspace, source.source):
+            continue
+        if source.keyspace != source.source or not source.is_whole:
+            raise InvalidRequest(ONLY_WHOLE)
+        if node.view.feature_level < RELEASE_4:
+            raise InvalidRequest(
+                f"keyspace {CLOSED_KEYSPACE} can only be restored once the upgrade is finished; see ouro upgrade"
+            )
+        if node.view.schema.table(CLOSED_KEYSPACE, CLOSED_TABLE) is not None and not asked.replace:
+            raise InvalidRequest(
+                f"the cluster has PostgreSQL's data, in keyspace {CLOSED_KEYSPACE}; put the backup's in their place"
+                " with --replace, or name the other keyspaces with --keyspace"
+            )
+        seat = wanted.seat + limits.SEATS_UNKNOWN_MAX
+    return seat
+
+
 def _command(
     node: Member, asked: Begin, sources: tuple[Source, ...], restored: list[Keyspace]
 ) -> tuple[BeginRestore, list[str]]:
@@ -116,12 +138,19 @@ def _command(
             if wanted.replication is not None:
                 warnings.append(f"keyspace {keyspace.name} exists; its replication stays as it is")
             continue
-        placed, told = placed_here(keyspace, wanted.replication, view)
+        creation, told = creation_of(keyspace, wanted.replication, view, node.ports)
         warnings += told
-        creations.append(encode_change(change_of(cql_text.create_keyspace(placed), view, node.ports)))
+        creations.append(encode_change(creation))
     definitions = tuple(wanted.definition for wanted in asked.keyspaces)
     command = BeginRestore(
-        asked.target, clock.wall_us(), sources, definitions, tuple(creations), asked.is_relayed, asked.replace
+        asked.target,
+        clock.wall_us(),
+        sources,
+        definitions,
+        tuple(creations),
+        asked.is_relayed,
+        asked.replace,
+        _last_seat(node, asked, sources),
     )
     size = len(encode_proposal(Proposal(bytes(PROPOSAL_ID_BYTES), view.epoch, command)))
     if size > limits.RAFT_ENTRY_BYTES_MAX:

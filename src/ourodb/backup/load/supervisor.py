@@ -192,7 +192,14 @@ def _wanted(one: RestorePoint, replication: dict[str, str] | None) -> Wanted:
     source, definition = _source(one), definition_of(one.keyspace, one.choice.name)
     renamed = {new: old for new, old in source.tables.items() if new != old}
     return Wanted(
-        definition, source.source, source.backup, source.at_us, source.is_whole, replication, renamed
+        definition,
+        source.source,
+        source.backup,
+        source.at_us,
+        source.is_whole,
+        replication,
+        renamed,
+        one.saved.view.seat.number,
     )
 
 

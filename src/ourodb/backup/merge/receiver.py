@@ -43,7 +43,7 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import Change, RestoreKeyspace, encode_change
 from ourodb.cql.schema.definitions import check_same, definition_of, keyspace_of
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.names import check_open, is_system_keyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import (
     AlreadyExists,
@@ -303,6 +303,7 @@ class MergeReceiver:
             raise InvalidRequest(
                 "a table was dropped or truncated while its rows were being restored"
             ) from None
+        check_open(rows.table.keyspace)
         if is_system_keyspace(rows.table.keyspace):
             raise InvalidRequest(f"keyspace {rows.table.keyspace} belongs to the system")
         return rows
@@ -442,6 +443,7 @@ def _as_here(keyspace: Keyspace, asked: BringKeyspace, view: ClusterView) -> tup
         RequestError: it can't be restored here.
     """
     name = keyspace.name
+    check_open(name)
     if is_system_keyspace(name):
         raise InvalidRequest(f"keyspace {name} belongs to the system")
     if name not in view.schema.keyspaces:

@@ -10,17 +10,20 @@ from typing import Any
 from ourodb.backup.contents import snapshots
 from ourodb.backup.contents.reader import BackupReader
 from ourodb.backup.merge.sender import Scans, Sender
+from ourodb.backup.plan.options import RestoreError
 from ourodb.backup.plan.search import RestorePoint, newest_of
-from ourodb.backup.plan.selection import choose
+from ourodb.backup.plan.selection import Selection, choose
 from ourodb.backup.targets.target import Target
+from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.config import expanded
 from ourodb.cql.schema.model import Table
-from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.names import CLOSED_KEYSPACE, qualified
 
 
 def merge_backups(sender: Sender, target: Target, found: Sequence[RestorePoint]) -> dict[str, Any]:
     """Merge these keyspaces of a target, and return the report."""
     options, newest = sender.options, newest_of(found)
+    found = [one for one in found if _can_merge(sender, one.choice, len(found))]
     sender.by_names = True
     sender.warn_of_roles(list(newest.view.access.roles))
     if options.at is None and options.backup is None and not any(one.note for one in found):
@@ -48,6 +51,7 @@ def merge_snapshots(sender: Sender) -> dict[str, Any]:
         copies = snapshots.open_all([expanded(text) for text in options.sources], sender.progress, stack)
         newest = max(copies, key=lambda copy: copy.schema.epoch)
         choices = choose(options, newest.schema.keyspaces, "the snapshot")
+        choices = [choice for choice in choices if _can_merge(sender, choice, len(choices))]
         sender.warn_of_roles(newest.manifest.facts.get("roles", ()))
         whole = [choice.source for choice in choices if not choice.tables]
         for copy in copies:
@@ -68,3 +72,13 @@ def merge_snapshots(sender: Sender) -> dict[str, Any]:
             warnings += snapshots.gaps(saved, manifests)
             sender.add(choice, saved, made_us, partial(snapshots.scans, copies, saved, warnings))
         return sender.run(partial(snapshots.is_of, manifests[0]))
+
+
+def _can_merge(sender: Sender, choice: Selection, choices: int) -> bool:
+    """Leave out the closed keyspace with a warning. Raises RestoreError if the operator can only have meant it."""
+    if choice.source != CLOSED_KEYSPACE:
+        return True
+    if choices == 1 or not sender.options.is_everything:
+        raise RestoreError(ONLY_WHOLE)
+    sender.warnings.append(f"this leaves out a keyspace: {ONLY_WHOLE}")
+    return False

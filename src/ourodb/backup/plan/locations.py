@@ -11,6 +11,7 @@ from msgspec import structs
 
 from ourodb.base.ports import Ports
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.changes import Change, CreateKeyspace
 from ourodb.cql.schema.keyspaces import centers_with_replicas
 from ourodb.cql.schema.model import Keyspace, Replication, frozen_map
@@ -72,6 +73,15 @@ def placed_here(
         if kept.replicas or kept.leaders:
             spans.append(kept)
     return replace(keyspace, leaders=leaders, spans=tuple(spans)), warnings
+
+
+def creation_of(
+    keyspace: Keyspace, asked: Mapping[str, str] | None, view: ClusterView, ports: Ports
+) -> tuple[Change, list[str]]:
+    """The change that creates a keyspace as ``placed_here`` places it, and warnings."""
+    placed, warnings = placed_here(keyspace, asked, view)
+    statement = cast(ast.CreateKeyspace, parse(cql_text.create_keyspace(placed)))
+    return create_keyspace(statement, view.schema, data_centers(view))[0], warnings
 
 
 def data_centers(view: ClusterView) -> dict[str, int]:

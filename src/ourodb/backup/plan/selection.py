@@ -13,9 +13,16 @@ from dataclasses import dataclass, replace
 from uuid import uuid5
 
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
+from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cql.schema.definitions import only_tables
 from ourodb.cql.schema.model import Keyspace, Table, frozen_map
-from ourodb.cql.schema.names import check_keyspace_name, check_table_name, is_system_keyspace, qualified
+from ourodb.cql.schema.names import (
+    CLOSED_KEYSPACE,
+    check_keyspace_name,
+    check_table_name,
+    is_system_keyspace,
+    qualified,
+)
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import InvalidRequest, RequestError
@@ -80,6 +87,10 @@ def choose(options: RestoreOptions, keyspaces: Mapping[str, Keyspace], what: str
     for choice in choices:
         if is_system_keyspace(choice.name):
             raise RestoreError(f"keyspace {choice.name} belongs to the system")
+        if CLOSED_KEYSPACE in (choice.name, choice.source) and (
+            choice.tables or choice.name != choice.source
+        ):
+            raise RestoreError(ONLY_WHOLE)
         check_keyspace_name(choice.name, InvalidRequest)
         if found.setdefault(choice.name, choice) is not choice:
             raise RestoreError(f"two keyspaces can't both be called {choice.name}")
@@ -125,6 +136,8 @@ def _table(text: str, there: Mapping[str, Keyspace], sources: Sequence[str], wha
         sources: the keyspaces to look in; none: all.
     """
     among = {name: there[name] for name in sources or there if name in there}
+    if not sources and "." not in text:
+        among.pop(CLOSED_KEYSPACE, None)
     keyspace, _, table = text.rpartition(".")
     places = [one for one in among.values() if not keyspace or one.name == _meant(keyspace, among)]
     found = [(one.name, name) for one in places if (name := _meant(table, one.tables)) is not None]

@@ -465,8 +465,6 @@ SEAT_SILENT_MS: Final = 2_000
 """For how long a node counts the seat's node as down before it takes the seat."""
 SEAT_CUT_OFF_MS: Final = 5_000
 """For how long the seat's node counts most voters as down before it ends its seat, so that clients go elsewhere."""
-SEAT_RETRY_MS: Final = 500
-"""The pause after a node has failed to take, open or leave the seat."""
 SEATS_UNKNOWN_MAX: Final = 1_000
 """How many seats a view may have missed, if it is a backup's, or has lost the end of its log."""
 SEAT_HISTORY_S_MIN: Final = 60

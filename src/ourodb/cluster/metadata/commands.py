@@ -306,6 +306,7 @@ class BeginRestore(_Command, frozen=True, tag="begin_restore"):
 
     Attributes:
         creations: the encoded schema changes that create its missing keyspaces, empty.
+        seat: if it restores the closed keyspace, a number that no seat in its rows exceeds. Only from RELEASE_4 on.
     """
 
     target: str
@@ -315,6 +316,7 @@ class BeginRestore(_Command, frozen=True, tag="begin_restore"):
     creations: tuple[bytes, ...] = ()
     is_relayed: bool = False
     replaces: bool = False
+    seat: int = 0
 
 
 class NodeLoaded(_Command, frozen=True, tag="node_loaded"):

@@ -657,6 +657,8 @@ def _begin_restore(view: ClusterView, command: BeginRestore) -> _Step:
     for creation in command.creations:
         view, created = _change_schema(view, ChangeSchema(creation))
         events += created
+    if command.seat:
+        view = seat_rules.ended(view, above=command.seat)
     return restore_rules.begun(view, command), events
 
 

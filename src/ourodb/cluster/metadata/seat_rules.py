@@ -39,24 +39,26 @@ CREATIONS: Final = (
         system_table_id(CLOSED_KEYSPACE, CLOSED_TABLE),
         (ColumnSpec("key", "blob"), ColumnSpec("value", "blob")),
         ("key",),
+        properties={"gc_grace_seconds": "0"},
         if_not_exists=True,
     ),
 )
 """What ``TakeSeat`` applies first. Every release has to apply the same."""
+
+ONLY_WHOLE: Final = (
+    f"keyspace {CLOSED_KEYSPACE} has PostgreSQL's data, and comes back only whole, from a backup, and under its own"
+    " name: without --merge, --as and --table. For a part of it, restore it into another cluster and use pg_dump"
+)
 
 
 def obstacle(view: ClusterView) -> str:
     """Why no node can take the seat now; empty if one can."""
     if view.feature_level < RELEASE_4:
         return "the upgrade of all nodes to this version of OuroDB isn't finished; see ouro upgrade"
-    if is_restoring(view):
+    run = view.restores.run
+    if run is not None and any(source.keyspace == CLOSED_KEYSPACE for source in run.keyspaces):
         return f"keyspace {CLOSED_KEYSPACE} is being restored"
     return ""
-
-
-def is_restoring(view: ClusterView) -> bool:
-    run = view.restores.run
-    return run is not None and any(source.keyspace == CLOSED_KEYSPACE for source in run.keyspaces)
 
 
 def taken(view: ClusterView, command: TakeSeat) -> ClusterView:

@@ -17,7 +17,7 @@ from ourodb.cql.schema.changes import (
     SchemaChangeEvent,
 )
 from ourodb.cql.schema.model import GLOBAL, Keyspace, Replication, Schema, Sharding, frozen_map, without_entry
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, SYSTEM_KEYSPACES, check_keyspace_name
+from ourodb.cql.schema.names import SYSTEM_KEYSPACES, check_keyspace_name
 from ourodb.errors import AlreadyExists, InvalidRequest
 
 SIMPLE: Final = "org.apache.cassandra.locator.SimpleStrategy"
@@ -60,8 +60,7 @@ def check_room_for_keyspace(schema: Schema, name: str) -> None:
 
 
 def create_keyspace(schema: Schema, change: CreateKeyspace | CreateKeyspaceWithLeaders) -> Outcome:
-    if change.keyspace != CLOSED_KEYSPACE:
-        check_keyspace_name(change.keyspace, InvalidRequest)
+    check_keyspace_name(change.keyspace, InvalidRequest)
     if change.keyspace in schema.keyspaces:
         if change.if_not_exists:
             return schema, ()

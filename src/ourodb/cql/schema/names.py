@@ -25,6 +25,9 @@ CLOSED_KEYSPACE: Final = "system-postgres"
 no system keyspace: nodes store, place and back it up as they do a user's.
 """
 CLOSED_TABLE: Final = "rows"
+CLOSED: Final = (
+    f"keyspace {CLOSED_KEYSPACE} has PostgreSQL's data, and is closed to all else; connect to PostgreSQL"
+)
 
 NO_KEYSPACE: Final = (
     "No keyspace has been specified. USE a keyspace, or explicitly specify keyspace.tablename"
@@ -44,16 +47,23 @@ def is_system_keyspace(name: str) -> bool:
 
 
 def meant_keyspace(written: str | None, in_use: str | None) -> str:
-    """The keyspace that a statement names, else the session's. Raises InvalidRequest if there is neither."""
+    """The keyspace that a statement names, else the session's. Raises InvalidRequest if there is no open one."""
     keyspace = written or in_use
     if keyspace is None:
         raise InvalidRequest(NO_KEYSPACE)
+    check_open(keyspace)
     return keyspace
+
+
+def check_open(keyspace: str) -> None:
+    """Raise InvalidRequest for the closed keyspace, whatever rights the client has."""
+    if keyspace == CLOSED_KEYSPACE:
+        raise InvalidRequest(CLOSED)
 
 
 def check_keyspace_name(name: str, error: type[InvalidRequest | ConfigurationException]) -> None:
     """Refuse a name that no keyspace may have."""
-    if _WORD.fullmatch(name) is None:
+    if _WORD.fullmatch(name) is None and name != CLOSED_KEYSPACE:
         raise error(
             "Keyspace name must not be empty and must contain alphanumeric or underscore characters only "
             f'(got "{name}")'

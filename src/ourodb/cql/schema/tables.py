@@ -38,7 +38,6 @@ from ourodb.cql.schema.model import (
     without_entry,
 )
 from ourodb.cql.schema.names import (
-    CLOSED_KEYSPACE,
     SYSTEM_KEYSPACES,
     check_keyspace_name,
     check_table_name,
@@ -412,8 +411,7 @@ def _check_column_count(table: Table) -> None:
 
 
 def _validate(table: Table) -> None:
-    if table.keyspace != CLOSED_KEYSPACE:
-        check_keyspace_name(table.keyspace, ConfigurationException)
+    check_keyspace_name(table.keyspace, ConfigurationException)
     check_table_name(table.keyspace, table.name)
     for column in table.statics + table.regulars:
         if column.type.is_counter != table.is_counter:

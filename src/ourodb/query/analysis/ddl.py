@@ -22,6 +22,7 @@ from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.names import (
     REPLICATED_KEYSPACES,
     check_keyspace_name,
+    check_open,
     is_local_keyspace,
     meant_keyspace,
 )
@@ -72,11 +73,13 @@ def analyse_ddl(
     change: Change | None
     match statement:
         case ast.CreateKeyspace():
+            check_open(statement.name)
             change, warnings = create_keyspace(statement, schema, datacenters)
         case ast.AlterKeyspace():
             _authorize_keyspace(statement.name, "ALTER")
             change, warnings = alter_keyspace(statement, schema, datacenters)
         case ast.DropKeyspace():
+            check_open(statement.name)
             _authorize_keyspace(statement.name, "DROP")
             change = changes.DropKeyspace(statement.name, statement.if_exists)
         case ast.CreateTable():

@@ -14,6 +14,7 @@ from ourodb.base.observe.metrics import Tallies
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import Schema, Table
+from ourodb.cql.schema.names import check_open
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.parser import parse
 from ourodb.errors import AlreadyExists, InvalidRequest, NotSupported
@@ -176,6 +177,7 @@ class Compiler:
                 self._keys_of,
             )
         if isinstance(statement, ast.Use):
+            check_open(statement.keyspace)
             if statement.keyspace not in self.schema.keyspaces:
                 raise InvalidRequest(f"Keyspace '{statement.keyspace}' does not exist")
             return UsePlan(statement.keyspace)

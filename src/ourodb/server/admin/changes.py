@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.cql.auth.resources import SELECT, of_table
-from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.names import CLOSED, CLOSED_KEYSPACE, qualified
 from ourodb.node.member import Member
 from ourodb.query.feed.feed import Feed, Refused
 from ourodb.server.admin.answers import no_keyspace, no_table
@@ -75,6 +75,8 @@ def _tables(node: Member, text: str, who: Admitted) -> dict[str, Any] | Refusal:
     name = text if named is None else _meant(named[1], keyspaces)
     if name not in keyspaces:
         return Refusal(404, str(no_keyspace(name, keyspaces)))
+    if name == CLOSED_KEYSPACE:
+        return Refusal(400, CLOSED)
     tables = sorted(keyspaces[name].tables.items())
     return {
         "keyspace": name,

@@ -17,10 +17,13 @@ from ourodb.cluster.metadata.ranges import lingering, move_of_copy
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
+from ourodb.cql.types.text import BLOB
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum
+from ourodb.replication.ranges.open_transactions.protocol import SPACE_BYTES
 from ourodb.replication.ranges.placement.range_merge import Progress
 from ourodb.replication.ranges.placement.split_point import key_type, middle
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
@@ -219,9 +222,17 @@ def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | 
     def text(bound: bytes | None) -> str | None:
         if not bound:
             return None
+        if one.keyspace == CLOSED_KEYSPACE:
+            return space_text(bound)
         return str(token_of(bound)) if type_ is None else type_.literal(type_.decode_ordered(bound, 0)[0])
 
     return text(one.start), text(one.end)
+
+
+def space_text(position: bytes) -> str:
+    """Show only the space of a key of the closed keyspace: the rest has the values of a row."""
+    key = BLOB.decode_ordered(position, 0)[0]
+    return f"0x{key[:SPACE_BYTES].hex()}{'...' if len(key) > SPACE_BYTES else ''}"
 
 
 def lead(node: Member, asked: bodies.Lead, done: OnAnswer) -> None:

@@ -17,7 +17,7 @@ from ourodb.cluster.topology.moves import HEAL, JOIN, REPLACE
 from ourodb.cluster.topology.placement import Placement, TokenRange
 from ourodb.cql.schema.keyspaces import LOCAL, SIMPLE
 from ourodb.cql.schema.model import Keyspace, Replication, Table
-from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.names import CLOSED_KEYSPACE, is_system_keyspace
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum, replicas
@@ -27,6 +27,7 @@ from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.admin.backups import backups_report
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
+from ourodb.server.admin.ranges import space_text
 from ourodb.server.admin.upgrade import warnings_of_upgrade
 from ourodb.server.admin.vitals import vitals_of
 from ourodb.storage.tokens import token_of
@@ -137,6 +138,8 @@ def transactions_report(node: Member) -> dict[str, Any]:
 
 def _partition_text(node: Member, name: str, position: bytes) -> str:
     """Format a partition key by the first table of the keyspace that can decode it; otherwise as hex."""
+    if name == CLOSED_KEYSPACE:
+        return space_text(position)
     keyspace = node.view.schema.keyspaces.get(name)
     for table in () if keyspace is None else keyspace.tables.values():
         try:

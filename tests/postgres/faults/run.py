@@ -1,0 +1,159 @@
+"""pgbench and migrations on three real nodes whose ranges split, through kills and pauses.
+
+A fault lasts until clients that connected after it began have committed, so no fault is survived by its end. Only a
+backend goes on after a fixed time: as in any PostgreSQL, it keeps its locks while it is paused.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from random import Random
+from threading import Event
+from typing import NamedTuple
+
+from tests.harness.ring import eventually
+from tests.postgres.faults.audit import audit
+from tests.postgres.faults.load import TABLES, Migrator, Pgbench
+
+from ourodb.base.limits import GOSSIP_ROUND_MS
+from ourodb.testing import cluster
+from ourodb.testing.ring import Ring, RingError, RingNode
+
+FAULTS = (
+    *(f"{how}-{what}" for what in ("seat", "other", "postmaster", "backend") for how in ("kill", "pause")),
+    "pause-machine",
+    "stop-seat",
+    "cut-seat",
+)
+"""``seat`` is the node that runs PostgreSQL, and ``machine`` that node with all processes of its server."""
+OPTIONS = (f"--gossip-ms={GOSSIP_ROUND_MS}", "--durability=group", "--range-mb=1")
+PATIENCE_S = 180
+BACKEND_PAUSE_S = 6
+
+
+class Outcome(NamedTuple):
+    """``back_s`` has the seconds from each fault until a new client had committed."""
+
+    back_s: list[float]
+    commits: int
+    aborts: int
+    migrations: int
+    ranges: int
+
+
+def run(programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed: int) -> Outcome:
+    """Raises AssertionError if something is wrong. The folder gets the logs of clients and nodes."""
+    over, random, back_s = Event(), Random(seed), []
+    with ThreadPoolExecutor() as threads, cluster(postgres=True, options=OPTIONS) as ring, ExitStack() as end:
+        end.callback(_keep_logs, ring, folder)
+        end.callback(over.set)
+        url = ring.postgres_url()
+        ring.psql(TABLES)
+        pgbench, migrator = Pgbench(programs, url, folder, rate, seed), Migrator(url)
+        clients = [threads.submit(client.run, over) for client in (pgbench, migrator)]
+        _next_commit(pgbench)
+        for fault in faults:
+            _split_a_range(ring, random)
+            time.sleep(random.uniform(0, 2))
+            with _struck(ring, fault, random) as began:
+                back_s.append(_next_commit(pgbench) - began)
+            print(f"{len(back_s):3} {fault:17} clients are back after {back_s[-1]:4.1f} s", flush=True)
+            eventually(lambda: audit(url, pgbench, migrator), "an audit ends", PATIENCE_S)
+            if any(client.done() for client in clients):
+                break
+        over.set()
+        for client in clients:
+            client.result(PATIENCE_S)
+        eventually(lambda: audit(url, pgbench, migrator), "an audit ends", PATIENCE_S)
+        for node in ring.nodes:
+            assert "Traceback" not in node.log, f"{node} has raised an exception; its log is in {folder}"
+            for crash in (signal.SIGSEGV, signal.SIGABRT):
+                assert f"by signal {crash}:" not in node.log, (
+                    f"PostgreSQL on {node} has crashed; see {folder}"
+                )
+        ranges = len(ring.nodes[0].status("/ranges")["ranges"])
+    return Outcome(back_s, len(pgbench.acknowledged), len(pgbench.aborted), migrator.acknowledged, ranges)
+
+
+def _keep_logs(ring: Ring, folder: Path) -> None:
+    for node in ring.nodes:
+        (folder / node.log_path.name).write_text(node.log)
+
+
+def _next_commit(pgbench: Pgbench) -> float:
+    runs = pgbench.runs
+    return eventually(lambda: pgbench.first_commit_after(runs), "a new client commits", PATIENCE_S)
+
+
+def _split_a_range(ring: Ring, random: Random) -> None:
+    """Split in the middle of a table, or before one; the tables are too small to split by their size."""
+    with suppress(RingError):
+        table = random.choice(("accounts", "tellers", "branches", "history", "history_delta_idx"))
+        numbers = ring.psql(
+            f"SELECT oid, pg_relation_filenode('{table}') FROM pg_database WHERE datname = 'postgres'"
+        )
+        space = "0x" + "".join(f"{int(number):08x}" for number in numbers.split("|"))
+        found = [one for one in ring.nodes[0].status("/ranges")["ranges"] if (one["from"] or "") <= space][-1]
+        ring.nodes[0].status(
+            "/split", {"range": found["id"], **({} if found["from"] == space else {"at": space})}
+        )
+
+
+@contextmanager
+def _struck(ring: Ring, fault: str, random: Random) -> Iterator[float]:
+    """Yield the wall clock at which the fault began; afterwards make the ring whole."""
+    how, what = fault.split("-")
+    seat = ring.wait_for_postgres()
+    others = [node for node in ring.nodes if node is not seat]
+    node = random.choice(others) if what == "other" else seat
+    with ExitStack() as undo:
+        number = signal.SIGKILL if how == "kill" else signal.SIGSTOP
+        if what in ("postmaster", "backend", "machine"):
+            eventually(
+                lambda: sum(_signal(pid, number, undo) for pid in _processes(ring, seat, what)),
+                f"a {what} runs",
+            )
+        began = time.time()
+        if how == "cut":
+            ring.split([seat.number], [other.number for other in others])
+        elif what in ("seat", "other", "machine"):
+            {"kill": node.kill, "pause": node.pause, "stop": node.stop}[how]()
+        elif fault == "pause-backend":
+            time.sleep(BACKEND_PAUSE_S)
+            undo.close()
+        yield began
+    ring.make_whole()
+
+
+def _processes(ring: Ring, seat: RingNode, what: str) -> list[int]:
+    postmaster = [] if what == "backend" else [seat.postgres_pid]
+    which = {
+        "postmaster": "LIMIT 0",
+        "backend": "WHERE application_name = 'pgbench' ORDER BY xact_start LIMIT 1",
+        "machine": "WHERE pid <> pg_backend_pid()",
+    }
+    return [*postmaster, *map(int, ring.psql(f"SELECT pid FROM pg_stat_activity {which[what]}").split())]
+
+
+def _signal(pid: int, number: int, undo: ExitStack) -> bool:
+    """Signal a process if it is still there. Its descriptor keeps the later SIGCONT from meeting another one."""
+
+    def send(number: int) -> bool:
+        with suppress(ProcessLookupError):
+            signal.pidfd_send_signal(descriptor, number)
+            return True
+        return False
+
+    try:
+        descriptor = os.pidfd_open(pid)
+    except ProcessLookupError:
+        return False
+    undo.callback(os.close, descriptor)
+    undo.callback(send, signal.SIGCONT)
+    return send(number)

@@ -1,0 +1,74 @@
+"""The kept sample opens. If this fails, an upgrade loses rows, misses them by their keys, or admits duplicates."""
+
+from __future__ import annotations
+
+import tarfile
+from contextlib import closing
+from dataclasses import replace
+
+import pytest
+from tests.backup.commands import answer, home, ouro_here
+from tests.postgres.stored.sample import ARCHIVE, KEYS, table_of
+
+from ourodb.testing.ring import Ring, RingError
+
+
+@pytest.fixture(scope="module")
+def psql(postgres_programs, tmp_path_factory):
+    """Runs statements in the sample's database. The node gets ``--postgres`` only after the restore."""
+    target = tmp_path_factory.mktemp("sample")
+    with tarfile.open(ARCHIVE) as archive:
+        archive.extractall(target, filter="data")
+    with closing(Ring(1, postgres=True)) as ring:
+        plan, port, ring.postgres_port = ring.plan, ring.postgres_port, 0
+        ring.plan = replace(
+            plan, options=tuple(one for one in plan.options if not one.startswith("--postgres"))
+        )
+        ring.start()
+        answer(ouro_here("restore", str(target), *home(ring), "--json"))
+        ring.nodes[0].stop()
+        ring.plan, ring.postgres_port = plan, port
+        ring.start()
+        yield lambda *statements: ring.psql(
+            "SET enable_seqscan = off", *statements, url=ring.postgres_url("shop")
+        )
+
+
+@pytest.mark.parametrize("type_", KEYS)
+def test_keys_are_found_in_their_order_and_stay_unique(psql, type_):
+    table, values = table_of(type_), KEYS[type_]
+    for column in ("key", "indexed"):
+        lookups = [f"SELECT place FROM {table} WHERE {column} = '{value}'" for value in values]
+        found = psql(*lookups, f"SELECT place FROM {table} WHERE {column} >= '{values[0]}' ORDER BY {column}")
+        assert list(map(int, found.split())) == [*range(len(values))] * 2
+    with pytest.raises(RingError, match="duplicate key"):
+        psql(f"INSERT INTO {table} VALUES ('{values[-1]}')")
+
+
+def test_rows_and_indexes_are_as_they_were(psql):
+    assert (
+        psql("SELECT id, length(story), rating FROM customers WHERE lower(email) = 'ann@example.org'")
+        == "1|100000|3"
+    )
+    assert psql("SELECT count(*), to_regclass('dropped') FROM customers WHERE id <= 3") == "2|"
+    assert psql("SELECT number FROM orders WHERE number < 100 ORDER BY cents DESC NULLS LAST") == "1\n9\n2"
+    with pytest.raises(RingError, match="foreign key"):
+        psql("DELETE FROM customers WHERE id = 2")
+
+
+def test_new_numbers_and_hidden_keys_meet_no_old_ones(psql):
+    assert (
+        psql("SELECT nextval('tickets') > 100", "INSERT INTO customers DEFAULT VALUES RETURNING id > 3")
+        == "t\nt"
+    )
+    assert (
+        psql("INSERT INTO visits VALUES ('home')", "SELECT count(*) FROM visits WHERE page = 'home'") == "3"
+    )
+    assert psql("CREATE TABLE fresh AS TABLE orders", "SELECT count(*) FROM fresh") == "3"
+
+
+def test_the_role_keeps_its_password_and_its_rights(psql):
+    assert psql("SELECT rolpassword FROM pg_authid WHERE rolname = 'clerk'").startswith("SCRAM-SHA-256$")
+    assert psql("SET ROLE clerk", "TABLE revenue") == "570"
+    with pytest.raises(RingError, match="permission denied"):
+        psql("SET ROLE clerk", "TABLE orders")

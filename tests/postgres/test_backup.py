@@ -1,0 +1,106 @@
+"""Backups and snapshots of PostgreSQL's data, and the commands that must not reach them."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from datetime import UTC, datetime
+
+import psycopg2
+import pytest
+from cassandra import InvalidRequest
+from tests.backup.commands import answer, home, into, ouro_here, refusal, snapshots_of
+
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.testing import cluster
+from ourodb.testing.ring import RingError
+
+NOTES = "SELECT string_agg(body, ' ' ORDER BY id) FROM notes"
+REPLICATION = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
+
+
+@pytest.fixture(scope="module")
+def ring(postgres_programs):
+    with cluster(nodes=1, postgres=True) as ring:
+        ring.session.execute(f"CREATE KEYSPACE shop WITH replication = {REPLICATION}")
+        ring.session.execute("CREATE TABLE shop.items (id blob PRIMARY KEY)")
+        yield ring
+
+
+@pytest.fixture(scope="module")
+def accident(ring, tmp_path_factory):
+    """A backup from after a DROP TABLE, and a moment before it. The table has hidden keys."""
+    ring.psql(
+        "CREATE TABLE notes (id serial UNIQUE, body text); CREATE INDEX ON notes (body); CREATE ROLE clerk",
+        "INSERT INTO notes (body) VALUES ('one'), ('two')",
+    )
+    time.sleep(0.05)
+    before = datetime.now(UTC).isoformat()
+    time.sleep(0.05)
+    ring.psql("DELETE FROM notes WHERE id = 1", "DROP TABLE notes; DROP ROLE clerk; CREATE TABLE later ()")
+    target = str(tmp_path_factory.mktemp("backups"))
+    answer(ouro_here("backup", target, *home(ring), "--json"))
+    return target, before
+
+
+def check_restores(ring, target, before):
+    restore = ["restore", target, *home(ring), "--keyspace", CLOSED_KEYSPACE, "--at", before]
+    assert "has PostgreSQL's data" in refusal(ouro_here(*restore))
+    answer(ouro_here(*restore, "--replace", "--json"))
+    ring.wait_for_postgres()
+    assert ring.psql("SELECT to_regclass('later'), to_regrole('clerk')") == "|clerk"
+    ring.psql("CREATE TABLE fresh AS SELECT 1", "INSERT INTO notes (body) VALUES ('three')")
+    assert ring.psql(NOTES) == "one two three"
+    assert ring.psql("SET enable_seqscan = off", "SELECT id FROM notes WHERE body = 'one'") == "1"
+
+
+def test_a_restore_ends_the_server_and_brings_back_a_moment(ring, accident, connect):
+    cursor = connect(ring.postgres_url()).cursor()
+    cursor.execute("BEGIN; INSERT INTO later DEFAULT VALUES")
+    check_restores(ring, *accident)
+    with pytest.raises(psycopg2.DatabaseError):
+        cursor.execute("COMMIT")
+
+
+def test_a_new_cluster_takes_a_backup(accident):
+    with cluster(nodes=3, postgres=True) as new:
+        check_restores(new, *accident)
+
+
+def test_a_merge_leaves_the_keyspace_out(ring, accident):
+    merge = ["restore", accident[0], *home(ring), "--merge"]
+    assert "only whole" in refusal(ouro_here(*merge, "--keyspace", CLOSED_KEYSPACE))
+    report = answer(ouro_here(*merge, "--json"))
+    assert list(report["keyspaces"]) == ["shop"]
+    assert any(CLOSED_KEYSPACE in warning for warning in report["warnings"])
+
+
+def test_feed_joins_export_and_import_do_not_reach_the_keyspace(ring, tmp_path):
+    node, rows = ring.nodes[0], f'"{CLOSED_KEYSPACE}".rows'
+    assert CLOSED_KEYSPACE not in ring.session.cluster.metadata.keyspaces
+    for query in (f"table=%22{CLOSED_KEYSPACE}%22.rows", f"keyspace={CLOSED_KEYSPACE}"):
+        with pytest.raises(RingError, match="is closed"):
+            node.status(f"/changes?{query}")
+    with pytest.raises(InvalidRequest, match=CLOSED_KEYSPACE):
+        ring.session.execute(f"SELECT r.value FROM {rows} r LEFT JOIN shop.items i ON i.id = r.key")
+    (tmp_path / "in.csv").write_text("key,value\n0x01,0x01\n")
+    for command in (
+        ["export", rows, str(tmp_path / "out.csv")],
+        ["import", str(tmp_path / "in.csv"), "--into", rows],
+    ):
+        done = ouro_here(*command, "--host", node.address, "--port", str(node.port))
+        assert done.returncode
+        assert CLOSED_KEYSPACE in done.stderr
+
+
+def test_a_snapshot_comes_back_as_a_node_and_not_as_rows(ring, tmp_path):
+    node = ring.nodes[0]
+    ring.psql("CREATE TABLE kept AS SELECT 7")
+    (snapshot,) = snapshots_of(ring, "monday", tmp_path)
+    ring.psql("DROP TABLE kept")
+    assert "only whole" in refusal(ouro_here("restore", snapshot, *into(ring), "--keyspace", CLOSED_KEYSPACE))
+    node.stop()
+    shutil.rmtree(node.data)
+    answer(ouro_here("restore", snapshot, "--data", str(node.data), "--json"))
+    ring.make_whole()
+    assert ring.psql("TABLE kept") == "7"
