@@ -67,6 +67,8 @@ class Seated(Ring):
 
     def take_seat(self, index: int) -> None:
         self.seat_index, node, opened = index, self.node(index), []
+        # Its candidate would leave a seat that it hasn't claimed.
+        node.seat.stop()
         number = node.view.seat.number + 1
         self.submit(TakeSeat(self.id(index), number - 1, 0, node.ports.clock.wall_us()))
         self.until(lambda: node.view.seat.number == number)

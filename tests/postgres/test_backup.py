@@ -88,7 +88,7 @@ def test_feed_joins_export_and_import_do_not_reach_the_keyspace(ring, tmp_path):
         ["export", rows, str(tmp_path / "out.csv")],
         ["import", str(tmp_path / "in.csv"), "--into", rows],
     ):
-        done = ouro_here(*command, "--host", node.address, "--port", str(node.port))
+        done = ouro_here(*command, "--hosts", f"{node.address}:{node.port}")
         assert done.returncode
         assert CLOSED_KEYSPACE in done.stderr
 

@@ -74,6 +74,7 @@ from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.open_transactions.context import SeatContext
 from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.open_transactions.read_server import SeatReadServer
+from ourodb.replication.ranges.open_transactions.seat import Candidate
 from ourodb.replication.ranges.read_server import ReadServer
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.ranges.store import RangeStore
@@ -238,6 +239,7 @@ class Member:
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
         seat_reads = SeatReadServer(writes.client, self.replica, self.ports)
         self.open_transactions = SeatContext(writes.client, seat_reads, self.lock_server, self.ports.clock)
+        self.seat = Candidate(self.ports, self.peers, self.metadata, self.open_transactions)
         self.serve(seat_reads, write_server, notices, OlderWrites(write_server, writes, self.rows))
 
     def _build_statements(self, secret: bytes) -> None:
@@ -342,6 +344,7 @@ class Member:
         self._follow_members(view)
         self._follow_moves(view)
         self.range_store.view_changed(view)
+        self.seat.view_changed()
 
     def recover_votes(self) -> None:
         """Keep a restored node from contradicting the votes and Paxos promises that it gave after its snapshot."""
@@ -377,13 +380,15 @@ class Member:
         self.processor.tallies.settle()
 
     def hand_over(self) -> None:
-        """Transfer the leadership of the metadata log and of ranges, because the node is about to stop."""
+        """Give up the seat, and the leadership of the metadata log and of ranges, because the node is about to stop."""
+        self.seat.withdraw()
         self.metadata.hand_over()
         self.range_store.hand_over()
 
     def stop(self) -> bytes:
         """Announce the shutdown and stop all parts. Return the note for the mark of a clean stop."""
         self._rounds.cancel()
+        self.seat.stop()
         self.gossiped(self.gossip.stop(self.peers.now_ms()))
         note = self._baselines.note()
         self.feeds.stop()
@@ -419,6 +424,7 @@ class Member:
         self.gossip.update(epoch=view.epoch)
         self.replica.epoch_applied(view.epoch)
         self.range_store.view_changed(view)
+        self.seat.view_changed()
 
     def _follow_members(self, view: ClusterView) -> None:
         """Update links and gossip after a membership change, and notify subscribed clients."""
