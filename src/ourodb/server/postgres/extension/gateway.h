@@ -20,6 +20,9 @@ typedef uint64 Moment;
 #define FATE_MADE ((Bytes){"m", 1})
 #define FATE_DROPPED ((Bytes){"d", 1})
 
+/* The gateway's bounds, as in limits.py. */
+enum { KEY_BYTES_MAX = 16 << 10, VALUE_BYTES_MAX = 3 << 20, COMMIT_BYTES_MAX = 64 << 20, BATCH_KEYS_MAX = 1000 };
+
 enum { LOCK_NO_WAIT = 2, LOCK_IF_PRESENT = 4, LOCK_IF_ABSENT = 8 };
 
 /* A backend has two connections, and each has its own transaction in the store. */
@@ -38,6 +41,9 @@ Moment gateway_moment(void);
 
 /* Fills in the values. Like gateway_scan, it replaces MOMENT_NEW by the moment that the gateway took. */
 void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count);
+
+/* Fills in as many of the first values as one answer holds, and returns their count. */
+int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count);
 
 /* Reads the next pairs of a span, perhaps none, and shrinks the span. Returns their count. */
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);

@@ -4,6 +4,8 @@
 
 #include "gateway.h"
 
+#include "utils/snapshot.h"
+
 /* A read sees the store as of a moment, and over it what this transaction's commands before `command` wrote. */
 typedef struct {
     Moment *moment;
@@ -13,12 +15,26 @@ typedef struct {
 /* The newest values, and all writes of this transaction. */
 View view_newest(void);
 
-/* Like gateway_get and gateway_scan, with this transaction's writes. */
+/* What a snapshot sees. The view lasts as long as the snapshot and the current memory context. */
+View view_of(Snapshot snapshot);
+
+/* Takes the view's moment now, which else its first read does. */
+void view_fix(View view);
+
+/* At REPEATABLE READ, takes the transaction's moment once PostgreSQL has taken its snapshot. */
+void transaction_fix_moment(void);
+
+/* Like the gateway's reads, with this transaction's writes. */
+int transaction_get_some(View view, Pair *pairs, int count);
+Bytes transaction_get_one(View view, Bytes key);
 void transaction_get(View view, Pair *pairs, int count);
 int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs);
 
 /* Locks a key, and returns its value in the newest view. */
 Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);
+
+/* Like gateway_lock, but asks only for what the transaction lacks. The values are the store's, without own writes. */
+bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags);
 
 /* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */
 void transaction_put(Bytes key, Bytes value);
@@ -31,3 +47,9 @@ void transaction_changes_catalog(void);
 
 /* Commits in the store. */
 void transaction_commit(void);
+
+/* Undoes the subtransactions from one on. */
+void transaction_roll_back(SubTransactionId first);
+
+/* Forgets the transaction, after PostgreSQL's own commit or abort. */
+void transaction_end(bool is_committed);

@@ -1,0 +1,243 @@
+/* Each space has a skip list in a memory context of its own, so that a load can free it.
+ *
+ * An item keeps all its writes, because a cursor or an outer statement must not see the later ones. Inside a
+ * subtransaction each change leaves a note of what the item was before.
+ */
+
+#include "buffer.h"
+
+#include "catalog.h"
+
+#include "access/xact.h"
+#include "common/pg_prng.h"
+#include "miscadmin.h"
+#include "port/pg_bitutils.h"
+#include "utils/memutils.h"
+
+enum {
+    LEVELS = 10,
+    MEMORY_BYTES_MAX = 176 << 20,
+    MEMORY_CHECK_BYTES = 1 << 20,
+    BLOCK_BYTES_MAX = 1 << 20,
+    PIECE_BYTES = 256 << 10,
+    PIECE_KEYS_MAX = 4096,
+    LOAD_BYTES = 1 << 20,
+    CROWDED_BYTES = 8 << 20,
+    CROWDED_LOAD_BYTES = 32 << 10,
+};
+
+typedef struct Undo {
+    SubTransactionId subtransaction;
+    BufferItem *item;
+    Write *write;
+    Grant *grant;
+    struct Undo *older;
+} Undo;
+
+static List *spaces;
+static Size written_bytes;
+static Size unchecked_bytes;
+
+List *buffer_spaces(void) { return spaces; }
+
+Size buffer_written_bytes(void) { return written_bytes; }
+
+void buffer_charge(Size bytes) {
+    unchecked_bytes += bytes;
+    if (unchecked_bytes < MEMORY_CHECK_BYTES) return;
+    unchecked_bytes = 0;
+    if (MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the transaction's rows need more than OuroDB's limit of %d MiB of memory", MEMORY_BYTES_MAX >> 20),
+                errhint("Use several transactions, COPY or CREATE TABLE AS."));
+}
+
+/* Where a key's space is in the list, or belongs. */
+static int position_of(Bytes key) {
+    int low = 0;
+    for (int high = list_length(spaces); low < high;) {
+        int middle = (low + high) / 2;
+        if (memcmp(((Space *)list_nth(spaces, middle))->prefix, key.data, SPACE_BYTES) < 0) low = middle + 1;
+        else high = middle;
+    }
+    return low;
+}
+
+Space *buffer_space(Bytes key) {
+    if (key.length < SPACE_BYTES) return NULL;
+    int position = position_of(key);
+    Space *space = position < list_length(spaces) ? list_nth(spaces, position) : NULL;
+    return space && memcmp(space->prefix, key.data, SPACE_BYTES) == 0 ? space : NULL;
+}
+
+static Size size_of_item(int levels) { return offsetof(BufferItem, next) + levels * sizeof(BufferItem *); }
+
+static Space *ensure_space(Bytes key) {
+    Space *space = buffer_space(key);
+    if (space) return space;
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    space = palloc0_object(Space);
+    memcpy(space->prefix, key.data, SPACE_BYTES);
+    space->memory = BumpContextCreate(TopTransactionContext, "OuroDB space", 0, ALLOCSET_SMALL_INITSIZE, BLOCK_BYTES_MAX);
+    space->head = palloc0(size_of_item(LEVELS));
+    spaces = list_insert_nth(spaces, position_of(key), space);
+    MemoryContextSwitchTo(caller);
+    return space;
+}
+
+void buffer_make_space(Bytes prefix) {
+    static uint64 made_count;
+    Space *space = ensure_space(prefix);
+    space->made_in = GetCurrentSubTransactionId();
+    space->serial = ++made_count;
+}
+
+/* `path` gets the last item before the key on each level. */
+static BufferItem *descend(Space *space, Bytes key, BufferItem **path) {
+    BufferItem *item = space->head;
+    for (int level = LEVELS - 1; level >= 0; level--) {
+        while (item->next[level] && bytes_compare(item->next[level]->key, key) < 0) item = item->next[level];
+        path[level] = item;
+    }
+    return item;
+}
+
+BufferItem *buffer_before(Space *space, Bytes key) {
+    BufferItem *path[LEVELS];
+    return descend(space, key, path);
+}
+
+BufferItem *buffer_find(Bytes key) {
+    Space *space = buffer_space(key);
+    BufferItem *item = space ? buffer_before(space, key)->next[0] : NULL;
+    return item && bytes_equal(item->key, key) ? item : NULL;
+}
+
+static BufferItem *ensure_item(Space *space, Bytes key) {
+    BufferItem *path[LEVELS];
+    BufferItem *item = descend(space, key, path)->next[0];
+    if (item && bytes_equal(item->key, key)) return item;
+    /* Each level has a quarter of the items of the one below. */
+    int levels = 1 + pg_rightmost_one_pos32(pg_prng_uint32(&pg_global_prng_state) | 1 << 2 * (LEVELS - 1)) / 2;
+    item = MemoryContextAllocZero(space->memory, size_of_item(levels));
+    item->key = bytes_copy(space->memory, key);
+    item->previous = path[0];
+    for (int level = 0; level < levels; level++) {
+        item->next[level] = path[level]->next[level];
+        path[level]->next[level] = item;
+    }
+    if (item->next[0]) item->next[0]->previous = item;
+    return item;
+}
+
+static BufferItem *item_to_change(Space *space, Bytes key, Bytes value) {
+    buffer_charge(sizeof(BufferItem) + sizeof(Write) + key.length + value.length);
+    BufferItem *item = ensure_item(space, key);
+    if (IsSubTransaction()) {
+        Undo *undo = MemoryContextAlloc(space->memory, sizeof(Undo));
+        *undo = (Undo){GetCurrentSubTransactionId(), item, item->write, item->grant, space->undo};
+        space->undo = undo;
+    }
+    return item;
+}
+
+static int size_in_commit(const BufferItem *item) {
+    return item->write ? 2 * sizeof(int32) + item->key.length + item->write->value.length : 0;
+}
+
+static void set_write(Space *space, BufferItem *item, Write *write) {
+    int before = size_in_commit(item);
+    item->write = write;
+    space->written_bytes += size_in_commit(item) - before;
+    written_bytes += size_in_commit(item) - before;
+}
+
+BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from) {
+    Space *space = ensure_space(key);
+    BufferItem *item = item_to_change(space, key, value);
+    Write *write = MemoryContextAlloc(space->memory, sizeof(Write));
+    *write = (Write){bytes_copy(space->memory, value), seen_from, item->write, NULL};
+    set_write(space, item, write);
+    return item;
+}
+
+void buffer_grant(Bytes key, LockTupleMode mode, Bytes stored) {
+    Space *space = ensure_space(key);
+    BufferItem *item = item_to_change(space, key, stored);
+    Grant *grant = MemoryContextAlloc(space->memory, sizeof(Grant));
+    *grant = (Grant){mode, bytes_copy(space->memory, stored)};
+    item->grant = grant;
+}
+
+Write *item_write_seen(const BufferItem *item, CommandId command) {
+    Write *write = item ? item->write : NULL;
+    while (write && write->seen_from > command) write = write->older;
+    return write;
+}
+
+void buffer_clear(Space *space) {
+    written_bytes -= space->written_bytes;
+    space->written_bytes = 0;
+    space->undo = NULL;
+    memset(space->head, 0, size_of_item(LEVELS));
+    MemoryContextReset(space->memory);
+}
+
+bool buffer_can_load(const Space *space) { return space && space->made_in >= GetCurrentSubTransactionId(); }
+
+static void load_piece(Space *space, const Pair *pairs, int count) {
+    CHECK_FOR_INTERRUPTS();
+    Bytes before = space->last_loaded;
+    if (!before.data || bytes_compare(before, pairs[count - 1].key) < 0) {
+        space->last_loaded = bytes_copy(TopTransactionContext, pairs[count - 1].key);
+        if (before.data) pfree((char *)before.data);
+    }
+    catalog_reserve_oids();
+    gateway_load(pairs, count);
+}
+
+void buffer_load(Space *space) {
+    Pair *pairs = palloc_array(Pair, PIECE_KEYS_MAX);
+    for (BufferItem *item = space->head->next[0]; item;) {
+        int count = 0;
+        for (int size = 0; item && count < PIECE_KEYS_MAX && size < PIECE_BYTES; item = item->next[0]) {
+            if (!item->write) continue;
+            pairs[count++] = (Pair){item->key, item->write->value.length > 0 ? item->write->value : NO_BYTES};
+            size += size_in_commit(item);
+        }
+        if (count > 0) load_piece(space, pairs, count);
+    }
+    pfree(pairs);
+    buffer_clear(space);
+}
+
+bool buffer_should_load(const Space *space) {
+    Size enough = written_bytes > CROWDED_BYTES ? CROWDED_LOAD_BYTES : LOAD_BYTES;
+    return buffer_can_load(space) && space->written_bytes >= enough;
+}
+
+void buffer_relieve(Bytes key) {
+    Space *space = buffer_space(key);
+    if (buffer_should_load(space)) buffer_load(space);
+}
+
+void buffer_roll_back(SubTransactionId first) {
+    foreach_ptr(Space, space, spaces) {
+        if (space->made_in >= first) {
+            /* The commit won't name the space, so the gateway drops what was loaded. */
+            buffer_clear(space);
+            MemoryContextDelete(space->memory);
+            spaces = foreach_delete_current(spaces, space);
+        }
+        for (; space->undo && space->undo->subtransaction >= first; space->undo = space->undo->older) {
+            set_write(space, space->undo->item, space->undo->write);
+            space->undo->item->grant = space->undo->grant;
+        }
+    }
+}
+
+void buffer_end(void) {
+    spaces = NIL;
+    written_bytes = 0;
+    unchecked_bytes = 0;
+}

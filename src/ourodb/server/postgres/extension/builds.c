@@ -1,0 +1,258 @@
+/* A build reads the newest rows, since its lock keeps writers out, sorts the new keys, and loads them in order. The
+ * build of a primary key moves the rows themselves to a new space, and then builds the other indexes anew.
+ */
+
+#include "builds.h"
+
+#include "claims.h"
+#include "entries.h"
+#include "keys.h"
+#include "ourodb.h"
+#include "refusals.h"
+#include "statement.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "catalog/namespace.h"
+#include "commands/defrem.h"
+#include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/tuplesort.h"
+#include "utils/typcache.h"
+
+/* The columns of the sort. The last counts the first bytes of the key that a duplicate would share, or is 0. */
+enum { SORTED_KEY, SORTED_VALUE, SORTED_UNIQUE_BYTES, SORTED_COLUMNS };
+
+typedef struct {
+    Relation table;
+    Relation index;
+    IndexShape *shape;
+    Tuplesortstate *sort;
+    TupleTableSlot *slot;
+    IndexBuildResult *counts;
+} Build;
+
+Bytes build_new_space(Relation relation) {
+    RelationSetNewRelfilenumber(relation, relation->rd_rel->relpersistence);
+    buffer_make_space(relation_space(relation));
+    return relation_space(relation);
+}
+
+void build_put(Bytes key, Bytes value) {
+    transaction_put(key, value);
+    buffer_relieve(key);
+}
+
+static Datum datum_of(Bytes bytes) { return PointerGetDatum(cstring_to_text_with_len(bytes.data, bytes.length)); }
+
+static Bytes bytes_in(Datum datum) {
+    bytea *bytes = DatumGetByteaPP(datum);
+    return (Bytes){VARDATA_ANY(bytes), VARSIZE_ANY_EXHDR(bytes)};
+}
+
+static void begin_sort(Build *build) {
+    TupleDesc columns = CreateTemplateTupleDesc(SORTED_COLUMNS);
+    for (int i = 0; i < SORTED_COLUMNS; i++)
+        TupleDescInitEntry(columns, i + 1, NULL, i == SORTED_UNIQUE_BYTES ? INT4OID : BYTEAOID, -1, 0);
+    Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
+    build->sort = tuplesort_begin_heap(columns, 1, &(AttrNumber){SORTED_KEY + 1}, &less, &(Oid){InvalidOid},
+                                       &(bool){false}, maintenance_work_mem, NULL, TUPLESORT_NONE);
+    build->slot = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
+}
+
+/* A version stands for one key, so a row with another key is another version. */
+static Bytes as_new_version(Bytes value) {
+    RowHead head = row_new_head();
+    return bytes_join((Bytes){(char *)&head, sizeof head}, bytes_from(value, sizeof head));
+}
+
+static void sort_row(Build *build, Row row) {
+    IndexShape *shape = build->shape;
+    IndexValues own;
+    if (!shape_values(shape, row_slot(build->table, row.value), &own)) return;
+    Bytes key = key_of_values(shape, own.values, own.nulls);
+    bool is_unique = shape_constrains(shape, own.nulls) && !shape->info->ii_ExclusionOps;
+    Datum *sorted = ExecClearTuple(build->slot)->tts_values;
+    sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(shape, key, own.nulls, row.key), SPACE_BYTES));
+    sorted[SORTED_VALUE] = datum_of(shape->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));
+    sorted[SORTED_UNIQUE_BYTES] = Int32GetDatum(is_unique ? key.length - SPACE_BYTES : 0);
+    memset(build->slot->tts_isnull, false, SORTED_COLUMNS);
+    tuplesort_puttupleslot(build->sort, ExecStoreVirtualTuple(build->slot));
+    build->counts->index_tuples++;
+}
+
+static void sort_rows(Build *build) {
+    begin_sort(build);
+    Cursor *cursor = cursor_over(build->table, relation_space(build->table));
+    for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
+        scratch_begin();
+        sort_row(build, *row);
+        scratch_end();
+    }
+    cursor_close(cursor);
+    tuplesort_performsort(build->sort);
+}
+
+/* For a sorted value whose columns have the same bytes as those of the one before. */
+static void check_duplicate(Build *build, Bytes value) {
+    IndexShape *shape = build->shape;
+    Row row = {.value = value};
+    if (shape->has_entries) {
+        row.key = bytes_join(relation_space(build->table), value);
+        row.value = transaction_get_one(view_newest(), row.key);
+    }
+    IndexValues own;
+    shape_values(shape, row_slot(build->table, row.value), &own);
+    if (shape->is_strict || entry_find_twin(build->table, build->index, own.values, own.nulls, row.key).value.data)
+        report_duplicate(build->table, shape->index, own.values, own.nulls, true);
+}
+
+static void load_sorted(Build *build, Bytes space) {
+    StringInfo last = makeStringInfo();
+    while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
+        scratch_begin();
+        slot_getallattrs(build->slot);
+        Bytes key = bytes_in(build->slot->tts_values[SORTED_KEY]);
+        Bytes value = bytes_in(build->slot->tts_values[SORTED_VALUE]);
+        Bytes unique = {key.data, DatumGetInt32(build->slot->tts_values[SORTED_UNIQUE_BYTES])};
+        if (unique.length > 0 && bytes_equal(unique, (Bytes){last->data, last->len})) check_duplicate(build, value);
+        resetStringInfo(last);
+        appendBinaryStringInfo(last, unique.data, unique.length);
+        build_put(bytes_join(space, key), value);
+        scratch_end();
+    }
+    tuplesort_end(build->sort);
+}
+
+static void rebuild(Relation table, Oid index) {
+    Relation opened = index_open(index, AccessExclusiveLock);
+    build_new_space(opened);
+    /* PostgreSQL calls the index's functions as the table's owner. */
+    index_build(table, opened, BuildIndexInfo(opened), true, false);
+    index_close(opened, NoLock);
+}
+
+static bool runs(NodeTag kind) { return current_statement->utility && nodeTag(current_statement->utility) == kind; }
+
+static void rekey(Build *build) {
+    Relation table = build->table;
+    LockRelation(table, AccessExclusiveLock);
+    sort_rows(build);
+    load_sorted(build, build_new_space(table));
+    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
+        if (!ReindexIsProcessingIndex(shape->index)) rebuild(table, shape->index);
+    }
+    if (!runs(T_AlterTableStmt)) return;
+    MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
+    current_statement->rekeyed = lappend_oid(current_statement->rekeyed, RelationGetRelid(table));
+    MemoryContextSwitchTo(caller);
+}
+
+static bool compares_bytes(Oid function, void *context) {
+    return function == F_TEXTEQ || function == F_TEXTNE || function == F_BPCHAREQ || function == F_BPCHARNE ||
+           function == F_TEXTCAT;
+}
+
+/* Another version of ICU or of the C library could compute other entries for the same rows. */
+static bool refuse_foreign_locales(Node *node, void *context) {
+    if (!node) return false;
+    List *collations = IsA(node, RowCompareExpr) ? ((RowCompareExpr *)node)->inputcollids : list_make1_oid(exprInputCollation(node));
+    foreach_oid(collation, collations) {
+        if (collation_is_built_in(collation)) continue;
+        if (get_collation_isdeterministic(collation) && check_functions_in_node(node, compares_bytes, NULL)) continue;
+        refuse(psprintf("collation \"%s\" in an expression of an index", get_collation_name(collation)),
+                "Use a built-in collation, such as pg_unicode_fast.");
+    }
+    return expression_tree_walker(node, refuse_foreign_locales, context);
+}
+
+static bool is_untouched(const Space *space) {
+    return space_is_private(space) && !space->last_loaded.data && !space->head->next[0];
+}
+
+static void fill_index(Build *build) {
+    build->shape = shape_of_index(build->index);
+    if (build->shape->has_entries) {
+        sort_rows(build);
+        load_sorted(build, build->shape->space);
+    } else if (runs(T_ReindexStmt) || runs(T_VacuumStmt) || runs(T_ClusterStmt)) {
+        /* These leave the rows under their primary key. */
+        build->counts->heap_tuples = -1;
+    } else {
+        rekey(build);
+    }
+}
+
+IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
+    Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
+    if (!index_is_searchable(index) && !index->rd_index->indisexclusion) {
+        if (runs(T_IndexStmt))
+            ereport(WARNING, errcode(ERRCODE_WARNING),
+                    errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
+                           get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
+        build.counts->heap_tuples = -1;
+        return build.counts;
+    }
+    scratch_begin();
+    refuse_foreign_locales((Node *)list_make2(info->ii_Expressions, info->ii_Predicate), NULL);
+    Space *space = buffer_space(relation_space(index));
+    /* TRUNCATE empties the indexes of a new table in place. */
+    if (space && !is_untouched(space)) build_new_space(index);
+    else if (!space) buffer_make_space(relation_space(index));
+    if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
+    /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
+    if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
+    scratch_end();
+    return build.counts;
+}
+
+double build_copy(Relation from, Relation to) {
+    TupleDesc columns = RelationGetDescr(from);
+    Cursor *cursor = cursor_over(from, relation_space(from));
+    double count = 0;
+    for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); count++) {
+        scratch_begin();
+        TupleTableSlot *slot = row_slot(from, row->value);
+        slot_getallattrs(slot);
+        for (int i = 0; i < columns->natts; i++) slot->tts_isnull[i] |= TupleDescCompactAttr(columns, i)->attisdropped;
+        HeapTuple tuple = heap_form_tuple(columns, slot->tts_values, slot->tts_isnull);
+        Bytes key = bytes_join(relation_space(to), bytes_from(row->key, SPACE_BYTES));
+        build_put(key, row_value(row_new_head(), tuple, columns, FirstCommandId));
+        scratch_end();
+    }
+    cursor_close(cursor);
+    return count;
+}
+
+/* ADD CONSTRAINT ... USING INDEX can make an index primary or deferrable, and gives it the constraint's name. */
+static void rebuild_adopted(RangeVar *name, Constraint *constraint) {
+    if (!constraint->indexname || (constraint->contype != CONSTR_PRIMARY && !constraint->deferrable)) return;
+    CommandCounterIncrement();
+    Relation table = table_openrv_extended(name, AccessExclusiveLock, true);
+    if (!table) return;
+    char *index = constraint->conname ? constraint->conname : constraint->indexname;
+    if (table_is_stored(table)) rebuild(table, get_relname_relid(index, RelationGetNamespace(table)));
+    table_close(table, NoLock);
+}
+
+/* ALTER COLUMN TYPE drops indexes and brings them back with their storage, perhaps after the rows got new keys. */
+static void rebuild_returned(Oid oid) {
+    Relation table = table_open(oid, NoLock);
+    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
+        Space *space = buffer_space(shape->space);
+        if (!space || space->serial < buffer_space(relation_space(table))->serial) rebuild(table, shape->index);
+    }
+    table_close(table, NoLock);
+}
+
+void build_after_alter(AlterTableStmt *statement) {
+    foreach_node(AlterTableCmd, command, statement->cmds) {
+        if (command->subtype == AT_AddConstraint) rebuild_adopted(statement->relation, castNode(Constraint, command->def));
+    }
+    foreach_oid(table, current_statement->rekeyed) rebuild_returned(table);
+}

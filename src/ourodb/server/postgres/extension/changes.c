@@ -1,0 +1,247 @@
+/* A change first locks its row, and tells PostgreSQL what has become of the version that the plan read. The executor
+ * does the rest of each isolation level: it tests the newer version again, or raises an error.
+ */
+
+#include "changes.h"
+
+#include "buffer.h"
+#include "copying.h"
+#include "entries.h"
+#include "keys.h"
+#include "statement.h"
+
+#include "pgstat.h"
+#include "storage/proc.h"
+
+/* A wish to lock a version of a row. */
+typedef struct {
+    Relation table;
+    Row row;
+    CommandId command;
+    LockTupleMode mode;
+    bool waits;
+    Snapshot crosscheck;
+} Attempt;
+
+static LocalTransactionId last_to_end_a_row;
+static uint64 last_locked_version;
+
+bool row_is_visible(Row row, Snapshot snapshot) {
+    if (!row.value.data) return false;
+    if (snapshot->snapshot_type == SNAPSHOT_ANY) return true;
+    if (!IsMVCCSnapshot(snapshot)) {
+        /* PostgreSQL asks only of rows that others can't change: the checks of constraints skip those that are gone. */
+        Write *write = item_write_seen(buffer_find(row.key), InvalidCommandId);
+        if (write) return row_is_version(row, write->value);
+        if (!space_is_private(buffer_space(row.key)) || last_to_end_a_row != MyProc->vxid.lxid) return true;
+    }
+    return row_is_version(row, transaction_get_one(view_of(snapshot), row.key));
+}
+
+static bool tells_of_move(Bytes value) {
+    return value.data && (value.length == 0 || row_head(value).birth & BIRTH_AFTER_MOVE);
+}
+
+static TM_Result judge_absence(Relation table, Bytes stored) {
+    if (!tells_of_move(stored)) return TM_Deleted;
+    if (table->rd_rel->relispartition)
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("tuple to be locked was already moved to another partition due to concurrent update"));
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("could not serialize access due to concurrent update"),
+            IsolationUsesXactSnapshot() ? 0 : errdetail("Another transaction changed the row's primary key."));
+}
+
+void change_refuse_if_moved(Relation table, Row row) {
+    if (space_is_private(buffer_space(row.key)) || item_write_seen(buffer_find(row.key), InvalidCommandId)) return;
+    transaction_lock_stored(&row, 1, LockTupleKeyShare, LOCK_IF_PRESENT);
+    judge_absence(table, row.value);
+}
+
+/* Locks a version that another transaction wrote. */
+static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_FailureData *failure) {
+    Row row = attempt->row;
+    Row now = row;
+    if (!transaction_lock_stored(&now, 1, attempt->mode, LOCK_IF_PRESENT | (attempt->waits ? 0 : LOCK_NO_WAIT)))
+        return TM_WouldBlock;
+    if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, now.value);
+    if (row_is_version(row, now.value)) return TM_Ok;
+    bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
+    if (attempt->mode == LockTupleKeyShare && has_same_keys && !is_overwritten) return TM_Ok;
+    failure->ctid = ctid_keep(attempt->table, now, KEEP_ROW);
+    return TM_Updated;
+}
+
+/* An own insert needs no lock, but an own update may need a stronger one. */
+static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
+    Row row = attempt->row;
+    if (!item->grant) return TM_Ok;
+    return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : LOCK_NO_WAIT) ? TM_Ok : TM_WouldBlock;
+}
+
+static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
+    Row row = attempt->row;
+    *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
+    BufferItem *item = buffer_find(row.key);
+    Write *own = item ? item->write : NULL;
+    Write *successor = NULL;
+    for (; own && !row_is_version(row, own->value); own = own->older) successor = own;
+    if (own && own->seen_from > attempt->command) return TM_Invisible;
+    TM_Result result = TM_Ok;
+    if (own) result = take_own(attempt, item);
+    else if (!space_is_private(buffer_space(row.key))) result = take_stored(attempt, successor != NULL, failure);
+    if (result != TM_Ok) return result;
+    if (successor) {
+        failure->xmax = GetCurrentTransactionId();
+        failure->cmax = successor->seen_from - 1;
+        return TM_SelfModified;
+    }
+    return attempt->crosscheck && !own && !row_is_visible(row, attempt->crosscheck) ? TM_Updated : TM_Ok;
+}
+
+static Bytes primary_key_of(IndexShape *primary, TupleTableSlot *slot) {
+    IndexValues key;
+    shape_values(primary, slot, &key);
+    return key_of_values(primary, key.values, key.nulls);
+}
+
+static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command) {
+    HeapTuple tuple = ExecFetchSlotHeapTuple(slot, false, NULL);
+    return buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);
+}
+
+static Row row_in(const BufferItem *item) { return (Row){item->key, item->write->value}; }
+
+/* Sets the system columns, which RETURNING can read. */
+static void stamp(Relation table, TupleTableSlot *slot, ItemPointerData ctid, CommandId command, bool was_locked) {
+    slot->tts_tid = ctid;
+    slot->tts_tableOid = RelationGetRelid(table);
+    if (!TTS_IS_HEAPTUPLE(slot) && !TTS_IS_BUFFERTUPLE(slot)) return;
+    HeapTuple tuple = ExecFetchSlotHeapTuple(slot, true, NULL);
+    TransactionId own = GetCurrentTransactionId();
+    tuple->t_self = ctid;
+    tuple->t_tableOid = slot->tts_tableOid;
+    /* Applications tell the update of an upsert from its insert by xmax. */
+    tuple->t_data->t_choice.t_heap = (HeapTupleFields){own, was_locked ? own : InvalidTransactionId, {command}};
+}
+
+/* The primary key's claim follows with the entries of the other indexes. */
+static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
+    IndexShape *primary = shape_of_table(table)->primary;
+    Bytes key = primary ? primary_key_of(primary, slot) : key_hidden(table);
+    pgstat_count_heap_insert(table, 1);
+    return row_in(put_row(table, key, row_new_head(), slot, command));
+}
+
+void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options, struct BulkInsertStateData *bulk) {
+    if (bulk && copying_line() > 0) {
+        change_insert_many(table, &slot, 1, command, options, bulk);
+        return;
+    }
+    scratch_begin();
+    Row row = insert_row(table, slot, command);
+    /* The other bulk inserts fill a new table, which has neither indexes nor triggers yet. */
+    if (bulk) buffer_relieve(relation_space(table));
+    else stamp(table, slot, ctid_keep(table, row, KEEP_IDENTITY), command, false);
+    scratch_end();
+}
+
+void change_insert_many(Relation table, TupleTableSlot **slots, int count, CommandId command, int options,
+                        struct BulkInsertStateData *bulk) {
+    scratch_begin();
+    Row *rows;
+    Display *display = copying_begin_batch(table, count, &rows);
+    Keeping keeping = table->trigdesc ? KEEP_ROW : KEEP_NONE;
+    if (shape_of_table(table)->has_exclusion) keeping = KEEP_IDENTITY;
+    for (int i = 0; i < count; i++) {
+        rows[i] = insert_row(table, slots[i], command);
+        ItemPointerData ctid = keeping == KEEP_NONE ? display_ctid(display, i) : ctid_keep(table, rows[i], keeping);
+        stamp(table, slots[i], ctid, command, false);
+    }
+    scratch_end();
+}
+
+void change_insert_speculative(Relation table, TupleTableSlot *slot, CommandId command, int options,
+                               struct BulkInsertStateData *bulk, uint32 token) {
+    change_insert(table, slot, command, options, NULL);
+}
+
+/* The search for conflicts has locked what it found free. */
+void change_complete_speculative(Relation table, TupleTableSlot *slot, uint32 token, bool has_succeeded) {
+    if (!has_succeeded) elog(ERROR, "a row of \"%s\" conflicts only after its insert", RelationGetRelationName(table));
+}
+
+/* The buffer's copy of an own version, because a claim may have marked it. */
+static RowHead newest_head(Row row) {
+    Write *write = item_write_seen(buffer_find(row.key), InvalidCommandId);
+    return row_head(write ? write->value : row.value);
+}
+
+TM_Result change_delete(Relation table, ItemPointer ctid, CommandId command, Snapshot snapshot, Snapshot crosscheck,
+                        bool waits, TM_FailureData *failure, bool changes_partition) {
+    scratch_begin();
+    Row row = ctid_row(table, ctid);
+    TM_Result result = take(&(Attempt){table, row, command, LockTupleExclusive, waits, crosscheck}, ctid, failure);
+    if (result == TM_Ok) {
+        bool is_move = changes_partition || newest_head(row).birth & BIRTH_AFTER_MOVE;
+        buffer_put(row.key, is_move ? VALUE_MOVED : NO_BYTES, command + 1);
+        entries_delete(table, row, command);
+        last_to_end_a_row = MyProc->vxid.lxid;
+        pgstat_count_heap_delete(table);
+    }
+    scratch_end();
+    return result;
+}
+
+static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId command, bool changes_keys) {
+    IndexShape *primary = shape_of_table(table)->primary;
+    Bytes key = primary && changes_keys ? primary_key_of(primary, slot) : old.key;
+    bool has_moved = !bytes_equal(key, old.key);
+    RowHead head = row_new_head();
+    head.birth = newest_head(old).birth & ~(has_moved ? BIRTH_AFTER_MOVE : 0);
+    if (!changes_keys) head.keyed = row_head(old.value).keyed;
+    BufferItem *item = put_row(table, key, head, slot, command);
+    if (has_moved) buffer_put(old.key, VALUE_MOVED, command + 1)->write->moved_to = item;
+    last_to_end_a_row = MyProc->vxid.lxid;
+    return row_in(item);
+}
+
+TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, CommandId command, Snapshot snapshot,
+                        Snapshot crosscheck, bool waits, TM_FailureData *failure, LockTupleMode *mode,
+                        TU_UpdateIndexes *indexes) {
+    scratch_begin();
+    Row old = ctid_row(table, ctid);
+    TupleTableSlot *before = row_slot(table, old.value);
+    bool changes_keys = columns_differ(RelationGetIndexAttrBitmap(table, INDEX_ATTR_BITMAP_KEY), before, slot);
+    *mode = changes_keys ? LockTupleExclusive : LockTupleNoKeyExclusive;
+    *indexes = TU_None;
+    TM_Result result = take(&(Attempt){table, old, command, *mode, waits, crosscheck}, ctid, failure);
+    if (result == TM_Ok) {
+        Row new = replace_row(table, old, slot, command, changes_keys);
+        if (entries_update(table, old, before, new, slot, command)) *indexes = TU_All;
+        bool was_locked = row_head(old.value).version == last_locked_version;
+        stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, was_locked);
+        pgstat_count_heap_update(table, *indexes == TU_None, false);
+    }
+    scratch_end();
+    return result;
+}
+
+TM_Result change_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
+                      LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
+    scratch_begin();
+    Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
+    TM_Result result = take(&attempt, ctid, failure);
+    if (result == TM_WouldBlock && policy == LockWaitError)
+        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+                errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(table)));
+    if (result == TM_Updated && flags & TUPLE_LOCK_FLAG_FIND_LAST_VERSION) {
+        *ctid = failure->ctid;
+        attempt.row = ctid_row(table, ctid);
+        result = take(&attempt, ctid, failure);
+        failure->traversed = true;
+    }
+    last_locked_version = row_head(attempt.row.value).version;
+    row_show(RelationGetRelid(table), attempt.row.value, ctid, slot);
+    scratch_end();
+    return result;
+}

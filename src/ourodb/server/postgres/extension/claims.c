@@ -1,0 +1,141 @@
+/* A claim belongs to its statement, not to those nested in it, whose handlers must not catch its error. COPY settles
+ * as late as it can: if it outgrows the buffer it locks its table, and then holds no locks on rows.
+ */
+
+#include "claims.h"
+
+#include "copying.h"
+#include "statement.h"
+#include "transaction.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "miscadmin.h"
+
+typedef struct Claim {
+    BufferItem *item;
+    Write *row; /* NULL for a deletion. */
+    Oid table;
+    Oid index;
+    uint64 line; /* Of COPY's input. */
+} Claim;
+
+void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building) {
+    Relation opened = index_open(index, AccessShareLock);
+    char *name = RelationGetRelationName(opened);
+    char *key = BuildIndexValueDescription(opened, values, nulls);
+    /* Applications read these messages, so they are PostgreSQL's. */
+    if (is_building)
+        ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION), errmsg("could not create unique index \"%s\"", name),
+                key ? errdetail("Key %s is duplicated.", key) : errdetail("Duplicate keys exist."),
+                errtableconstraint(table, name));
+    ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION), errmsg("duplicate key value violates unique constraint \"%s\"", name),
+            key ? errdetail("Key %s already exists.", key) : 0, errtableconstraint(table, name));
+}
+
+static void name_line(void *claim) {
+    errcontext("COPY %s, line " UINT64_FORMAT, ((CopyStmt *)current_statement->utility)->relation->relname,
+               ((Claim *)claim)->line);
+}
+
+pg_noreturn static void report_claim(Claim *claim) {
+    static ErrorContextCallback context;
+    if (claim->line > 0) {
+        ErrorContextCallback *outer = copying_line() > 0 ? error_context_stack->previous : error_context_stack;
+        context = (ErrorContextCallback){outer, name_line, claim};
+        error_context_stack = &context;
+    }
+    Relation table = table_open(claim->table, NoLock);
+    IndexValues values;
+    shape_values(shape_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value), &values);
+    report_duplicate(table, claim->index, values.values, values.nulls, false);
+}
+
+static void judge(Claim *claim, Bytes before) {
+    if (before.length > 0) report_claim(claim);
+    if (!before.data) return;
+    /* Only the key of a row can have VALUE_MOVED. */
+    for (Write *write = claim->item->write; write != claim->row->older; write = write->older) {
+        if (write->value.length > 0) row_mark_after_move(write->value);
+    }
+}
+
+typedef enum { BY_READING, BY_CLAIMING, BY_LOCKING } Way;
+
+static Way way_of(const Claim *claim, Oid locked_table) {
+    if (!claim->row) return BY_LOCKING;
+    return claim->table == locked_table || space_is_private(buffer_space(claim->item->key)) ? BY_READING : BY_CLAIMING;
+}
+
+static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
+    Pair *pairs = palloc_array(Pair, count);
+    List *asked = NIL;
+    for (int i = 0; i < count; i++) {
+        if (way_of(&claims[i], locked_table) != way) continue;
+        pairs[list_length(asked)].key = claims[i].item->key;
+        asked = lappend(asked, &claims[i]);
+    }
+    if (way == BY_READING) gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, list_length(asked));
+    else transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? LOCK_IF_ABSENT : 0);
+    foreach_ptr(Claim, claim, asked) {
+        if (claim->row) judge(claim, pairs[foreach_current_index(claim)].value);
+    }
+}
+
+static void settle(Claim *claims, int count, Oid locked_table) {
+    for (int first = 0; first < count; first += BATCH_KEYS_MAX) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        for (int way = BY_LOCKING; way >= BY_READING; way--)
+            settle_batch(claims + first, Min(count - first, BATCH_KEYS_MAX), way, locked_table);
+        scratch_end();
+    }
+}
+
+void claims_settle(void) {
+    settle(current_statement->claims, current_statement->claim_count, InvalidOid);
+    current_statement->claim_count = 0;
+}
+
+void claims_settle_alone(Relation table) {
+    Statement *statement = current_statement;
+    Claim *claims = statement->claims;
+    int others = 0;
+    for (int i = 0; i < statement->claim_count; i++) {
+        if (claims[i].table == RelationGetRelid(table)) continue;
+        Claim other = claims[i];
+        claims[i] = claims[others];
+        claims[others++] = other;
+    }
+    if (claims) settle(claims + others, statement->claim_count - others, RelationGetRelid(table));
+    statement->claim_count = others;
+}
+
+static void add(Claim claim) {
+    Statement *statement = current_statement;
+    if (!statement->defers_claims) {
+        settle(&claim, 1, InvalidOid);
+        return;
+    }
+    if (statement->claim_count == statement->claim_room) {
+        statement->claim_room = Max(8, 2 * statement->claim_room);
+        Size size = statement->claim_room * sizeof(Claim);
+        statement->claims = statement->claims ? repalloc(statement->claims, size) : MemoryContextAlloc(statement->memory, size);
+    }
+    statement->claims[statement->claim_count++] = claim;
+    if (statement->claim_count == BATCH_KEYS_MAX && !statement->utility) claims_settle();
+}
+
+void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row) {
+    Write *older = shape->holds_rows ? row->older : item->write->older;
+    if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
+    Claim claim = {item, row, RelationGetRelid(table), shape->index, copying_line()};
+    /* An earlier row's duplicate comes first. */
+    if (older && older->value.length > 0) claims_settle();
+    if (older) judge(&claim, older->value);
+    else add(claim);
+}
+
+void claim_deleted(BufferItem *item) {
+    if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){.item = item});
+}

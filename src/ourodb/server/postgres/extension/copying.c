@@ -1,0 +1,103 @@
+/* COPY writes to the buffer like any insert, so all constraints and triggers work as ever. If the table and its
+ * indexes are in spaces that the current subtransaction made, the buffer loads them into the store between batches.
+ *
+ * A COPY that outgrows the buffer brings this about: it locks the table against all others, and copies its rows and
+ * entries to new spaces. For an empty table that is cheap, so COPY does it early if the lock is free.
+ */
+
+#include "copying.h"
+
+#include "builds.h"
+#include "claims.h"
+#include "cursor.h"
+#include "statement.h"
+
+#include "access/genam.h"
+#include "access/xact.h"
+#include "commands/copyfrom_internal.h"
+#include "storage/lmgr.h"
+#include "utils/memutils.h"
+
+enum { EMPTY_TABLE_BYTES = 2 << 20, FULL_BUFFER_BYTES = 16 << 20 };
+
+/* PostgreSQL passes its state of COPY only to its own callback for errors. */
+static CopyFromState running_copy(void) {
+    Node *utility = current_statement->utility;
+    if (!utility || !IsA(utility, CopyStmt) || !error_context_stack) return NULL;
+    return error_context_stack->callback == CopyFromErrorCallback ? error_context_stack->arg : NULL;
+}
+
+uint64 copying_line(void) { return running_copy() ? running_copy()->cur_lineno : 0; }
+
+/* A cursor or an outer statement would see the loaded rows. COPY opens its table twice, and a partition once. */
+static bool is_in_use(Relation table) { return !running_copy() || table->rd_refcnt > (table == running_copy()->rel ? 2 : 1); }
+
+static bool is_empty_in_store(Relation table) {
+    Statement *statement = current_statement;
+    if (list_member_oid(statement->probed, RelationGetRelid(table))) return false;
+    Span span = span_under(relation_space(table));
+    Pair *pairs;
+    int count = 0;
+    while (count == 0 && !span_is_empty(span)) count = gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &pairs);
+    MemoryContext caller = MemoryContextSwitchTo(statement->memory);
+    statement->probed = lappend_oid(statement->probed, RelationGetRelid(table));
+    MemoryContextSwitchTo(caller);
+    return count == 0;
+}
+
+/* Takes the table's lock, if it is time for new spaces. */
+static bool lock_for_move(Relation table, const Space *space) {
+    if (buffer_written_bytes() < FULL_BUFFER_BYTES)
+        return space->written_bytes >= EMPTY_TABLE_BYTES && is_empty_in_store(table) &&
+               ConditionalLockRelation(table, AccessExclusiveLock);
+    LockRelation(table, AccessExclusiveLock);
+    return true;
+}
+
+static void move_to_new_space(Relation relation) {
+    Bytes old = relation_space(relation);
+    Bytes new = build_new_space(relation);
+    Cursor *cursor = cursor_over(relation, old);
+    for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
+        scratch_begin();
+        build_put(bytes_join(new, bytes_from(pair->key, SPACE_BYTES)), pair->value);
+        scratch_end();
+    }
+    cursor_close(cursor);
+    if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
+}
+
+static void move_table(Relation table) {
+    claims_settle_alone(table);
+    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
+        Relation index = index_open(shape->index, AccessExclusiveLock);
+        move_to_new_space(index);
+        index_close(index, NoLock);
+    }
+    move_to_new_space(table);
+}
+
+static void make_room(Relation table) {
+    Space *space = buffer_space(relation_space(table));
+    if (!space || is_in_use(table)) return;
+    if (!buffer_can_load(space)) {
+        if (lock_for_move(table, space)) move_table(table);
+    } else if (buffer_should_load(space)) {
+        claims_settle_alone(table);
+        buffer_load(space);
+        foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) buffer_relieve(shape->space);
+    }
+}
+
+Display *copying_begin_batch(Relation table, int count, Row **rows) {
+    Statement *statement = current_statement;
+    if (statement->batch_memory) MemoryContextReset(statement->batch_memory);
+    else statement->batch_memory = AllocSetContextCreate(statement->memory, "OuroDB batch", ALLOCSET_DEFAULT_SIZES);
+    make_room(table);
+    MemoryContext caller = MemoryContextSwitchTo(statement->batch_memory);
+    Display *display = display_create();
+    *rows = palloc0_array(Row, count);
+    MemoryContextSwitchTo(caller);
+    display_show(display, RelationGetRelid(table), *rows, count);
+    return display;
+}

@@ -1,0 +1,41 @@
+/* PostgreSQL comes back to a version of a row by its ctid, which is too short for a key. So a ctid names a copy of the
+ * row that the transaction keeps: the first in memory, the others in a temporary file.
+ */
+
+#pragma once
+
+#include "rows.h"
+
+#include "lib/ilist.h"
+
+typedef enum {
+    KEEP_NONE,      /* The ctid lasts while its row is on display. */
+    KEEP_ROW,       /* It lasts for the transaction. */
+    KEEP_IDENTITY,  /* And the same version always gets the same ctid, which costs memory for each row. */
+} Keeping;
+
+/* Rows that have a ctid without being kept: the current one of a scan, or a batch of COPY. */
+typedef struct {
+    Oid table;
+    const Row *rows;
+    int count;
+    uint64 first_number;
+    dlist_node link;
+    MemoryContextCallback on_free;
+} Display;
+
+/* The display lasts as long as the current memory context. */
+Display *display_create(void);
+
+void display_show(Display *display, Oid table, const Row *rows, int count);
+
+ItemPointerData display_ctid(const Display *display, int position);
+
+ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping);
+
+/* The row has no value if it is another table's. An unknown ctid raises an error. */
+Row ctid_row(Relation table, ItemPointer ctid);
+
+void ctids_close_file(void);
+
+void ctids_end(void);

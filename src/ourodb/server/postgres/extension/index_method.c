@@ -1,0 +1,139 @@
+/* PostgreSQL's own index methods, which turn to the store if the index's table is there. So the catalog, dumps and
+ * clients see plain btree indexes with their usual operator classes. An index's own file stays empty.
+ */
+
+#include "methods.h"
+
+#include "advice.h"
+#include "builds.h"
+#include "entries.h"
+#include "ourodb.h"
+#include "refusals.h"
+
+#include "access/amapi.h"
+#include "pgstat.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+
+typedef struct {
+    Oid oid;
+    PGFunction handler;
+    IndexAmRoutine original;
+} Method;
+
+static Method methods[] = {
+    {.oid = F_BTHANDLER, .handler = bthandler},     {.oid = F_HASHHANDLER, .handler = hashhandler},
+    {.oid = F_GISTHANDLER, .handler = gisthandler}, {.oid = F_GINHANDLER, .handler = ginhandler},
+    {.oid = F_SPGHANDLER, .handler = spghandler},   {.oid = F_BRINHANDLER, .handler = brinhandler},
+};
+
+static Method *method_of(Oid handler) {
+    for (size_t i = 0; i < lengthof(methods); i++) {
+        if (methods[i].oid == handler) return &methods[i];
+    }
+    refuse("an alias of an index handler", "Name the built-in handler.");
+}
+
+static IndexAmRoutine *original(Relation index) { return &method_of(index->rd_amhandler)->original; }
+
+static bool reads_store(IndexScanDesc scan) { return scan->heapRelation && table_is_stored(scan->heapRelation); }
+
+static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
+    return table_is_stored(table) ? build_index(table, index, info) : original(index)->ambuild(table, index, info);
+}
+
+static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,
+                   bool is_unchanged, IndexInfo *info) {
+    if (!table_is_stored(table)) return original(index)->aminsert(index, values, nulls, ctid, table, check, is_unchanged, info);
+    scratch_begin();
+    bool is_alone = entry_insert(table, index, values, nulls, ctid_row(table, ctid), check);
+    scratch_end();
+    return is_alone;
+}
+
+static IndexBulkDeleteResult *clean_up(IndexVacuumInfo *info, IndexBulkDeleteResult *result) {
+    return index_is_stored(info->index) ? NULL : original(info->index)->amvacuumcleanup(info, result);
+}
+
+static int tree_height(Relation index) { return index_is_stored(index) ? 0 : original(index)->amgettreeheight(index); }
+
+static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) {
+    if (!index_is_stored(index)) return original(index)->ambeginscan(index, key_count, order_count);
+    IndexScanDesc scan = RelationGetIndexScan(index, key_count, order_count);
+    /* PostgreSQL names the table only after this call. */
+    Cursor *cursor = cursor_open(NULL);
+    cursor->advice.keeping = KEEP_IDENTITY;
+    scan->opaque = cursor;
+    return scan;
+}
+
+static void rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orders, int order_count) {
+    if (!reads_store(scan)) {
+        original(scan->indexRelation)->amrescan(scan, keys, key_count, orders, order_count);
+        return;
+    }
+    if (keys && scan->numberOfKeys > 0) memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
+    cursor_reset(scan->opaque);
+}
+
+/* ON CONFLICT and exclusion constraints search with a dirty snapshot, and one condition for each column. */
+static void start_search_for_conflicts(IndexScanDesc scan) {
+    IndexValues wanted;
+    for (int i = 0; i < scan->numberOfKeys; i++) {
+        wanted.values[i] = scan->keyData[i].sk_argument;
+        wanted.nulls[i] = scan->keyData[i].sk_flags & SK_ISNULL;
+    }
+    entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls);
+    /* The lock has waited for other writers, so the executor need not. */
+    scan->xs_snapshot->xmin = InvalidTransactionId;
+    scan->xs_snapshot->xmax = InvalidTransactionId;
+    scan->xs_snapshot->speculativeToken = 0;
+}
+
+static void start_search(IndexScanDesc scan, ScanDirection direction) {
+    Cursor *cursor = scan->opaque;
+    IndexShape *shape = shape_of_index(scan->indexRelation);
+    MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
+    cursor->table = scan->heapRelation;
+    if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY) {
+        start_search_for_conflicts(scan);
+    } else {
+        Search search = search_for(shape, scan->keyData, scan->numberOfKeys);
+        cursor_start(cursor, view_of(scan->xs_snapshot), search, shape->has_entries);
+        if (ScanDirectionIsForward(direction)) advice_read_by_lock(cursor);
+    }
+    MemoryContextSwitchTo(caller);
+    pgstat_count_index_scan(scan->indexRelation);
+    if (scan->instrument) scan->instrument->nsearches++;
+}
+
+static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
+    if (!reads_store(scan)) return original(scan->indexRelation)->amgettuple(scan, direction);
+    Cursor *cursor = scan->opaque;
+    if (!cursor->view.moment) start_search(scan, direction);
+    if (!cursor_step(cursor, direction)) return false;
+    ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
+    scan->xs_heaptid = cursor_ctid(cursor);
+    scan->xs_recheck = !cursor->search.is_exact;
+    return true;
+}
+
+static void end_scan(IndexScanDesc scan) {
+    if (reads_store(scan)) cursor_close(scan->opaque);
+    else original(scan->indexRelation)->amendscan(scan);
+}
+
+Datum index_handler(PG_FUNCTION_ARGS) {
+    Method *method = method_of(fcinfo->flinfo->fn_oid);
+    IndexAmRoutine *routine = (IndexAmRoutine *)DatumGetPointer(method->handler(fcinfo));
+    method->original = *routine;
+    routine->ambuild = build;
+    routine->aminsert = insert;
+    routine->amvacuumcleanup = clean_up;
+    routine->ambeginscan = begin_scan;
+    routine->amrescan = rescan;
+    routine->amendscan = end_scan;
+    if (routine->amgettuple) routine->amgettuple = next_entry;
+    if (routine->amgettreeheight) routine->amgettreeheight = tree_height;
+    PG_RETURN_POINTER(routine);
+}

@@ -1,0 +1,17 @@
+/* What the access methods of tables and of indexes share. An index scan has its cursor in `opaque`. */
+
+#pragma once
+
+#include "cursor.h"
+
+#include "access/relscan.h"
+
+typedef struct {
+    TableScanDescData base;
+    Cursor *cursor;
+} TableScan;
+
+typedef struct {
+    IndexFetchTableData base;
+    const Row *found; /* By the index scan, if the fetch belongs to one. */
+} IndexFetch;

@@ -1,0 +1,48 @@
+/* The extension with which a stock PostgreSQL keeps its tables, indexes and catalog in OuroDB.
+ *
+ * From the executor down: table_method.c and index_method.c are what PostgreSQL calls. They read through cursor.c, and
+ * write through changes.c and entries.c, in the formats of rows.h and keys.c. transaction.c keeps the writes in
+ * buffer.c until the commit, and gateway.c speaks to the node. This file starts the parts, and ends transactions.
+ */
+
+#include "ourodb.h"
+
+#include "catalog.h"
+#include "planner.h"
+#include "shapes.h"
+#include "statement.h"
+#include "transaction.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+
+PG_MODULE_MAGIC;
+
+static void on_transaction(XactEvent event, void *argument) {
+    if (event == XACT_EVENT_PRE_COMMIT) {
+        catalog_publish();
+        ctids_close_file();
+        transaction_commit();
+    } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
+        transaction_end(event == XACT_EVENT_COMMIT);
+        ctids_end();
+        shapes_end();
+    }
+}
+
+static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument) {
+    if (event == SUBXACT_EVENT_ABORT_SUB) transaction_roll_back(own);
+}
+
+void _PG_init(void) {
+    if (!process_shared_preload_libraries_in_progress)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
+    gateway_init();
+    shapes_init();
+    statement_init();
+    planner_init();
+    RegisterXactCallback(on_transaction, NULL);
+    RegisterSubXactCallback(on_subtransaction, NULL);
+    catalog_init();
+}

@@ -1,0 +1,13 @@
+/* Tells the planner what stored tables and indexes can do, and what it costs. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "storage/block.h"
+#include "utils/relcache.h"
+
+void planner_init(void);
+
+/* Like relation_estimate_size. */
+void planner_estimate_size(Relation table, int32 *widths, BlockNumber *pages, double *rows, double *visible_share);

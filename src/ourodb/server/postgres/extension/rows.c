@@ -1,0 +1,58 @@
+/* Between the values of rows and PostgreSQL's tuples. */
+
+#include "rows.h"
+
+#include "gateway.h"
+
+#include "access/heaptoast.h"
+#include "access/xact.h"
+#include "common/pg_prng.h"
+#include "utils/memutils.h"
+
+RowHead row_new_head(void) {
+    static uint64 last;
+    if (last == 0) last = pg_prng_uint64(&pg_global_prng_state);
+    last++;
+    return (RowHead){last, (uint32)last << 1, (uint32)last};
+}
+
+Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command) {
+    if (HeapTupleHasExternal(tuple)) tuple = toast_flatten_tuple(tuple, columns);
+    if (sizeof head + tuple->t_len > VALUE_BYTES_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("a row of %u bytes is over OuroDB's limit of %d MiB", tuple->t_len, VALUE_BYTES_MAX >> 20),
+                errhint("Split the value over several rows."));
+    Bytes value = bytes_join((Bytes){(char *)&head, sizeof head}, (Bytes){(char *)tuple->t_data, tuple->t_len});
+    HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof head);
+    header->t_choice.t_heap = (HeapTupleFields){GetCurrentTransactionId(), InvalidTransactionId, {command}};
+    header->t_infomask = (header->t_infomask & ~HEAP_XACT_MASK) | HEAP_XMAX_INVALID;
+    header->t_infomask2 &= ~HEAP2_XACT_MASK;
+    ItemPointerSetInvalid(&header->t_ctid);
+    return value;
+}
+
+void row_mark_after_move(Bytes value) { ((RowHead *)value.data)->birth |= BIRTH_AFTER_MOVE; }
+
+void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {
+    Bytes stored = bytes_from(value, sizeof(RowHead));
+    ItemPointerData place = ctid ? *ctid : (ItemPointerData){0};
+    HeapTuple tuple = MemoryContextAlloc(slot->tts_mcxt, HEAPTUPLESIZE + stored.length);
+    *tuple = (HeapTupleData){stored.length, place, table, memcpy((char *)tuple + HEAPTUPLESIZE, stored.data, stored.length)};
+    ExecForceStoreHeapTuple(tuple, slot, true);
+    slot->tts_tid = place;
+    slot->tts_tableOid = table;
+}
+
+TupleTableSlot *row_slot(Relation table, Bytes value) {
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsHeapTuple);
+    /* The open table keeps its descriptor. */
+    ReleaseTupleDesc(slot->tts_tupleDescriptor);
+    row_show(RelationGetRelid(table), value, NULL, slot);
+    return slot;
+}
+
+void scratch_begin(void) {
+    MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "OuroDB scratch", ALLOCSET_DEFAULT_SIZES));
+}
+
+void scratch_end(void) { MemoryContextDelete(MemoryContextSwitchTo(MemoryContextGetParent(CurrentMemoryContext))); }

@@ -1,0 +1,210 @@
+/* The table access method. A table's own file exists, as PostgreSQL expects, and stays empty. */
+
+#include "methods.h"
+
+#include "buffer.h"
+#include "builds.h"
+#include "changes.h"
+#include "ourodb.h"
+#include "planner.h"
+#include "refusals.h"
+#include "statement.h"
+
+#include "access/multixact.h"
+#include "catalog/storage.h"
+#include "commands/defrem.h"
+#include "pgstat.h"
+#include "storage/smgr.h"
+#include "utils/snapmgr.h"
+
+static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsHeapTuple; }
+
+static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
+                                ParallelTableScanDesc parallel, uint32 flags) {
+    if (flags & SO_TYPE_SAMPLESCAN) refuse("TABLESAMPLE", "Use WHERE random() < a fraction.");
+    if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
+    RelationIncrementReferenceCount(table);
+    TableScan *scan = palloc_object(TableScan);
+    *scan = (TableScan){{.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, cursor_open(table)};
+    scan->cursor->advice.keeping = current_statement->keeping;
+    return &scan->base;
+}
+
+static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
+    cursor_reset(((TableScan *)scan)->cursor);
+}
+
+static void end_scan(TableScanDesc scan) {
+    cursor_close(((TableScan *)scan)->cursor);
+    RelationDecrementReferenceCount(scan->rs_rd);
+    if (scan->rs_flags & SO_TEMP_SNAPSHOT) UnregisterSnapshot(scan->rs_snapshot);
+    pfree(scan);
+}
+
+static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    bool is_counted = scan->rs_flags & SO_TYPE_SEQSCAN;
+    if (!cursor->view.moment) {
+        MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
+        cursor_start(cursor, view_of(scan->rs_snapshot), search_under(relation_space(scan->rs_rd)), false);
+        MemoryContextSwitchTo(caller);
+        if (is_counted) pgstat_count_heap_scan(scan->rs_rd);
+    }
+    const Row *row = cursor_step(cursor, direction);
+    if (!row) {
+        ExecClearTuple(slot);
+        return false;
+    }
+    ItemPointerData ctid = cursor_ctid(cursor);
+    row_show(RelationGetRelid(scan->rs_rd), row->value, &ctid, slot);
+    if (is_counted) pgstat_count_heap_getnext(scan->rs_rd);
+    return true;
+}
+
+static Size refuse_parallel_scan(Relation table) { refuse("parallel scans", "Read the table with SQL."); }
+
+/* Without a slot it only tells whether the snapshot sees the version. */
+static bool fetch_version(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot) {
+    scratch_begin();
+    Row row = ctid_row(table, ctid);
+    bool is_visible = row_is_visible(row, snapshot);
+    if (is_visible && slot) row_show(RelationGetRelid(table), row.value, ctid, slot);
+    scratch_end();
+    return is_visible;
+}
+
+static bool satisfies_snapshot(Relation table, TupleTableSlot *slot, Snapshot snapshot) {
+    return fetch_version(table, &slot->tts_tid, snapshot, NULL);
+}
+
+static bool is_valid_ctid(TableScanDesc scan, ItemPointer ctid) { return ItemPointerIsValid(ctid); }
+
+/* For WHERE CURRENT OF: the version of a cursor's row that the scan sees. */
+static void find_latest_version(TableScanDesc scan, ItemPointer ctid) {
+    scratch_begin();
+    View view = view_of(scan->rs_snapshot);
+    Row row = ctid_row(scan->rs_rd, ctid);
+    Row latest = row;
+    Write *write;
+    while ((write = item_write_seen(buffer_find(latest.key), view.command)) && write->moved_to) latest.key = write->moved_to->key;
+    if (row.value.data) latest.value = transaction_get_one(view, latest.key);
+    if (row_lives_in(row, latest.value)) *ctid = ctid_keep(scan->rs_rd, latest, KEEP_ROW);
+    else if (row.value.data) change_refuse_if_moved(scan->rs_rd, row);
+    scratch_end();
+}
+
+static IndexFetchTableData *begin_fetch(Relation table) {
+    IndexFetch *fetch = palloc0_object(IndexFetch);
+    fetch->base.rel = table;
+    return &fetch->base;
+}
+
+static void reset_fetch(IndexFetchTableData *fetch) { ((IndexFetch *)fetch)->found = NULL; }
+
+static void end_fetch(IndexFetchTableData *fetch) { pfree(fetch); }
+
+static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot,
+                        bool *has_more, bool *is_dead) {
+    const Row *found = ((IndexFetch *)fetch)->found;
+    *has_more = false;
+    if (!found) return fetch_version(fetch->rel, ctid, snapshot, slot);
+    row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
+    return true;
+}
+
+static void create_storage(Relation table, const RelFileLocator *locator, char persistence, TransactionId *frozen,
+                           MultiXactId *oldest_multi) {
+    if (persistence == RELPERSISTENCE_TEMP) refuse("temporary tables in its own access method", "Use CREATE TEMPORARY TABLE.");
+    *frozen = InvalidTransactionId;
+    *oldest_multi = InvalidMultiXactId;
+    smgrclose(RelationCreateStorage(*locator, persistence, true));
+    buffer_make_space(space_of(locator->dbOid, locator->relNumber));
+}
+
+static void truncate_new_table(Relation table) { build_new_space(table); }
+
+static void refuse_tablespace(Relation table, const RelFileLocator *locator) { refuse("tablespaces", "Leave the table where it is."); }
+
+static void copy_for_cluster(Relation from, Relation to, Relation index, bool sorts, TransactionId oldest,
+                             TransactionId *frozen, MultiXactId *oldest_multi, double *rows, double *removed, double *dead) {
+    *frozen = InvalidTransactionId;
+    *oldest_multi = InvalidMultiXactId;
+    *rows = build_copy(from, to);
+}
+
+/* There is nothing to clean. The report keeps autovacuum from coming back. */
+static void report_vacuum(Relation table, struct VacuumParams *parameters, BufferAccessStrategy strategy) {
+    PgStat_StatTabEntry *counts = pgstat_fetch_stat_tabentry(RelationGetRelid(table));
+    pgstat_report_vacuum(RelationGetRelid(table), false, counts ? counts->live_tuples : 0, 0, GetCurrentTimestamp());
+}
+
+/* To ANALYZE a table is one block, from whose rows it draws its sample. */
+static uint64 size_of_fork(Relation table, ForkNumber fork) { return fork == MAIN_FORKNUM ? BLCKSZ : 0; }
+
+static bool next_sample_block(TableScanDesc scan, ReadStream *blocks) {
+    BufferAccessStrategy strategy;
+    return BlockNumberIsValid(read_stream_next_block(blocks, &strategy));
+}
+
+static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead, TupleTableSlot *slot) {
+    if (!next_row(scan, ForwardScanDirection, slot)) return false;
+    *live += 1;
+    return true;
+}
+
+/* The built-in index methods never get here (index_method.c). */
+static double refuse_index_method(Relation table, Relation index, IndexInfo *info, bool syncs, bool takes_any,
+                                  bool reports, BlockNumber first, BlockNumber count, IndexBuildCallback callback,
+                                  void *state, TableScanDesc scan) {
+    refuse(psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam)), "Use a btree or hash index.");
+}
+
+static void refuse_validation(Relation table, Relation index, IndexInfo *info, Snapshot snapshot,
+                              struct ValidateIndexState *state) {
+    refuse("building an index concurrently", "Leave out CONCURRENTLY.");
+}
+
+static bool needs_toast_table(Relation table) { return false; }
+
+static const TableAmRoutine routine = {
+    .type = T_TableAmRoutine,
+    .slot_callbacks = slot_callbacks,
+    .scan_begin = begin_scan,
+    .scan_end = end_scan,
+    .scan_rescan = rescan,
+    .scan_getnextslot = next_row,
+    .parallelscan_estimate = refuse_parallel_scan,
+    .index_fetch_begin = begin_fetch,
+    .index_fetch_reset = reset_fetch,
+    .index_fetch_end = end_fetch,
+    .index_fetch_tuple = fetch_found,
+    .tuple_fetch_row_version = fetch_version,
+    .tuple_tid_valid = is_valid_ctid,
+    .tuple_get_latest_tid = find_latest_version,
+    .tuple_satisfies_snapshot = satisfies_snapshot,
+    .tuple_insert = change_insert,
+    .tuple_insert_speculative = change_insert_speculative,
+    .tuple_complete_speculative = change_complete_speculative,
+    .multi_insert = change_insert_many,
+    .tuple_delete = change_delete,
+    .tuple_update = change_update,
+    .tuple_lock = change_lock,
+    .relation_set_new_filelocator = create_storage,
+    .relation_nontransactional_truncate = truncate_new_table,
+    .relation_copy_data = refuse_tablespace,
+    .relation_copy_for_cluster = copy_for_cluster,
+    .relation_vacuum = report_vacuum,
+    .scan_analyze_next_block = next_sample_block,
+    .scan_analyze_next_tuple = next_sample_row,
+    .index_build_range_scan = refuse_index_method,
+    .index_validate_scan = refuse_validation,
+    .relation_size = size_of_fork,
+    .relation_needs_toast_table = needs_toast_table,
+    .relation_estimate_size = planner_estimate_size,
+};
+
+bool table_is_stored(Relation table) { return table->rd_tableam == &routine; }
+
+PG_FUNCTION_INFO_V1(ourodb_table_handler);
+
+Datum ourodb_table_handler(PG_FUNCTION_ARGS) { PG_RETURN_POINTER(&routine); }
