@@ -42,7 +42,7 @@ class Versions:
         if self._may_be_newer:
             past = self._rows.use.past
             assert past is not None
-            if self._at_us < max(past.forgotten_us, past.spoiled_us, wall_us - past.kept_s * MICROS):
+            if self._at_us < max(past.forgotten_us, wall_us - past.kept_s * MICROS):
                 raise NotKept
 
     def get(self, item: Get, answer: Answer) -> Wait | None:
