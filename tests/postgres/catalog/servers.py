@@ -1,0 +1,47 @@
+"""What the catalog's tests do with servers."""
+
+import os
+import re
+import signal
+import subprocess
+from pathlib import Path
+
+from ourodb.testing.process import until
+
+SCHEMA = Path(__file__).with_name("schema.sql")
+
+
+def new_seat(ring):
+    """Kill PostgreSQL, and wait until the node has started another from an empty folder."""
+    node = ring.wait_for_postgres()
+    old = node.postgres_pid
+    os.kill(old, signal.SIGQUIT)
+    until(lambda: node.postgres_pid != old, node.last_words, pause_s=0.1)
+    ring.wait_for_postgres()
+
+
+def rows(connection, statements):
+    """Of the last statement."""
+    with connection.cursor() as cursor:
+        cursor.execute(statements)
+        return cursor.fetchall() if cursor.description else None
+
+
+def value(connection, statements):
+    ((only,),) = rows(connection, statements)
+    return only
+
+
+def run(program, *arguments):
+    done = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def load(programs, url, script):
+    run(programs / "psql", "-X", "--set=ON_ERROR_STOP=1", f"--file={script}", url)
+
+
+def dump(program, url, *options):
+    """The lines, without psql's commands that have a random key."""
+    return re.sub(r"(?m)^\\(un)?restrict .*", "", run(program, f"--dbname={url}", *options)).splitlines()

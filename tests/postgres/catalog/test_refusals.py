@@ -1,0 +1,143 @@
+"""What OuroDB lacks is refused by name, with a hint; what it does differently, it says."""
+
+import select
+
+import psycopg2
+import pytest
+from tests.postgres.catalog.servers import new_seat, rows, value
+
+LEVEL = "default_transaction_isolation"
+REFUSED = {
+    "BEGIN ISOLATION LEVEL SERIALIZABLE": "SERIALIZABLE",
+    "BEGIN; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE": "SERIALIZABLE",
+    "BEGIN; SET transaction_isolation = 'Serializable'": "SERIALIZABLE",
+    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE": "SERIALIZABLE",
+    f"SELECT set_config('{LEVEL}', 'serializable', false)": "SERIALIZABLE",
+    f"ALTER ROLE postgres SET {LEVEL} = serializable": "SERIALIZABLE",
+    f"ALTER DATABASE postgres SET {LEVEL} = serializable": "SERIALIZABLE",
+    f"CREATE FUNCTION f() RETURNS int SET {LEVEL} = serializable RETURN 1": "SERIALIZABLE",
+    "DO 'BEGIN COMMIT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; END'": "SERIALIZABLE",
+    "BEGIN; PREPARE TRANSACTION 'a'": "PREPARE TRANSACTION",
+    "SELECT pg_export_snapshot()": "pg_export_snapshot",
+    "BEGIN; SET TRANSACTION SNAPSHOT '1-1'": "SET TRANSACTION SNAPSHOT",
+    "CREATE TABLESPACE s LOCATION ''": "tablespaces",
+    "SELECT lo_from_bytea(0, 'a')": "large objects",
+    "CREATE PUBLICATION p": "publications",
+    "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false)": "subscriptions",
+    "SELECT pg_create_logical_replication_slot('s', 'pgoutput')": "replication slots",
+    "SELECT pg_create_physical_replication_slot('s')": "replication slots",
+    "SELECT pg_replication_origin_create('o')": "replication origins",
+    "SELECT pg_backup_start('b')": "backups of the data folder",
+    "ALTER SYSTEM SET work_mem = '1MB'": "ALTER SYSTEM",
+    "SET track_counts = off": "track_counts",
+    "SET allow_system_table_mods = on": "allow_system_table_mods",
+    "CREATE EXTENSION pageinspect": 'the extension "pageinspect"',
+    "CREATE ACCESS METHOD m TYPE TABLE HANDLER heap_tableam_handler": "other access methods",
+    "CREATE DATABASE d OID 70000": "choosing a database's OID",
+    "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de'": "databases with a locale",
+    "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C.UTF-8'": "databases with a locale",
+    "CREATE TEMP SEQUENCE s; CREATE TABLE t (a int DEFAULT nextval('s'))": "lasting objects that depend",
+}
+# A value to store, and what holds for it.
+EXTENSIONS = {
+    "bloom": ("'bloom'::name", "v IN (SELECT amname FROM pg_am)"),
+    "btree_gin": ("1.5", "gin_numeric_cmp(v, 2) < 0"),
+    "btree_gist": ("3", "v <-> 5 = 2"),
+    "citext": ("'Ä'::citext", "v = 'ä'"),
+    "cube": ("cube(1, 3)", "v @> cube(2)"),
+    "earthdistance": ("ll_to_earth(50, 8)", "round(latitude(v)) = 50"),
+    "fuzzystrmatch": ("'cat'::text", "levenshtein(v, 'cut') = 1"),
+    "hstore": ("'a=>b'::hstore", "v -> 'a' = 'b'"),
+    "intarray": ("ARRAY[2, 1]", "v @@ '1&2'"),
+    "isn": ("'978-0-393-04002-9'::isbn13", "is_valid(v)"),
+    "ltree": ("'a.b'::ltree", "v <@ 'a'"),
+    "pg_stat_statements": ("0", "v < (SELECT count(*) FROM pg_stat_statements)"),
+    "pg_trgm": ("'слово'::text", "v % 'слова'"),
+    "pgcrypto": ("crypt('a', gen_salt('md5'))", "crypt('a', v) = v"),
+    "plpgsql": ("'plpgsql'::name", "v IN (SELECT lanname FROM pg_language)"),
+    "tablefunc": ("3", "v = (SELECT count(*) FROM normal_rand(v, 0, 1))"),
+    "unaccent": ("'é'::text", "unaccent(v) = 'e'"),
+    "uuid-ossp": ("uuid_generate_v4()", "v <> uuid_nil()"),
+}
+
+
+def refusal(connection, statement):
+    with pytest.raises(psycopg2.errors.FeatureNotSupported) as caught:
+        rows(connection, statement)
+    return caught.value.diag
+
+
+@pytest.mark.parametrize("statement", REFUSED)
+def test_statement_is_refused(statement, postgres_node, connect):
+    said = refusal(connect(postgres_node.postgres_url()), statement)
+    assert said.message_primary.startswith(f"OuroDB does not support {REFUSED[statement]}")
+    assert said.message_hint
+
+
+@pytest.mark.parametrize("options", [{"options": f"-c {LEVEL}=serializable"}, {"replication": "database"}])
+def test_login_is_refused(options, postgres_node):
+    with pytest.raises(psycopg2.OperationalError, match="OuroDB does not support"):
+        psycopg2.connect(postgres_node.postgres_url(), **options)
+
+
+def test_each_listed_extension_works_on_the_next_server(postgres_node, url, connect):
+    session = connect(url)
+    assert refusal(session, "CREATE EXTENSION vector").message_hint == f"It supports {', '.join(EXTENSIONS)}."
+    for name, (stored, _) in EXTENSIONS.items():
+        rows(
+            session,
+            f'CREATE EXTENSION IF NOT EXISTS "{name}"; CREATE TABLE "of {name}" AS SELECT {stored} AS v',
+        )
+    new_seat(postgres_node)
+    session = connect(url)
+    for name, (_, condition) in EXTENSIONS.items():
+        assert value(session, f'SELECT {condition} FROM "of {name}"'), name
+
+
+def test_only_temporary_tables_are_local(url, connect):
+    session = connect(url)
+    for statement in (
+        "CREATE TEMP TABLE t1 () USING heap; ALTER TABLE t1 SET ACCESS METHOD DEFAULT",
+        "CREATE TABLE pg_temp.t2 ()",
+        "EXPLAIN ANALYZE SELECT 1 INTO TEMP t3",
+        "SET search_path = pg_temp; CREATE TABLE t4 AS SELECT 1; RESET search_path",
+        "SET default_table_access_method = local_heap",
+        "CREATE TABLE t5 () USING local_heap; ALTER TABLE t5 SET ACCESS METHOD local_heap",
+        "EXPLAIN ANALYZE CREATE MATERIALIZED VIEW t6 AS SELECT 1",
+        "CREATE SCHEMA s CREATE TABLE t7 ()",
+        "PREPARE p AS SELECT 1 INTO t8; EXECUTE p",
+    ):
+        rows(session, statement)
+    methods = (
+        "SELECT amname FROM pg_class JOIN pg_am a ON a.oid = relam WHERE relname ~ '^t.$' ORDER BY relname"
+    )
+    assert rows(session, methods) == [("local_heap",)] * 4 + [("heap",)] * 4
+
+
+def test_concurrently_builds_under_the_lock_and_warns(url, connect):
+    session = connect(url)
+    rows(
+        session,
+        "CREATE TABLE t AS SELECT 1 AS a; CREATE MATERIALIZED VIEW v AS TABLE t; INSERT INTO t VALUES (2)",
+    )
+    for statement in (
+        "CREATE UNIQUE INDEX CONCURRENTLY i ON v (a)",
+        "REINDEX INDEX CONCURRENTLY i",
+        "REFRESH MATERIALIZED VIEW CONCURRENTLY v",
+    ):
+        rows(session, statement)
+        assert "without CONCURRENTLY" in session.notices.pop()
+    assert value(session, "SET enable_seqscan = off; SELECT a FROM v WHERE a = 2") == 2
+    rows(session, "DROP INDEX CONCURRENTLY i")
+    with pytest.raises(psycopg2.errors.ActiveSqlTransaction):
+        rows(session, "BEGIN; CREATE INDEX CONCURRENTLY ON t (a)")
+
+
+def test_advisory_locks_and_notifications_reach_other_sessions(url, connect):
+    listener, writer = connect(url), connect(url)
+    rows(listener, "CREATE TABLE t (a int); LISTEN news; SELECT pg_advisory_lock(1)")
+    assert not value(writer, "SELECT pg_try_advisory_lock(1)")
+    rows(writer, "INSERT INTO t VALUES (1); NOTIFY news, 'one'")
+    assert select.select([listener], [], [], 120)[0]
+    assert value(listener, "TABLE t") == 1
+    assert [notification.payload for notification in listener.notifies] == ["one"]
