@@ -18,8 +18,6 @@ REFUSED = {
     f"CREATE FUNCTION f() RETURNS int SET {LEVEL} = serializable RETURN 1": "SERIALIZABLE",
     "DO 'BEGIN COMMIT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; END'": "SERIALIZABLE",
     "BEGIN; PREPARE TRANSACTION 'a'": "PREPARE TRANSACTION",
-    "SELECT pg_export_snapshot()": "pg_export_snapshot",
-    "BEGIN; SET TRANSACTION SNAPSHOT '1-1'": "SET TRANSACTION SNAPSHOT",
     "CREATE TABLESPACE s LOCATION ''": "tablespaces",
     "SELECT lo_from_bytea(0, 'a')": "large objects",
     "CREATE PUBLICATION p": "publications",
@@ -141,3 +139,13 @@ def test_advisory_locks_and_notifications_reach_other_sessions(url, connect):
     assert select.select([listener], [], [], 120)[0]
     assert value(listener, "TABLE t") == 1
     assert [notification.payload for notification in listener.notifies] == ["one"]
+
+
+def test_an_error_of_on_commit_comes_before_the_store_commits(url, connect):
+    session = connect(url)
+    rows(session, "CREATE TABLE t (a int)")
+    rows(session, "BEGIN; INSERT INTO t VALUES (1); CREATE TABLE u ()")
+    rows(session, "CREATE TEMP TABLE parent (a int PRIMARY KEY) ON COMMIT DELETE ROWS")
+    rows(session, "CREATE TEMP TABLE child (a int REFERENCES parent)")
+    assert "ON COMMIT" in refusal(session, "COMMIT").message_primary
+    assert rows(session, "SELECT count(*), to_regclass('u') FROM t") == [(0, None)]

@@ -14,6 +14,7 @@
 #include "databases.h"
 #include "refusals.h"
 #include "sequences.h"
+#include "snapshots.h"
 #include "temporary.h"
 #include "transaction.h"
 #include "utility.h"
@@ -28,6 +29,7 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_statistic.h"
 #include "catalog/storage.h"
+#include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "storage/lwlock.h"
 #include "utils/memutils.h"
@@ -42,6 +44,7 @@ void catalog_init(void) {
     refusals_init();
     databases_init();
     sequences_init();
+    snapshots_init();
     utility_init();
     /* It must load at the start, and after us, so that its hooks call ours. Some systems package it apart. */
     char *statements = psprintf("%s/pg_stat_statements%s", pkglib_path, DLSUFFIX);
@@ -161,6 +164,8 @@ static void publish_catalogs(List *catalogs) {
 }
 
 void catalog_publish(void) {
+    /* PostgreSQL runs ON COMMIT only after the store has committed, when an error could undo nothing. */
+    PreCommit_on_commit_actions();
     /* A change of the catalog writes to the local log, and a change of our tables does not. */
     if (XactLastRecEnd == InvalidXLogRecPtr || adoption_has_run()) return;
     MemoryContext outer = MemoryContextSwitchTo(TopTransactionContext);

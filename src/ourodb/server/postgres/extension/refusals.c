@@ -17,7 +17,6 @@
 #define REFUSAL "OuroDB does not support %s"
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
 #define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
-#define SNAPSHOTS_HINT "Read in one session. Run pg_dump without --jobs."
 
 /* These keep nothing in the data folder that must last, and a test uses each. */
 static const char *const EXTENSIONS[] = {
@@ -53,11 +52,6 @@ void refusals_check_statement(Node *statement) {
     case T_CreateAmStmt:
         if (((CreateAmStmt *)statement)->amtype != AMTYPE_TABLE) return;
         refuse("other access methods for tables", "Use heap. Run pg_dump with --no-table-access-method.");
-    case T_VariableSetStmt: {
-        VariableSetStmt *set = (VariableSetStmt *)statement;
-        if (set->kind != VAR_SET_MULTI || strcmp(set->name, "TRANSACTION SNAPSHOT") != 0) return;
-        refuse("SET TRANSACTION SNAPSHOT", SNAPSHOTS_HINT);
-    }
     default: return;
     }
 }
@@ -74,7 +68,6 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, i
 
 static Datum refuse_function(PG_FUNCTION_ARGS) {
     switch (fcinfo->flinfo->fn_oid) {
-    case F_PG_EXPORT_SNAPSHOT: refuse("pg_export_snapshot", SNAPSHOTS_HINT);
     case F_PG_BACKUP_START: refuse("backups of the data folder", COPIES_HINT);
     case F_PG_REPLICATION_ORIGIN_CREATE: refuse("replication origins", COPIES_HINT);
     default: refuse("replication slots", COPIES_HINT);
@@ -118,7 +111,6 @@ static void guard_settings(void) {
 
 void refusals_init(void) {
     guard_settings();
-    builtin_replace(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot, refuse_function);
     builtin_replace(F_PG_BACKUP_START, pg_backup_start, refuse_function);
     builtin_replace(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create, refuse_function);
     builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot, refuse_function);

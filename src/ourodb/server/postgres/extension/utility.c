@@ -7,6 +7,7 @@
 #include "ourodb.h"
 #include "refusals.h"
 #include "sequences.h"
+#include "snapshots.h"
 
 #include "access/xact.h"
 #include "catalog/namespace.h"
@@ -82,11 +83,18 @@ static void remove_concurrently(Node *statement, bool is_top_level) {
     }
 }
 
-/* folder.py types `SET ourodb.adopt = database`. A function for it would stand in every catalog. */
-static bool asks_for_adoption(Node *statement) {
-    if (IsUnderPostmaster || !IsA(statement, VariableSetStmt)) return false;
-    VariableSetStmt *set = (VariableSetStmt *)statement;
-    return set->kind == VAR_SET_VALUE && strcmp(set->name, "ourodb.adopt") == 0;
+/* The statement, if it is a SET of this name. */
+static VariableSetStmt *as_set(Node *statement, const char *name) {
+    VariableSetStmt *set = IsA(statement, VariableSetStmt) ? (VariableSetStmt *)statement : NULL;
+    return set && set->args && strcmp(set->name, name) == 0 ? set : NULL;
+}
+
+static void finish_statement(Node *statement) {
+    if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
+        sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
+    }
+    VariableSetStmt *import = as_set(statement, "TRANSACTION SNAPSHOT");
+    if (import) snapshot_import_moment(strVal(&linitial_node(A_Const, import->args)->val));
 }
 
 static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
@@ -94,7 +102,8 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
                        QueryCompletion *completion) {
     if (is_read_only) planned = copyObject(planned);
     Node *statement = planned->utilityStmt;
-    if (asks_for_adoption(statement)) {
+    /* folder.py types this. A function for it would stand in every catalog. */
+    if (!IsUnderPostmaster && as_set(statement, "ourodb.adopt")) {
         adopt_catalog(atooid(ExtractSetVariableArgs((VariableSetStmt *)statement)));
         return;
     }
@@ -102,9 +111,8 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     choose_methods(statement);
     remove_concurrently(statement, context == PROCESS_UTILITY_TOPLEVEL);
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
-    CopyStmt *copy = IsA(statement, CopyStmt) ? (CopyStmt *)statement : NULL;
     statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
-    if (copy && copy->is_from) sequences_cover_identities(RangeVarGetRelid(copy->relation, NoLock, false));
+    finish_statement(statement);
 }
 
 void utility_init(void) { ProcessUtility_hook = on_utility; }
