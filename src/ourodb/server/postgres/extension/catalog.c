@@ -159,13 +159,13 @@ static void publish_catalogs(List *catalogs) {
     foreach_oid(catalog, catalogs) has_changed |= publish_rows(answers, catalog);
     PopActiveSnapshot();
     if (!has_changed) return;
+    /* PostgreSQL would run ON COMMIT after the store's commit, when a user's mistake there would end the server. */
+    PreCommit_on_commit_actions();
     catalog_reserve_oids();
     transaction_changes_catalog();
 }
 
 void catalog_publish(void) {
-    /* PostgreSQL runs ON COMMIT only after the store has committed, when an error could undo nothing. */
-    PreCommit_on_commit_actions();
     /* A change of the catalog writes to the local log, and a change of our tables does not. */
     if (XactLastRecEnd == InvalidXLogRecPtr || adoption_has_run()) return;
     MemoryContext outer = MemoryContextSwitchTo(TopTransactionContext);
