@@ -111,6 +111,7 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
     with zipfile.ZipFile(io.BytesIO(image)) as archive:
         archive.extractall(folder)
     (folder / "postgresql.conf").write_text(DEFAULTS)
+    (folder / "postgresql.auto.conf").touch()
     (folder / "pg_ident.conf").touch()
     # With the seat as their epoch, the ids of pg_current_xact_id() rise across a takeover.
     _run(programs / "pg_resetwal", f"--next-oid={next_oid}", f"--epoch={seat}", folder)
