@@ -6,6 +6,7 @@ Under pip, setup.py takes the compiler from ``variables`` itself.
 - mypyc writes C for the Python that runs it, so each version has an environment of its own, on this machine.
 - The compiler is Zig's clang, from the package ziglang. It brings glibc's headers and symbols for each machine.
 - A Python that isn't on the PATH comes from conda-forge, by micromamba. So do the headers for another machine.
+- The extension of PostgreSQL is built as a node would build it, with the headers of conda-forge's PostgreSQL.
 
 Each wheel is checked against its tag before it gets to dist/. What is fetched, and Zig's cache, stay in build/wheels.
 Source: PEP 600, "Future manylinux platform tags".
@@ -32,6 +33,8 @@ WORK: Final = ROOT / "build" / "wheels"
 SETTINGS: Final = tomllib.loads((ROOT / "pyproject.toml").read_text())
 SOURCES: Final = ("pyproject.toml", "setup.py", "mypyc.ini", "MANIFEST.in", "README.md", "LICENSE")
 REQUIREMENTS: Final = [ROOT / "requirements" / name for name in ("runtime.txt", "wheels.txt")]
+EXTENSION: Final = "ourodb/server/postgres/extension/"
+EXTENSION_LIBRARY: Final = f"{EXTENSION}ourodb.so"
 
 GLIBC: Final = (2, 28)
 """The wheels of rocksdict and cramjam need this one, so an older one would help no user."""
@@ -193,6 +196,24 @@ def variables(target: Target, include: Path) -> dict[str, str]:
     }
 
 
+def postgres_extension(target: Target) -> Path:
+    """Build the extension of PostgreSQL for the target's machine, and return the library."""
+    sys.path.insert(0, str(ROOT / "src"))
+    from ourodb.errors import ConfigurationProblem
+    from ourodb.server.postgres import library, programs
+
+    try:
+        if target.machine == platform.machine():
+            prefix = programs.fetch_programs().parent
+        else:
+            folder = WORK / f"postgresql-{target.machine}"
+            prefix = programs.fetch([programs.PACKAGE], folder, MACHINES[target.machine].conda)
+        folders = [prefix / "include" / "server", prefix / "include"]
+        return library.build(library.zig_compiler(target.machine), folders, WORK / "extension")
+    except ConfigurationProblem as problem:
+        fail(str(problem))
+
+
 def build(target: Target) -> Path:
     """Build a wheel in a copy of the sources, so that nothing of another build gets into it."""
     python = environment(target.minor)
@@ -204,6 +225,7 @@ def build(target: Target) -> Path:
     )
     for name in SOURCES:
         shutil.copy(ROOT / name, folder)
+    shutil.copy(postgres_extension(target), folder / "src" / EXTENSION_LIBRARY)
     command = (python, "-c", BACKEND, target.suffix, target.platform)
     log = folder / "log.txt"
     with log.open("w") as file:
@@ -222,18 +244,19 @@ def faults_of_wheel(wheel: Path, target: Target) -> Iterator[str]:
         *SETTINGS["tool"]["ourodb"]["compiled"],
         *SETTINGS["tool"]["ourodb"]["native"],
     ]
-    libraries = {name.replace(".", "/") + target.suffix for name in modules}
+    libraries = {name.replace(".", "/") + target.suffix for name in modules} | {EXTENSION_LIBRARY}
     with ZipFile(wheel) as archive:
         names = set(archive.namelist())
         yield from (f"{name} is missing" for name in sorted(libraries - names))
         for name in sorted(names):
             if name in libraries:
-                yield from (f"{name} {fault}" for fault in faults_of_library(archive.read(name), target))
-            elif name.endswith((".c", ".h", ".so")):
+                faults = faults_of_library(archive.read(name), target, is_module=name != EXTENSION_LIBRARY)
+                yield from (f"{name} {fault}" for fault in faults)
+            elif name.endswith((".c", ".h", ".so")) and not name.startswith(EXTENSION):
                 yield f"{name} doesn't belong there"
 
 
-def faults_of_library(content: bytes, target: Target) -> Iterator[str]:
+def faults_of_library(content: bytes, target: Target, *, is_module: bool) -> Iterator[str]:
     from elftools.elf.elffile import ELFFile
 
     library = ELFFile(io.BytesIO(content))
@@ -254,6 +277,9 @@ def faults_of_library(content: bytes, target: Target) -> Iterator[str]:
             found = re.fullmatch(r"GLIBC_(\d+)\.(\d+)[.\d]*", version.name)
             if not found or (int(found[1]), int(found[2])) > GLIBC:
                 yield f"needs {version.name}"
+    if not is_module:
+        # PostgreSQL's functions have no common prefix.
+        return
     # The linker leaves a function that this glibc lacks without a version, as it does those of Python.
     versioned = library.get_section_by_name(".gnu.version")
     for number, symbol in enumerate(library.get_section_by_name(".dynsym").iter_symbols()):

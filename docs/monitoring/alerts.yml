@@ -149,6 +149,21 @@ groups:
           summary: '{{ $value }} scheduled backups have failed in a row'
           description: The cluster keeps trying. ouro status says why the last one failed.
 
+      - alert: OuroPostgresDown
+        expr: max by (job) (ouro_postgres_candidates) > 0 and max by (job) (ouro_postgres_serving) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node runs PostgreSQL
+          description: Its clients can't connect. ouro status says why.
+
+      - alert: OuroPostgresRestarts
+        expr: sum by (job) (increase(ouro_postgres_starts_total[15m])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: PostgreSQL has started more than five times in a quarter of an hour
+          description: Each start ends all connections. The logs of the nodes say why.
+
       - alert: OuroClocksDiffer
         expr: abs(ouro_member_clock_ahead_seconds) > 0.5
         for: 5m

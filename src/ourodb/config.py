@@ -231,6 +231,26 @@ class Config:
         least=128,
         most=1 << 20,
     )
+    postgres: int = _option(
+        0,
+        "Port for PostgreSQL's clients; 0 for none. One of the nodes with this option runs the server, and another"
+        " takes over when it fails.",
+        most=65535,
+        alone=str(DEFAULT_POSTGRES_PORT),
+    )
+    postgres_password: str = _option(
+        "",
+        "Password of PostgreSQL's user postgres; @FILE reads it from a file. With it every login needs a password."
+        " Required beyond loopback, and with --auth password. Use the same value on all nodes.",
+    )
+    postgres_settings: str = _option(
+        "",
+        "Settings of PostgreSQL, as NAME=VALUE with blanks between them: 'max_connections=300 work_mem=16MB'.",
+    )
+    postgres_bin: str = _option("", "Folder with the programs of PostgreSQL 18, if the node doesn't find it.")
+    postgres_user: str = _option(
+        "", "User of the system that PostgreSQL runs as if the node is root's; nobody if not given."
+    )
     memory_mb: int = _option(
         0,
         "Memory of all processes of --cores together, MiB; write buffers and caches share it. Joins, functions and"
@@ -309,15 +329,18 @@ class Config:
         return expanded(self.data)
 
     def settings(self) -> dict[str, str]:
-        """Return all options as clients may see them: the secret is masked."""
-        hidden = {"secret": "***"}
+        """Return all options as clients may see them: secrets are masked."""
+        hidden = {"secret": "***", "postgres_password": "***"}
         return {name: hidden.get(name, str(value)) for name, value in asdict(self).items()}
 
     def chosen(self) -> dict[str, str]:
         """The options that differ from their defaults, with absolute paths, and without the secret."""
         found = {name: str(value) for name, value in asdict(self).items() if value != OPTIONS[name].default}
         found.pop("secret", None)
-        paths = [name for name in ("data", "tls_cert", "tls_key", "tls_ca") if name in found]
+        if password := self.postgres_password:
+            file = expanded(password[1:]).absolute() if password.startswith("@") else "FILE"
+            found["postgres_password"] = f"@{file}"
+        paths = [name for name in ("data", "tls_cert", "tls_key", "tls_ca", "postgres_bin") if name in found]
         return found | {name: str(expanded(found[name]).absolute()) for name in paths}
 
     @property

@@ -39,6 +39,9 @@ def main() -> None:
             assert client.query("SELECT v FROM ks.t WHERE k = 1") == [[b"from a wheel"]]
         assert node.stop() == 0
         assert NOT_COMPILED not in node.log
+    with cluster(nodes=1, postgres=True) as ring:
+        ring.psql("CREATE TABLE t (k int PRIMARY KEY, v text)", "INSERT INTO t VALUES (1, 'from a wheel')")
+        assert ring.psql("SELECT v FROM t WHERE k = 1") == "from a wheel"
     ouro = Path(sys.executable).with_name("ouro")
     tour = "\n".join(statements for _, statements in TOUR)
     printed = subprocess.check_output([ouro, "demo"], input=tour, text=True, cwd="/", timeout=600)

@@ -58,10 +58,11 @@ def test_wheels_are_chosen_by_name() -> None:
 def test_a_wheel_has_its_libraries_and_no_sources_of_them(tmp_path: Path) -> None:
     foreign = "ourodb/node.cpython-311-x86_64-linux-gnu.so"
     with ZipFile(tmp_path / "wheel", "w") as archive:
-        for name in ("ourodb/node.py", "ourodb/native.h", foreign):
+        for name in ("ourodb/node.py", "ourodb/native.h", foreign, f"{wheels.EXTENSION}ourodb.c"):
             archive.writestr(name, "")
     faults = list(wheels.faults_of_wheel(tmp_path / "wheel", wheels.Target(11, "aarch64")))
     assert "ourodb/node/node.cpython-311-aarch64-linux-gnu.so is missing" in faults
+    assert f"{wheels.EXTENSION_LIBRARY} is missing" in faults
     assert faults[-2:] == ["ourodb/native.h doesn't belong there", f"{foreign} doesn't belong there"]
 
 

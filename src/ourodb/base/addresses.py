@@ -8,6 +8,8 @@ from urllib.parse import quote, urlencode
 from ourodb.base.limits import POSTGRES_CONNECT_SECONDS
 
 PORT = re.compile(r"[0-9]{1,5}")
+POSTGRES_URL_LINE = "PostgreSQL's clients connect to "
+"""Begins the line in which ``ouro serve`` prints their URL."""
 
 
 def format_address(host: str, port: int) -> str:

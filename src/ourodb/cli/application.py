@@ -31,6 +31,7 @@ from ourodb.cli.jobs import JOBS
 from ourodb.cli.metadata import metadata, recover
 from ourodb.cli.operations import operations, rebalance
 from ourodb.cli.output import folding, refuse, set_encoding_errors
+from ourodb.cli.postgres import install_postgres
 from ourodb.cli.ranges import lead, merge, move, ranges, split
 from ourodb.cli.removal import decommission, heal, remove
 from ourodb.cli.repair import repair, verify
@@ -185,6 +186,10 @@ def up(
     admin_port: Annotated[
         int | None, typer.Option(help="Port of the admin API and metrics.", show_default="7070")
     ] = None,
+    postgres: Annotated[bool, typer.Option("--postgres", help="Serve PostgreSQL's clients, too.")] = False,
+    postgres_port: Annotated[
+        int | None, typer.Option(help="Port for those; turns on --postgres.", show_default="5432")
+    ] = None,
     tls: Annotated[
         bool,
         typer.Option("--tls", help="Use TLS, with the ring's own authority: ca.pem in its folder."),
@@ -207,6 +212,7 @@ def up(
     asked = Asked(
         nodes, dcs, racks, cql_port, peer_port, admin_port, tuple(serve_options or ()), tls, force, delay_ms
     )
+    asked = replace(asked, postgres=postgres, postgres_port=postgres_port)
     return bring_up(Path(data), asked, as_json=json)
 
 
@@ -227,6 +233,7 @@ def down(
 
 application.command("start", help="The same as up.")(up)
 application.command("stop", help="The same as down.")(down)
+application.command()(install_postgres)
 
 
 @application.command()

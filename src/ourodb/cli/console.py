@@ -40,7 +40,8 @@ def print_report(report: Any, render: Callable[[Any, int], RenderableType], *, a
     if as_json:
         say_json(report)
     else:
-        console().print(render(report, width()))
+        # The terminal wraps a long URL, so that it can be copied whole.
+        console().print(render(report, width()), crop=False)
     return 0
 
 

@@ -4,7 +4,7 @@ The parent only supervises. It lays out the members once, saves the layout in th
 starts them: core 1 on the given ports, core 2 on the next ones, all with the same host id, which keeps a row's replicas
 on different machines. With ``--core-addresses`` each process has its own address and all have the same ports, because
 some drivers tell nodes apart by address alone. The parent prefixes each output line with its core's name, and prints
-one "ready" line when all processes see each other.
+one "ready" line when all processes see each other. With ``--postgres`` only the first process may run PostgreSQL.
 
 The parent logs and restarts a process that dies, at once and then with growing backoff while it keeps dying early. If a
 process can't start as configured (exit code 2) on its first try, the parent stops all: a restart won't help. A process
@@ -25,7 +25,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ourodb import NOT_COMPILED, __version__
-from ourodb.base.addresses import format_address
+from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
 from ourodb.base.children import child_command
 from ourodb.base.contact import is_running
 from ourodb.base.trust import Trust
@@ -177,6 +177,8 @@ class Cores:
         self._shared = shared
         self._stopping = asyncio.Event()
         self._exit_code = 0
+        self._is_ready = False
+        self._url_line = ""
 
     async def serve(self) -> int:
         """Start all, and watch; returns the exit code."""
@@ -255,6 +257,9 @@ class Cores:
             text = line.decode(errors="replace").rstrip()
             if READY in text and text.startswith("OuroDB "):
                 core.ready.set()
+            elif text.startswith(POSTGRES_URL_LINE):
+                self._url_line = text
+                self._tell_url()
             elif NOT_COMPILED in text:
                 # It is the same for all cores, and never the reason why one has ended.
                 if core is self.cores[0]:
@@ -272,6 +277,8 @@ class Cores:
         if self.config.join:
             seeds = ",".join(format_address(*seed) for seed in self.config.seeds)
             arguments.append(f"--join={seeds}")
+        if self.config.postgres and node.name != self.ring.nodes[0].name:
+            arguments.append("--postgres=0")
         return ["serve", *self._shared, *arguments, "--cores=1", "--core-addresses="]
 
     async def _tell_when_ready(self) -> None:
@@ -300,6 +307,13 @@ class Cores:
             f" data in {self.config.data_path.resolve()}\n"
         )
         sys.stdout.flush()
+        self._is_ready = True
+        self._tell_url()
+
+    def _tell_url(self) -> None:
+        """Scripts take the first line for the ready one."""
+        if self._is_ready and self._url_line:
+            say(self._url_line)
 
 
 def _say(text: str) -> None:

@@ -87,6 +87,7 @@ def rendered(
         _attention(report),
         head,
         _tables(report, columns, names or {}),
+        _postgres(report),
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in told_of_locations(report)],
         [sentence(text) for text in told_of_feeds(report)],
@@ -113,6 +114,12 @@ def _attention(report: Mapping[str, Any]) -> list[Text]:
     if healing["is_paused"] and not healing["nodes"]:
         others.append("healing is paused (ouro heal --resume)")
     return [*lines, *(news(text) for text in others if text not in said)]
+
+
+def _postgres(report: Mapping[str, Any]) -> list[RenderableType]:
+    if (postgres := report.get("postgres")) is None:
+        return []
+    return [sentence(postgres["text"]), Text(postgres["url"], "bold", no_wrap=True, overflow="ignore")]
 
 
 def told_of_compiling(members: Sequence[Mapping[str, Any]]) -> list[str]:

@@ -14,6 +14,8 @@ Exit codes: 0; 1 when nodes didn't come up, or didn't go down; 2 when it couldn'
 from __future__ import annotations
 
 import os
+import shlex
+import shutil
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -37,10 +39,10 @@ from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.client.local.numbers import chosen, numbers_of
-from ourodb.client.local.process import WAS_REMOVED, how_it_ended
+from ourodb.client.local.process import WAS_REMOVED, how_it_ended, who_listens
 from ourodb.client.local.residents import USUAL, residents
 from ourodb.client.local.ring import LocalRing, data_option, how_to_start, ring_that_listens, shown
-from ourodb.config import Config, expanded, load
+from ourodb.config import DEFAULT_POSTGRES_PORT, Config, expanded, load
 from ourodb.errors import ConfigurationProblem
 
 UP_SECONDS_MAX: Final = 120.0
@@ -85,6 +87,8 @@ class Asked:
     tls: bool = False
     force: bool = False
     delay_ms: int | None = None
+    postgres: bool = False
+    postgres_port: int | None = None
 
 
 def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
@@ -94,6 +98,7 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
     try:
         # Once before the folder is made for its lock, and once more when no other command can change it.
         ring = checked(folder, asked)
+        _prepare_postgres(ring.plan)
         with ring.held():
             ring = checked(folder, asked)
             running = [node for node in ring.nodes if ring.pid(node) is not None]
@@ -106,6 +111,8 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
                 ring.plan = ring.plan.grown(more)
                 bring_up(ring)
             _await_rest(ring)
+            if _postgres_port(ring.plan) and len(ring.nodes) > len(running):
+                _await_postgres(ring, len(ring.nodes) - len(running))
     except LayoutError as error:
         return refuse(f"ouro up: {error}")
     except UpError as error:
@@ -139,6 +146,11 @@ def checked(folder: Path, asked: Asked) -> LocalRing:
     stop = f"stop it first: ouro down{data_option(folder)}"
     if asked.tls and running and not _has_own_tls(path, layout.load(path)):
         raise LayoutError(f"the ring in {shown(folder)} runs without the TLS of --tls; {stop}")
+    if running and (asked.postgres or asked.postgres_port):
+        port = _postgres_port(layout.load(path))
+        if port != _postgres_port(ring.plan):
+            how = f"with PostgreSQL on port {port}" if port else "without PostgreSQL"
+            raise LayoutError(f"the ring in {shown(folder)} runs {how}; {stop}")
     if asked.delay_ms is not None and asked.delay_ms != ring.plan.delay_ms:
         if len({node.dc for node in ring.nodes}) < 2:
             raise LayoutError("--delay-ms lies between data centres; start a new ring with --dcs 2 or more")
@@ -165,6 +177,48 @@ def _check_ports(ring: LocalRing, absent: Sequence[NodePlan]) -> None:
     taken = ring.taken_ports(absent)
     if taken:
         raise LayoutError("; ".join(taken))
+    port = _postgres_port(ring.plan)
+    for node in absent if port else ():
+        if who := who_listens(node.address, port):
+            raise LayoutError(
+                f"{node.address}:{port} is taken by {who}; another port is chosen with --postgres-port"
+            )
+
+
+def _serve_config(plan: RingPlan) -> Config:
+    """The options that all nodes share. The nodes themselves report saved ones that have become invalid."""
+    try:
+        return check_options(plan.options)
+    except LayoutError:
+        return Config()
+
+
+def _postgres_port(plan: RingPlan) -> int:
+    return _serve_config(plan).postgres
+
+
+def _with_postgres(plan: RingPlan, asked: Asked, former_port: int = 0) -> RingPlan:
+    """Other options don't take a ring's PostgreSQL away, but for ``--postgres 0``."""
+    if asked.options and parser().parse_args(asked.options).postgres is not None:
+        former_port = 0
+    present = _postgres_port(plan)
+    port = asked.postgres_port or present or former_port or (DEFAULT_POSTGRES_PORT if asked.postgres else 0)
+    return plan if port == present else replace(plan, options=(*plan.options, f"--postgres={port}"))
+
+
+def _prepare_postgres(plan: RingPlan) -> None:
+    """Find PostgreSQL and build the extension, once for all nodes. Raises LayoutError."""
+    config = _serve_config(plan)
+    if not config.postgres:
+        return
+    from ourodb.server.postgres.library import find_library
+    from ourodb.server.postgres.programs import find_programs
+
+    try:
+        with console().status("Preparing the extension of PostgreSQL"):
+            find_library(find_programs(os.environ.get("OURO_POSTGRES_BIN") or config.postgres_bin))
+    except ConfigurationProblem as problem:
+        raise LayoutError(str(problem)) from problem
 
 
 def _of_cores(folder: Path) -> str:
@@ -225,6 +279,7 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
         ("--cql-port", asked.cql_port, PORT_MAX),
         ("--peer-port", asked.peer_port, PORT_MAX),
         ("--admin-port", asked.admin_port, PORT_MAX),
+        ("--postgres-port", asked.postgres_port, PORT_MAX),
     ):
         if number is not None and not 1 <= number <= (greatest or number):
             raise LayoutError(
@@ -240,6 +295,7 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
         dcs, racks = asked.dcs or 1, asked.racks or 1
         count = asked.nodes or max(3, dcs * racks)
         plan = layout.spread(count, dcs=dcs, racks=racks, ports=ports, options=asked.options)
+        plan = _with_postgres(plan, asked)
         return _secured(folder, plan) if asked.tls else plan
     plan = layout.load(folder).with_those_back(folder)
     first = plan.nodes[0]
@@ -254,11 +310,13 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
             raise LayoutError(
                 f"the ring in {shown(folder)} was made with {name} {present}, which can't be changed"
             )
+    former_port = _postgres_port(plan)
     if asked.options:
         # Other options don't take a ring's TLS away, unless they bring a certificate of their own.
         keeps_tls = (folder / CA).exists() and _has_own_tls(folder, plan) and not config.tls_cert
         plan = replace(plan, options=asked.options)
         plan = _secured(folder, plan) if keeps_tls else plan
+    plan = _with_postgres(plan, asked, former_port)
     if asked.tls:
         plan = _secured(folder, plan)
     count = len(plan.members)
@@ -385,6 +443,27 @@ def _await_rest(ring: LocalRing) -> None:
             time.sleep(REST_LOOK_EVERY_S)
 
 
+def _await_postgres(ring: LocalRing, started: int) -> None:
+    """Wait until a server takes logins, and the URL has the nodes that were started.
+
+    Raises:
+        UpError: none of them can start one, or it takes too long.
+    """
+    until = time.monotonic() + UP_SECONDS_MAX
+    with console().status("PostgreSQL starts"):
+        while True:
+            report = _status(ring).get("postgres", {})
+            problems = [one["problem"] for one in report.get("candidates", ())]
+            if report.get("node") and len(problems) >= started:
+                return
+            if (problems and all(problems)) or time.monotonic() > until:
+                why = next(filter(None, problems), f"{UP_SECONDS_MAX:.0f} s have passed")
+                raise UpError(
+                    f"the nodes are up, but PostgreSQL isn't: {why}; see ouro logs{data_option(ring.folder)}"
+                )
+            time.sleep(REST_LOOK_EVERY_S)
+
+
 def _joining(status: Mapping[str, Any]) -> list[int]:
     return [member["id"] for member in status.get("members", ()) if member["movement"] == "join"]
 
@@ -433,7 +512,9 @@ def _report(ring: LocalRing, running: Sequence[NodePlan]) -> dict[str, Any]:
         }
         for node in ring.nodes
     ]
-    return {"data": str(ring.folder.resolve()), "nodes": nodes, "delay_ms": ring.plan.delay_ms}
+    report = {"data": str(ring.folder.resolve()), "nodes": nodes, "delay_ms": ring.plan.delay_ms}
+    postgres = _status(ring).get("postgres")
+    return report | {"postgres_url": postgres["url"]} if postgres else report
 
 
 def cqlsh() -> str:
@@ -478,6 +559,10 @@ def tell(ring: LocalRing, running: Sequence[NodePlan], seconds: float) -> None:
         output.print(f"Round trip      {ring.plan.delay_ms} ms between data centres")
     output.print(f"Data in         {folder}")
     output.print(Text.assemble("Connect with    ", (f"ouro shell{option}", "bold")))
+    if postgres := status.get("postgres"):
+        psql = "psql" if shutil.which("psql") else str(Path(postgres.get("programs", ""), "psql"))
+        command = shlex.join([psql, postgres["url"]])
+        output.print(Text.assemble("PostgreSQL      ", (command, "bold")), soft_wrap=True)
     look, stop = f"ouro status{option}", f"ouro down{option}"
     output.print(Text.assemble("Look at it with ", (look, "bold"), ", stop it with ", (stop, "bold")))
     if "page" in status:

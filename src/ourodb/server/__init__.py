@@ -2,5 +2,5 @@
 
 ``daemon`` opens the store, builds the node, and stops both in order. ``net`` has the event loop, the three ports and
 TLS. ``admin`` answers the admin port's requests, and ``sandbox`` runs users' functions in processes of their own.
-``memory`` sizes the write buffers and caches.
+``memory`` sizes the write buffers and caches, and ``postgres`` runs PostgreSQL beside the node.
 """

@@ -17,8 +17,8 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import replace
-from typing import IO, Any
+from dataclasses import asdict, replace
+from typing import IO, TYPE_CHECKING, Any
 from uuid import UUID
 
 import structlog
@@ -89,6 +89,9 @@ from ourodb.server.net.worker_thread import WorkerThread
 from ourodb.storage.engine.inventory import Ascending
 from ourodb.storage.engine.rocks import RocksStore
 
+if TYPE_CHECKING:
+    from ourodb.server.postgres.supervisor import Supervisor
+
 log = structlog.get_logger()
 
 SECRET = "secret"
@@ -153,6 +156,11 @@ class Daemon:
             self.functions = FunctionProcesses(self.scheduler, config.functions_seconds, config.functions_mb)
             self.functions.check()
         self.admin_port = self.admin.take_port(config.listen, config.admin_port)
+        self._postgres: Supervisor | None = None
+        if config.postgres:
+            from ourodb.server.postgres.installation import Installation
+
+            self._installation = Installation(config, self.tls)
         self.store = RocksStore(
             config.data_path,
             self.scheduler,
@@ -258,6 +266,17 @@ class Daemon:
         await self.clients.start()
         self.transport.on_caller_lost = self._on_caller_lost
 
+    def start_postgres(self) -> None:
+        """Stand for the seat. An error in the supervisor ends the node, which may else hold a seat without a server."""
+        from ourodb.server.postgres.supervisor import Supervisor
+
+        def on_done(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and (error := task.exception()) and not self.ended.done():
+                self.ended.set_exception(error)
+
+        self._postgres = Supervisor(self.member, self._installation, self.passes.arm)
+        self._postgres.start().add_done_callback(on_done)
+
     def _build_node(self) -> Node:
         config = self.config
         address = config.advertise or config.listen
@@ -314,7 +333,12 @@ class Daemon:
             self.restoring,
             report_status=self._status,
             metrics=lambda: exposition(
-                node, self.store, self.clients, self.transport, shutil.disk_usage(self.config.data_path)
+                node,
+                self.store,
+                self.clients,
+                self.transport,
+                shutil.disk_usage(self.config.data_path),
+                None if self._postgres is None else self._postgres.local(),
             ),
             on_leave=self._note_leaving,
         )
@@ -331,6 +355,8 @@ class Daemon:
         """Finish the requests in flight, close the connections, and shut the store down."""
         if self._watching is not None:
             self._watching.cancel()
+        if self._postgres is not None:
+            await self._postgres.stop()
         if self._node is not None:
             await self._stop_node(self._node)
         await self.clients.stop()
@@ -568,6 +594,8 @@ class Daemon:
 
     def _status(self, asked: Scope) -> dict[str, Any]:
         report = status_report(self.member, asked.keyspace)
+        if self._postgres is not None:
+            report["postgres"] |= asdict(self._postgres.local())
         return {
             **report,
             "warnings": [
@@ -677,6 +705,8 @@ async def _serve(config: Config) -> int:
             # The node has served no client before. Scripts may take the first line for the ready one.
             log.info(NOT_COMPILED)
         log.info("memory", **{name: getattr(daemon.config, name) for name in (*SHARES, "joins_mb")})
+        if config.postgres:
+            daemon.start_postgres()
         daemon.admin.start(daemon.routes, daemon.gate)
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
         if daemon.ended.done():

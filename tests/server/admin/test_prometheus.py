@@ -131,13 +131,29 @@ def test_dashboard_and_alerts_of_a_ring(tmp_path: Path) -> None:
     ],
 )
 def test_an_alert_fires_while_its_fault_lasts(alert: str, series: str, tmp_path: Path) -> None:
+    check_firing(f'alertname="{alert}",member="2"', {series: "0 1 1 stale"}, tmp_path)
+
+
+def test_an_alert_fires_while_no_candidate_runs_postgres(tmp_path: Path) -> None:
+    values = {
+        'ouro_postgres_candidates{job="with"}': "2 2 2 2",
+        'ouro_postgres_serving{job="with",instance="1"}': "1 0 0 0",
+        'ouro_postgres_serving{job="with",instance="2"}': "0 0 0 1",
+        'ouro_postgres_candidates{job="without"}': "0 0 0 0",
+        'ouro_postgres_serving{job="without"}': "0 0 0 0",
+    }
+    check_firing('alertname="OuroPostgresDown"', values, tmp_path)
+
+
+def check_firing(labels: str, values: dict[str, str], tmp_path: Path) -> None:
+    """With these values of four minutes, one such alert fires, and only in the third."""
     need_prometheus()
-    firing = f'count(ALERTS{{alertname="{alert}",alertstate="firing",member="2"}}) or vector(0)'
+    firing = f'count(ALERTS{{{labels},alertstate="firing"}}) or vector(0)'
     checks = [
         {"expr": firing, "eval_time": f"{minute}m", "exp_samples": [{"labels": "{}", "value": count}]}
         for minute, count in enumerate([0, 0, 1, 0])
     ]
-    inputs = [{"series": series, "values": "0 1 1 stale"}]
+    inputs = [{"series": series, "values": each} for series, each in values.items()]
     test = {"interval": "1m", "input_series": inputs, "promql_expr_test": checks}
     path = tmp_path / "test.yml"
     path.write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": [test]}), encoding="utf-8")

@@ -12,7 +12,7 @@ POSTGRES_CONNECT_SECONDS: Final = 3
 POSTGRES_BEAT_SECONDS: Final = 1.0
 """How often the warden hears from its node, and probes the postmaster."""
 
-POSTGRES_SILENT_BEATS_MAX: Final = 7
+POSTGRES_SILENT_BEATS_MAX: Final = 6
 """The warden kills a server if its postmaster or its node misses so many beats in a row."""
 
 POSTGRES_START_BEATS_MAX: Final = 120
@@ -26,3 +26,6 @@ POSTGRES_LOG_LINE_BYTES_MAX: Final = 64 * KIB
 
 POSTGRES_UNSENT_BYTES_MAX: Final = 4 * MIB
 """The gateway takes no requests from a backend that has so much of its answers yet to read."""
+
+POSTGRES_OBJECTS_KEPT_SECONDS: Final = 86_400
+"""A build of the extension deletes the cached objects that are older."""

@@ -81,6 +81,8 @@ SLOW: Final = "slow"
 """Not empty: what is slow about the node, which wants to lead nothing (``replication.ranges.placement.slow_nodes``)."""
 VIEWS_BUILT: Final = "views_built"
 """It has built all materialized views up to this incarnation; not sent if there are no views."""
+POSTGRES: Final = "postgres"
+"""The address and state of its PostgreSQL, for display (``server.admin.postgres``); sent only with --postgres."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64

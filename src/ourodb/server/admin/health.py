@@ -12,6 +12,7 @@ from ourodb.replication.consistency import quorum
 from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
+from ourodb.server.admin.postgres import warnings_of_postgres
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
 
@@ -41,6 +42,7 @@ def problems(
             "Make room on its disk. `ouro tables` shows what fills it; DROP, TRUNCATE and DELETE still work.",
         ),
         (_of_metadata(node), ""),
+        warnings_of_postgres(node),
         (
             of_down,
             (

@@ -25,6 +25,7 @@ from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
 from ourodb.replication.detours import broken_links
 from ourodb.server.admin.backups import is_overdue
+from ourodb.server.admin.postgres import LocalServer, candidates
 from ourodb.server.net.clients import ClientServer
 from ourodb.server.net.peers import PeerTransport
 from ourodb.storage.engine.inventory import DataFile
@@ -72,6 +73,7 @@ def exposition(
     clients: ClientServer,
     transport: PeerTransport,
     disk: tuple[int, int, int],
+    postgres: LocalServer | None = None,
 ) -> Callable[[], bytes]:
     """Collect the current numbers, and return a function that formats them on any thread.
 
@@ -85,6 +87,7 @@ def exposition(
         *_health(node),
         *_backups(node),
         *_feeds(node),
+        *_postgres(node, postgres or LocalServer("", "")),
     ]
     collected += _change_indexes(node)
     tallies = tallies_of(node)
@@ -304,6 +307,26 @@ def _feeds(node: Member) -> list[Family]:
         Family("gauge", "ouro_feed_followers", "Followers of a table at this node.", labels, counts),
         Family("gauge", "ouro_feed_lag_seconds", lag, labels, lags),
         _counter("ouro_feed_events", "Rows and deletions that were sent to followers.", node.feeds.events),
+    ]
+
+
+def _postgres(node: Member, server: LocalServer) -> list[Family]:
+    return [
+        _gauge("ouro_postgres_candidates", "Members with --postgres, up or down.", len(candidates(node))),
+        _gauge(
+            "ouro_postgres_serving", "1 while this node's PostgreSQL takes logins.", server.pid is not None
+        ),
+        _counter("ouro_postgres_starts", "Servers of PostgreSQL that this node has started.", server.starts),
+        _gauge(
+            "ouro_postgres_failed_starts",
+            "Starts of PostgreSQL that have failed in a row.",
+            server.failed_starts,
+        ),
+        _gauge(
+            "ouro_postgres_connections",
+            "Connections of PostgreSQL's backends to this node.",
+            server.connections,
+        ),
     ]
 
 

@@ -32,6 +32,7 @@ from ourodb.server.admin.backups import backups_report
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.last_hour import LastHour
 from ourodb.server.admin.operations import healing_report, operations_report
+from ourodb.server.admin.postgres import postgres_report
 from ourodb.server.admin.ranges import bounds_of
 from ourodb.server.admin.status import (
     PRIMARY,
@@ -90,6 +91,7 @@ class Overview:
             "moves": {**moves, "ended": moves["ended"][:MOVES_SHOWN]},
             "splits": self._splits(),
             "backups": backups_report(node),
+            **postgres_report(node),
         }
         if asked.keyspaces:
             found["keyspaces"] = self._keyspaces()

@@ -27,6 +27,7 @@ from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.admin.backups import backups_report
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
+from ourodb.server.admin.postgres import postgres_report
 from ourodb.server.admin.ranges import space_text
 from ourodb.server.admin.upgrade import warnings_of_upgrade
 from ourodb.server.admin.vitals import vitals_of
@@ -64,6 +65,7 @@ def status_report(node: Member, name: str | None = None) -> dict[str, Any]:
         "transactions": transactions_report(node),
         "building": node.processor.index_builds.report(view.schema),
         "backups": backups_report(node),
+        **postgres_report(node),
         "locations": locations_report(node),
         "feeds": node.feeds.report(),
         "members": members_report(node, owned),

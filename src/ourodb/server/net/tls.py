@@ -18,7 +18,7 @@ from collections.abc import Callable
 from functools import partial
 from getpass import getpass
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final, NamedTuple, cast
 
 import structlog
 
@@ -125,6 +125,14 @@ class _Newest(ssl.SSLContext):
         return handshake
 
 
+class Pems(NamedTuple):
+    """The contents of a node's files for TLS."""
+
+    certificate: bytes
+    key: bytes
+    authorities: bytes
+
+
 class Tls:
     """One node's TLS settings and certificates.
 
@@ -132,6 +140,7 @@ class Tls:
         is_required: plain connections are refused.
         asks_clients: clients and operators have to present a certificate.
         certificates: those that new connections get.
+        pems: what those were read from, for PostgreSQL.
         clients, operators, peers: the contexts of the three ports.
     """
 
@@ -154,7 +163,7 @@ class Tls:
         self._told_s: dict[str, float] = {}
         """By kind of caller: when the log last said that one was refused."""
         self._seen, self._read_s = self._stamps(), time.monotonic()
-        self.certificates = self._read(self._ask_for_passphrase)
+        self.certificates, self.pems = self._read(self._ask_for_passphrase)
         self.clients = self._port("client", lambda: self.certificates.clients)
         self.operators = self._port("operator", lambda: self.certificates.operators)
         self.peers = self._port("node", lambda: self.certificates.peers)
@@ -177,7 +186,7 @@ class Tls:
             return
         self._seen, self._read_s = seen, now_s
         try:
-            renewed = self._read(self._known_passphrase)
+            renewed, pems = self._read(self._known_passphrase)
             if (flaw := renewed.flaw()) is not None and self.certificates.flaw() is None:
                 raise ConfigurationProblem(self._told(flaw))
         except ConfigurationProblem as error:
@@ -185,7 +194,7 @@ class Tls:
                 log.warning(UNUSED, reason=str(error))
             self._unused = str(error)
         else:
-            self.certificates, self._unused = renewed, ""
+            self.certificates, self.pems, self._unused = renewed, pems, ""
             log.info("certificate read again", path=str(self._cert))
 
     def warnings(self, *, is_alone: bool) -> list[str]:
@@ -208,8 +217,13 @@ class Tls:
             " server's certificate, valid now, with its chain up to an authority in that file"
         )
 
-    def _read(self, passphrase: Callable[[], str]) -> Certificates:
-        return Certificates(self._cert, self._key, self._ca, passphrase, asks_clients=self.asks_clients)
+    def _read(self, passphrase: Callable[[], str]) -> tuple[Certificates, Pems]:
+        paths = self._cert, self._key, self._ca
+        certificates = Certificates(*paths, passphrase, asks_clients=self.asks_clients)
+        try:
+            return certificates, Pems(*(path.read_bytes() if path else b"" for path in paths))
+        except OSError as error:
+            raise ConfigurationProblem(f"can't read {error.filename}: {error.strerror}") from error
 
     def _ask_for_passphrase(self) -> str:
         """Prompt for the key's passphrase. Only at the start: later a prompt would block the node."""

@@ -160,6 +160,7 @@ function show() {
   showAttention(attention, nodes);
   showMoves(latest.moves);
   showBackups(latest.backups?.texts ?? []);
+  showPostgres(latest.postgres);
   showNodes(nodes);
   showConnection(nodes);
   showRing(nodes);
@@ -221,6 +222,16 @@ function showMoves({ under_way, waiting, ended }) {
       return make("li", { className: "quiet" }, `${when}${who} ${how}${move.warning ? `; ${move.warning}` : ""}`);
     }),
   );
+}
+
+function showPostgres(postgres) {
+  $("postgres").hidden = !postgres;
+  if (!postgres) return;
+  $("postgres").querySelector("p").textContent = `${postgres.text}.`;
+  // Setting the same text again would end the reader's selection.
+  const command = $("postgres").querySelector("pre");
+  const text = `psql '${postgres.url}'`;
+  if (command.textContent !== text) command.textContent = text;
 }
 
 function showBackups(texts) {

@@ -1,0 +1,105 @@
+"""Reports the cluster's PostgreSQL server for ``ouro status``, the page and the metrics.
+
+Each node with ``--postgres`` is a *candidate* for the seat, and gossips one line about itself. So every node can tell
+the URL, also one that runs no PostgreSQL.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from ourodb.base import limits
+from ourodb.base.addresses import postgres_url
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.state import POSTGRES
+from ourodb.node.member import Member
+
+STANDBY: Final = "standby"
+STARTING: Final = "starting"
+SERVING: Final = "serving"
+FAILED: Final = "failed"
+DOWN: Final = "down"
+
+
+class Candidate(NamedTuple):
+    """A node with ``--postgres``; ``problem`` says why its last start has failed."""
+
+    id: NodeId
+    address: str
+    state: str
+    problem: str
+
+
+@dataclass(slots=True)
+class LocalServer:
+    """What only a candidate itself knows.
+
+    Attributes:
+        programs: the folder of PostgreSQL's programs.
+        pid: the postmaster's, while it serves.
+        starts: the servers that have served since the node's start.
+        failed_starts: in a row.
+        connections: of backends to the gateway.
+    """
+
+    programs: str
+    user: str
+    pid: int | None = None
+    starts: int = 0
+    failed_starts: int = 0
+    connections: int = 0
+
+
+def announce(node: Member, address: str, state: str, problem: str = "") -> None:
+    node.gossip.update(**{POSTGRES: f"{address} {state} {problem}"[: limits.GOSSIP_TEXT_LENGTH_MAX]})
+
+
+def candidates(node: Member) -> list[Candidate]:
+    found = []
+    for id, gossiped in node.gossip.states.items():
+        if line := gossiped.text(POSTGRES):
+            address, _, rest = line.partition(" ")
+            state, _, problem = rest.partition(" ")
+            found.append(Candidate(id, address, state if node.peers.up.get(id) else DOWN, problem))
+    return found
+
+
+def postgres_report(node: Member) -> dict[str, Any]:
+    """Return the key "postgres" of a report; nothing if no node has ``--postgres``."""
+    found = candidates(node)
+    if not found:
+        return {}
+    config = node.config
+    tls = {"sslmode": "require"} if config.tls_cert and config.tls == "required" else {}
+    serving = next((one for one in found if one.state == SERVING), None)
+    standbys = [str(one.id) for one in found if one.state == STANDBY]
+    text = "PostgreSQL doesn't serve"
+    if serving is not None:
+        others = f"node {' or '.join(standbys)}" if standbys else "no other node"
+        text = f"PostgreSQL serves on node {serving.id} at {serving.address}; {others} can take over"
+    return {
+        "postgres": {
+            "url": postgres_url([one.address for one in found], **tls),
+            "node": None if serving is None else serving.id,
+            "candidates": [one._asdict() for one in found],
+            "text": text,
+        }
+    }
+
+
+def warnings_of_postgres(node: Member) -> tuple[list[str], str]:
+    """Return the warnings, and their remedy."""
+    found = candidates(node)
+    texts = [f"node {one.id} couldn't start PostgreSQL: {one.problem}" for one in found if one.problem]
+    remedy = "Its log has more. It tries again whenever no other node runs PostgreSQL." if texts else ""
+    if found and not any(one.state == SERVING for one in found):
+        starting = [one.id for one in found if one.state == STARTING]
+        texts.insert(
+            0, f"PostgreSQL is starting on node {starting[0]}" if starting else "no node runs PostgreSQL"
+        )
+        if not starting and (obstacle := node.seat.obstacle):
+            texts[0] += f": {obstacle}"
+        if all(one.state == DOWN for one in found):
+            remedy = "Start a node that has --postgres."
+    return texts, remedy

@@ -1,0 +1,116 @@
+"""All that a node needs to start PostgreSQL, found and checked at its own start: a takeover is too late to fail."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import stat
+from pathlib import Path
+from typing import Final
+
+from ourodb import __version__
+from ourodb.client.credentials import read_password
+from ourodb.config import Config, expanded
+from ourodb.errors import ConfigurationProblem
+from ourodb.server.net.sockets import bind
+from ourodb.server.net.tls import Pems, Tls
+from ourodb.server.postgres import folder as data_folder
+from ourodb.server.postgres.account import find_account
+from ourodb.server.postgres.launch import Launch
+from ourodb.server.postgres.library import find_library, sanitizer_environment
+from ourodb.server.postgres.programs import find_programs
+from ourodb.server.postgres.run_folder import RunFolder
+from ourodb.server.postgres.settings import DEFAULTS, as_arguments, chosen_settings, login_rules, own_settings
+from ourodb.server.postgres.warden import FATAL
+
+INHERITED: Final = ("PATH", "LD_LIBRARY_PATH")
+"""The node's other variables may hold its secret, or the keys of its backups."""
+
+
+class Installation:
+    def __init__(self, config: Config, tls: Tls | None) -> None:
+        """Raises ConfigurationProblem if PostgreSQL can't run as configured."""
+        self.config = config
+        self.tls = tls
+        if tls is not None and b"ENCRYPTED" in tls.pems.key:
+            raise ConfigurationProblem(
+                "PostgreSQL can't ask for the passphrase of the node's key; write one without:"
+                f" openssl pkey -in {config.tls_key or config.tls_cert} -out FILE"
+            )
+        self._login_rules = login_rules(config)
+        self._password = _password(config.postgres_password)
+        self._chosen = chosen_settings(config.postgres_settings, self._fixed_settings(RunFolder(Path()), 0))
+        self.account = find_account(config.postgres_user)
+        self.programs = find_programs(config.postgres_bin)
+        self._environment = {name: os.environ[name] for name in INHERITED if name in os.environ}
+        self._check_settings()
+        self._check_secret()
+        if config.postgres in (config.cql_port, config.peer_port, config.admin_port):
+            raise ConfigurationProblem(f"--postgres {config.postgres} is one of the node's other ports")
+        bind(config.listen, config.postgres, "--postgres").close()
+        self._library = find_library(self.programs)
+        self._environment |= sanitizer_environment()
+
+    def _fixed_settings(self, folder: RunFolder, seat: int) -> dict[str, str]:
+        return own_settings(self.config, folder) | data_folder.settings(folder.library, folder.socket, seat)
+
+    def _check_settings(self) -> None:
+        """Have PostgreSQL parse them, as the server's user."""
+        settings = ["-D", "/", *as_arguments(self._chosen | {"config_file": os.devnull})]
+        try:
+            done = self.account.run([self.programs / "postgres", "-C", "port", *settings], self._environment)
+        except OSError as error:
+            raise ConfigurationProblem(
+                f"the user {self.account.name} can't run the PostgreSQL in {self.programs}: {error.strerror}."
+                " `ouro install-postgres` fetches one that all users can run"
+            ) from error
+        if done.returncode:
+            raise ConfigurationProblem(
+                f"--postgres-settings: {' '.join(done.stderr.split(FATAL)[-1].split())}"
+            )
+
+    def _check_secret(self) -> None:
+        secret, account = self.config.secret, self.account
+        if not account.is_shared and secret.startswith("@") and account.can_read(expanded(secret[1:])):
+            raise ConfigurationProblem(
+                f"PostgreSQL's user {account.name} can read the cluster's secret; close it: chmod 600 {secret[1:]}"
+            )
+
+    def close_data_folder(self) -> None:
+        """Keep the server's user away from the store's files."""
+        if not self.account.is_shared:
+            data = self.config.data_path
+            data.chmod(stat.S_IMODE(data.stat().st_mode) & ~stat.S_IRWXO)
+
+    def new_folder(self) -> RunFolder:
+        owner = hashlib.sha256(bytes(self.config.data_path.resolve())).hexdigest()[:8]
+        return RunFolder.create(owner, self.account)
+
+    def prepare(self, folder: RunFolder, seat: int) -> Launch:
+        """Fill the folder for a seat's server. Raises OSError."""
+        folder.add_library(self._library, self.account)
+        folder.write(folder.login_rules, self._login_rules.encode(), self.account)
+        return Launch(
+            __version__,
+            seat,
+            str(folder.path),
+            str(self.programs),
+            self.account,
+            self._environment,
+            DEFAULTS | self._chosen | self._fixed_settings(folder, seat),
+            self._password,
+        )
+
+    def write_certificates(self, folder: RunFolder, pems: Pems) -> None:
+        for path, content in zip((folder.certificate, folder.key, folder.authorities), pems, strict=True):
+            folder.write(path, content, self.account)
+
+
+def _password(said: str) -> str:
+    try:
+        password = read_password(said)
+    except (OSError, UnicodeError) as error:
+        raise ConfigurationProblem(f"--postgres-password {said} can't be read: {error}") from error
+    if said and not password:
+        raise ConfigurationProblem(f"--postgres-password {said} is an empty file")
+    return password

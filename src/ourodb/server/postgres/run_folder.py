@@ -1,0 +1,72 @@
+"""The temporary folder of one server, with all that it reads and writes.
+
+It lies in ``TMPDIR`` or ``/var/tmp``: the server's user may reach neither the node's data nor our package, and the path
+of a socket must be short. The folder is the node's, and only ``home`` is the server's, so root never writes where the
+server could have put a link.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from ourodb.server.postgres.account import Account
+
+
+class RunFolder:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.socket = path / "gateway"
+        self.library = path / "ourodb.so"
+        self.login_rules = path / "pg_hba.conf"
+        self.certificate = path / "certificate.pem"
+        self.key = path / "key.pem"
+        self.authorities = path / "authorities.pem"
+        self.home = path / "home"
+        self.data = self.home / "data"
+
+    @classmethod
+    def create(cls, owner: str, account: Account) -> RunFolder:
+        """Make a new one for the node with this name, and remove those that a crash of its machine has left."""
+        parent, prefix = Path(os.environ.get("TMPDIR") or "/var/tmp").absolute(), f"ouro-pg-{owner}-"
+        for path in parent.glob(f"{prefix}*"):
+            with suppress(OSError):
+                if path.lstat().st_uid == os.geteuid():
+                    with cls(path).held():
+                        cls(path).remove()
+        folder = cls(Path(tempfile.mkdtemp(prefix=prefix, dir=parent)))
+        folder.home.mkdir()
+        account.give(folder.home, 0o700)
+        folder.path.chmod(0o700 if account.is_shared else 0o711)
+        return folder
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """Mark it as in use, also for systemd-tmpfiles. Raises OSError if another process has."""
+        descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            yield
+        finally:
+            os.close(descriptor)
+
+    def write(self, path: Path, content: bytes, account: Account) -> None:
+        """Replace one of its files by one that only the server's user can read."""
+        with tempfile.NamedTemporaryFile(dir=self.path, delete=False) as file:
+            file.write(content)
+        account.give(Path(file.name), 0o400)
+        Path(file.name).replace(path)
+
+    def add_library(self, library: Path, account: Account) -> None:
+        if os.statvfs(self.path).f_flag & os.ST_NOEXEC:
+            self.library.symlink_to(library)
+        else:
+            self.write(self.library, library.read_bytes(), account)
+
+    def remove(self) -> None:
+        shutil.rmtree(self.path, ignore_errors=True)

@@ -1,0 +1,104 @@
+"""PostgreSQL's settings and its rules for logins, from the node's options.
+
+They go on the server's command line, which wins over every file. The operator's replace our defaults, and are refused
+where the node or the extension depends on its own.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import shlex
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from ourodb.config import Config
+from ourodb.errors import ConfigurationProblem
+from ourodb.server.postgres.run_folder import RunFolder
+
+DEFAULTS: Final = {
+    "log_line_prefix": "[%p] %q%u@%d ",
+    "log_checkpoints": "off",
+    # The folder is never read again after a crash.
+    "fsync": "off",
+    "io_method": "sync",
+    # A client that has vanished would hold its row locks for hours.
+    "tcp_keepalives_idle": "60",
+    "tcp_keepalives_interval": "10",
+}
+FIXED: Final = {
+    # PostgreSQL's own recovery would bring back a catalog that may differ from the stored one.
+    "restart_after_crash": "off",
+    # Such memory goes with the processes and their folder.
+    "shared_memory_type": "mmap",
+    "dynamic_shared_memory_type": "mmap",
+    "logging_collector": "off",
+    "log_destination": "stderr",
+    "lc_messages": "C",
+    "password_encryption": "scram-sha-256",
+}
+RESERVED: Final = re.compile(r"ourodb\..*|unix_socket_.*|data_directory|config_file")
+ASSIGNMENT: Final = re.compile(r"([a-z_][\w.]*)=(.*)", re.IGNORECASE | re.DOTALL)
+
+
+def own_settings(config: Config, folder: RunFolder) -> dict[str, str]:
+    """The settings that the node depends on."""
+    return FIXED | {
+        "listen_addresses": "*" if config.listen == "::" else config.listen,
+        "port": str(config.postgres),
+        "unix_socket_directories": f'"{folder.home}"',
+        "hba_file": str(folder.login_rules),
+        "ssl": "on" if config.tls_cert else "off",
+        "ssl_cert_file": str(folder.certificate),
+        "ssl_key_file": str(folder.key),
+        "ssl_ca_file": str(folder.authorities) if config.tls_clients == "certificate" else "",
+    }
+
+
+def chosen_settings(text: str, reserved: Collection[str]) -> dict[str, str]:
+    """Parse ``--postgres-settings``.
+
+    Raises:
+        ConfigurationProblem: it isn't a list of NAME=VALUE, or names a reserved setting.
+    """
+    try:
+        words = shlex.split(text)
+    except ValueError as error:
+        raise ConfigurationProblem(f"--postgres-settings: {str(error).lower()}") from None
+    chosen = {}
+    for word in words:
+        if (found := ASSIGNMENT.fullmatch(word)) is None:
+            raise ConfigurationProblem(
+                f"--postgres-settings: '{word}' isn't NAME=VALUE; blanks separate settings"
+            )
+        name = found[1].lower()
+        if name in reserved or RESERVED.fullmatch(name):
+            raise ConfigurationProblem(f"--postgres-settings: OuroDB sets {name} itself; leave it out")
+        chosen[name] = found[2]
+    return chosen
+
+
+def as_arguments(settings: Mapping[str, str]) -> list[str]:
+    return [word for name, value in settings.items() for word in ("-c", f"{name}={value}")]
+
+
+def login_rules(config: Config) -> str:
+    """Return the text of ``pg_hba.conf``. It has no rule for the Unix socket, which only the warden probes.
+
+    Raises:
+        ConfigurationProblem: logins need passwords, and the superuser has none.
+    """
+    if config.postgres_password:
+        sources, method = ["all"], "scram-sha-256"
+    elif ipaddress.ip_address(config.listen).is_loopback and config.auth != "password":
+        sources, method = ["127.0.0.0/8", "::1/128"], "trust"
+    else:
+        cause = "--auth password" if config.auth == "password" else f"--listen {config.listen}"
+        raise ConfigurationProblem(
+            f"with {cause} PostgreSQL asks for passwords; give its user postgres one: --postgres-password @FILE"
+        )
+    secure = f"{method} clientcert=verify-ca" if config.tls_clients == "certificate" else method
+    kinds = {"hostssl": secure} if config.tls_cert else {}
+    if not config.tls_cert or config.tls == "optional":
+        kinds["hostnossl"] = method
+    return "".join(f"{kind} all all {source} {how}\n" for kind, how in kinds.items() for source in sources)
