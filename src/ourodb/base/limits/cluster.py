@@ -467,8 +467,6 @@ SEAT_CUT_OFF_MS: Final = 5_000
 """For how long the seat's node counts most voters as down before it ends its seat, so that clients go elsewhere."""
 SEATS_UNKNOWN_MAX: Final = 1_000
 """How many seats a view may have missed, if it is a backup's, or has lost the end of its log."""
-SEAT_HISTORY_S_MIN: Final = 60
-"""The shortest history of the closed keyspace, in which every statement reads as of a moment."""
 
 
 # --- Processes of one machine --------------------------------------------------------------------------------------

@@ -82,7 +82,6 @@ def test_the_schema_of_a_snapshot_leaves_it_out(ring):
 
 def test_an_operator_sets_its_history_and_its_copies(ring):
     ring.done(0, f"ALTER KEYSPACE {NAME} WITH {ONE_COPY} AND history_seconds = 7200")
-    assert "at least 60" in str(ring.run(0, f"ALTER KEYSPACE {NAME} WITH history_seconds = 0").error)
     ring.soon(0, ring.node(0).seat.resign)
     ring.run_for(1)
     keyspace = ring.node(ring.holder()).view.schema.keyspaces[CLOSED_KEYSPACE]
