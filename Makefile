@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-alone tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried
+  quick-instructions instructions wheels wheel-tried soak-suites
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -37,6 +37,7 @@ help:
 	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"
 	@echo "make soak-hours a part of it: three real nodes for two hours, under load and faults; is anything lost, or leaking?"
 	@echo "make soak-postgres another: pgbench and migrations through 50 kills and pauses"
+	@echo "make soak-suites another: the tests of PostgreSQL, Django and SQLAlchemy, beside a plain PostgreSQL"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
@@ -145,11 +146,15 @@ sweep: $(VENV)/.stamp-dev build/$(BUILD)/.stamp
 	tail -n 1 reports/sweep.txt | diff - reports/compiled.txt
 
 # For a machine that does nothing else. Each command shows its seed, so it can be replayed.
-soak: soak-tests soak-postgres soak-hours sweep
+soak: soak-tests soak-suites soak-postgres soak-hours sweep
 	$(BIN)/python -m ourodb.sim --soak --shrink
 
 soak-tests: setup
 	OURO_FULL=1 OURO_SEED=$(or $(OURO_SEED),$(shell date +%s)) $(PYTEST) --tier soak
+
+soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --sanitizers
 
 SOAK_SECONDS ?= 7200
 

@@ -44,7 +44,7 @@ def go(name: str) -> Build:
     return build
 
 
-def java(name: str) -> Build:
+def java(name: str | Path) -> Build:
     def build(folder: Path) -> Sequence[str | Path]:
         copy = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={folder}"]
         output_of(copy, HERE / name, MAVEN_OPTS=" ".join([os.environ.get("MAVEN_OPTS", ""), *FRUGAL]))
@@ -53,8 +53,8 @@ def java(name: str) -> Build:
     return build
 
 
-def javascript(folder: Path) -> Sequence[str | Path]:
-    shutil.copytree(HERE / "node", folder, dirs_exist_ok=True)
+def javascript(folder: Path, sources: Path = HERE / "node") -> Sequence[str | Path]:
+    shutil.copytree(sources, folder, dirs_exist_ok=True)
     output_of(["npm", "install", "--prefer-offline", "--no-audit", "--no-fund"], folder)
     return ["node", folder / "main.js"]
 

@@ -54,6 +54,7 @@ def _other_user() -> tuple[list[str], dict[str, Any]]:
 
 class Postgres(Database):
     STOP, CRASH = signal.SIGINT, signal.SIGQUIT
+    initdb_options: Sequence[str] = ("-U", USER, "-E", "UTF8", "--no-locale", "--no-sync")
 
     def __init__(self, port: int | None = None, programs: Path | None = None, **settings: str) -> None:
         self.programs = programs or PROGRAMS[-1].parent
@@ -67,7 +68,7 @@ class Postgres(Database):
 
         data = self.folder / "data"
         if not data.exists():
-            made = self._launch("initdb", "-D", data, "-U", USER, "-E", "UTF8", "--no-locale", "--no-sync")
+            made = self._launch("initdb", "-D", data, *self.initdb_options)
             assert made.wait() == 0, self.output
             (data / "pg_hba.conf").write_text(
                 f"host all {USER} 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n"

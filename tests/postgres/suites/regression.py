@@ -1,0 +1,114 @@
+"""PostgreSQL's regression scripts, one after the other in one database. Scripts use the tables of earlier ones."""
+
+from __future__ import annotations
+
+import difflib
+import itertools
+import re
+import tempfile
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.postgres.packages import cached, call, postgres_tests
+from tests.postgres.suites.servers import PROGRAMS, Server, on_plain
+from tests.postgres.suites.statements import KINDS, ORDER, PLAN, SAME, Statement, compare
+from tests.postgres.suites.verdicts import Outcomes, Verdict
+
+SHARE_MIN = 0.99
+SCRIPT_S = 900
+LINES_SHOWN_MAX = 24
+NOT_RUN = {
+    "infinite_recurse": "exhausts the stack on purpose",
+    "stats": "counts pages and waits for these counts",
+    "subscription": "connects to other servers",
+    "tablespace": "moves files between tablespaces",
+}
+OF_REFUSED_FEATURES = ("largeobject", "prepared_xacts", "publication", "tablesample")
+"""These run, and are counted apart."""
+PSQL = (PROGRAMS / "psql", "-Xaq", "-v", "HIDE_TABLEAM=on", "-v", "HIDE_TOAST_COMPRESSION=on")
+STYLES = {
+    "PGTZ": "America/Los_Angeles",
+    "PGDATESTYLE": "Postgres, MDY",
+    "PGOPTIONS": "-c intervalstyle=postgres_verbose -c statement_timeout=120s",
+}
+
+
+def scheduled(schedule: Path, only: Sequence[str]) -> list[str]:
+    names = " ".join(re.findall(r"^test: (.*)", schedule.read_text(), re.MULTILINE)).split()
+    if unknown := sorted(set(only) - set(names)):
+        raise SystemExit(f"{schedule} doesn't list {', '.join(unknown)}")
+    return [name for name in names if not only or name in only]
+
+
+def _scripts(only: Sequence[str]) -> list[str]:
+    names = scheduled(postgres_tests() / "regress" / "parallel_schedule", only and ["test_setup", *only])
+    return [name for name in names if name not in NOT_RUN]
+
+
+def _script(name: str) -> Path:
+    return postgres_tests() / "regress" / "sql" / f"{name}.sql"
+
+
+def _build_functions(folder: Path) -> None:
+    # conda-forge's headers ask for this one, which newer C libraries lack.
+    (folder / "xlocale.h").touch()
+    includes = call(PROGRAMS / "pg_config", "--includedir-server", "--includedir").splitlines()
+    options = ["-shared", "-fPIC", "-fwrapv", "-D_GNU_SOURCE", *(f"-I{one}" for one in [*includes, folder])]
+    call("cc", *options, postgres_tests() / "regress" / "regress.c", "-o", folder / "regress.so")
+
+
+def run(server: Server, only: Sequence[str]) -> Outcomes:
+    server.renew("regression")
+    outcomes = {}
+    with tempfile.TemporaryDirectory(prefix="ouro-regression-") as scratch:
+        # The server writes files there, as another user.
+        Path(scratch).chmod(0o755)
+        Path(scratch, "results").mkdir()
+        Path(scratch, "results").chmod(0o777)
+        variables = STYLES | {
+            "PGDATABASE": "regression",
+            "PG_ABS_SRCDIR": str(postgres_tests() / "regress"),
+            "PG_ABS_BUILDDIR": scratch,
+            "PG_LIBDIR": str(cached("regression-functions", _build_functions)),
+            "PG_DLSUFFIX": ".so",
+        }
+        for name in _scripts(only):
+            variables["PGAPPNAME"] = f"pg_regress/{name}"
+            transcript = server.client(name, PSQL, variables, SCRIPT_S, script=_script(name))
+            outcomes[name] = transcript.replace(scratch, "SCRATCH")
+    return outcomes
+
+
+def baseline(only: Sequence[str]) -> Outcomes:
+    return on_plain("regression", _scripts(only), lambda server: run(server, only))
+
+
+def difference(plain: str, ours: str) -> list[str]:
+    return list(difflib.unified_diff(plain.split("\n"), ours.split("\n"), n=2, lineterm=""))[2:]
+
+
+def _described(name: str, statement: Statement) -> str:
+    lines = itertools.islice(difference(statement.plain, statement.ours), 1, LINES_SHOWN_MAX)
+    return "\n".join([f"=== {statement.kind} {name}:{statement.line}", statement.text, *lines])
+
+
+def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
+    """The report also has the rows that differ in order despite an ORDER BY; only ties may cause that."""
+    counts, apart, differences = Counter(), Counter(), []
+    for name, transcript in plain.items():
+        for statement in compare(_script(name).read_bytes().decode(errors="replace"), transcript, ours[name]):
+            (apart if name in OF_REFUSED_FEATURES else counts)[statement.kind] += 1
+            is_unordered = statement.kind == ORDER and "order by" not in statement.text.lower()
+            if statement.kind not in (SAME, PLAN) and not is_unordered:
+                differences.append(_described(name, statement))
+    summary = f"statements are the same but for plan and row order: {_listed(counts)}"
+    if apart:
+        summary += f". Apart from these, in {', '.join(OF_REFUSED_FEATURES)}: {_listed(apart)}"
+    return Verdict(
+        counts[SAME] + counts[PLAN] + counts[ORDER], counts.total(), SHARE_MIN, summary, differences
+    )
+
+
+def _listed(counts: Counter[str]) -> str:
+    return ", ".join(f"{counts[kind]:,} {kind}" for kind in KINDS)

@@ -1,0 +1,151 @@
+"""The servers that suites run on: a plain PostgreSQL, three nodes of OuroDB, or the one at a URL."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import psycopg2
+from tests.harness import conda
+from tests.harness.postgres import Postgres
+from tests.postgres.packages import cached, digest
+from tests.postgres.suites.verdicts import Outcomes
+
+from ourodb.server.postgres.folder import INITDB_OPTIONS
+from ourodb.testing import cluster
+from ourodb.testing.process import until
+
+PROGRAMS = conda.FOLDER / "postgresql" / "bin"
+RESTART_S = 180
+PLAIN_SETTINGS = {"wal_level": "replica", "max_prepared_transactions": "0", "shared_buffers": "128MB"}
+SANITIZING_COMPILER = "gcc -O1 -g -fsanitize=address,undefined"
+CRASH = re.compile(
+    r"was terminated by signal|PANIC: |ERROR: \w+Sanitizer|runtime error: |Traceback \(most recent"
+)
+
+
+class Server:
+    """A superuser's access to a server.
+
+    Attributes:
+        faults: crashes, and whatever else fails a run beside its figures.
+    """
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self.faults: list[str] = []
+        self._witness = self._wait_for_connection()
+
+    def _connect(self, database: str = "postgres") -> Any:
+        connection = psycopg2.connect(self.url, dbname=database)
+        connection.autocommit = True
+        return connection
+
+    def _wait_for_connection(self) -> Any:
+        def connection() -> Any:
+            with suppress(psycopg2.OperationalError):
+                return self._connect()
+
+        return until(connection, lambda: f"the server takes no login {self.faults}", RESTART_S, pause_s_max=1)
+
+    def execute(self, statement: str, database: str = "postgres") -> list[tuple[Any, ...]]:
+        with closing(self._connect(database)) as connection, connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchall() if cursor.description else []
+
+    def renew(self, database: str) -> None:
+        """Make an empty database, and drop the roles that PostgreSQL's tests have left."""
+        self.execute(f"DROP DATABASE IF EXISTS {database} WITH (FORCE)")
+        for (role,) in self.execute("SELECT oid::regrole FROM pg_roles WHERE rolname ^@ 'regress_'"):
+            with suppress(psycopg2.errors.DependentObjectsStillExist):
+                self.execute(f"DROP ROLE {role}")
+        self.execute(f"CREATE DATABASE {database} TEMPLATE template0")
+
+    def client(
+        self,
+        name: str,
+        command: Sequence[str | Path],
+        variables: Mapping[str, str],
+        timeout_s: int,
+        *,
+        script: Path = Path(os.devnull),
+        folder: Path | None = None,
+    ) -> str:
+        """Run a program whose libpq finds this server, and return what it has printed."""
+        began = time.monotonic()
+        with script.open("rb") as typed, tempfile.TemporaryFile() as printed:
+            streams = {"stdin": typed, "stdout": printed, "stderr": printed}
+            environment = {**self._environment(), **variables}
+            try:
+                subprocess.run(
+                    command, env=environment, cwd=folder, timeout=timeout_s, check=False, **streams
+                )
+            except subprocess.TimeoutExpired:
+                self.faults.append(f"{name} didn't end within {timeout_s} s")
+            print(f"  {name} {time.monotonic() - began:.1f} s", flush=True)
+            self._notice_crash(name)
+            printed.seek(0)
+            return printed.read().decode(errors="replace")
+
+    def _environment(self) -> dict[str, str]:
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
+        parts = psycopg2.extensions.parse_dsn(self.url)
+        own = {f"PG{name.upper()}": value for name, value in parts.items() if name != "dbname"}
+        return inherited | own | {"LC_ALL": "C.UTF-8", "PYTHONDONTWRITEBYTECODE": ""}
+
+    def _notice_crash(self, name: str) -> None:
+        """A crash of any backend ends all connections, also the idle witness."""
+        try:
+            self._witness.cursor().execute("SELECT 1")
+            self._connect().close()
+        except psycopg2.Error:
+            self.faults.append(f"the server went down in {name}")
+            print(f"  {self.faults[-1]}", flush=True)
+            self._witness = self._wait_for_connection()
+
+
+def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes]) -> Outcomes:
+    """The outcomes on a plain PostgreSQL with OuroDB's locale; a selection of tests runs there only once."""
+    options = [option for option in INITDB_OPTIONS if re.match("--(user|enc|.*locale|lc|no-sync)", option)]
+
+    def fill(folder: Path) -> None:
+        print(f"{name} on a plain PostgreSQL", flush=True)
+        plain = Postgres(programs=PROGRAMS, **PLAIN_SETTINGS)
+        plain.initdb_options = options
+        with plain:
+            server = Server(plain.url())
+            (folder / "outcomes.json").write_text(json.dumps(run(server)))
+        assert not server.faults, server.faults
+
+    build = (PROGRAMS / "postgres").stat().st_mtime
+    folder = cached(f"plain-{name}-{digest(selection, options, PLAIN_SETTINGS, build)}", fill)
+    return json.loads((folder / "outcomes.json").read_text())
+
+
+@contextmanager
+def three_nodes(range_mb: int, logs: Path) -> Iterator[Server]:
+    """At the end the nodes' logs are copied to a folder, and searched for crashes."""
+    with cluster(nodes=3, postgres=True, options=[f"--range-mb={range_mb}"]) as ring:
+        try:
+            server = Server(ring.postgres_url())
+            yield server
+            ranges = ring.nodes[0].status("/ranges", {})["ranges"]
+        finally:
+            for node in ring.nodes:
+                shutil.copy(node.log_path, logs)
+        print(f"  {len(ranges)} ranges at the end")
+        if len(ranges) < 2:
+            server.faults.append("no range has split: lower --range-mb")
+        for node in ring.nodes:
+            server.faults += dict.fromkeys(line for line in node.log.splitlines() if CRASH.search(line))
+            if not node.is_running:
+                server.faults.append(f"{node} has ended")
