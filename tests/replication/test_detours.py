@@ -148,6 +148,25 @@ def test_a_node_dies_and_returns_behind_a_broken_link() -> None:
     all_serve(ring)
 
 
+@pytest.mark.parametrize("away_s", [2.0, 2.3, 2.6, 2.9])
+def test_a_restarted_node_needs_no_relay_once_it_is_connected(away_s: float) -> None:
+    """A search may find it before the link does, and in a rolling restart the relay goes next."""
+    ring = Ring()
+    ring.run_for(3)
+    link = ring.node(0).peers.links[ring.id(1)]
+    ring.kill(1)
+    ring.run_for(away_s)
+    ring.world.network.set_link(0, 1, 300)
+    ring.machines[1].start()
+    assert ring.world.run_until(lambda: link.is_connected, 10)
+    ring.run_for(0.05)
+    numbers = Numbers(ring)
+    ring.machines[2].pause()
+    numbers.count(1)
+    ring.run_for(3)
+    assert numbers.got == list(range(numbers.sent))
+
+
 @pytest.mark.parametrize("harm", ["kill", "lose_power", "pause"])
 def test_another_relay_takes_over(harm: str) -> None:
     ring = Ring(4)

@@ -356,6 +356,7 @@ class Node:
         self.metadata.on_connected()
         node = self.addresses.nodes.get(address)
         if node is not None and self.member is not None:
+            self.detours.on_connected(node)
             self.member.gossiped(self.member.gossip.connected(self.peers.now_ms(), node))
 
     def peer_disconnected(self, address: Address, refused: bool) -> None:
@@ -372,6 +373,7 @@ class Node:
             return
         self.member.coordinator.reachability_changed()
         if refused:
+            self.detours.on_refused(node)
             self._convict(node)
 
     def peer_lane_lost(self, address: Address, lane: int) -> None:

@@ -8,7 +8,8 @@ two nodes that each reach a majority have a neighbour in common. Each direction 
 When the transport loses a peer, the origin sends SEEK through a few members. The target answers FOUND the same way, and
 the first answer decides. A relay keeps no state, and uses only its direct links, so nothing goes in a circle. The
 origin checks its detour every round. Once the link has stayed connected for a while, it holds new messages back until
-CLOSE has passed through each lane, and then sends directly.
+CLOSE has passed through each lane, and then sends directly. It doesn't wait if the peer has only restarted, and the
+relay reached it first: in a rolling restart the relay stops next, and would take a second replica along.
 
 **Tickets keep the order.** A relay may stall, and deliver its messages much later. So FOUND carries a growing number.
 The target drops a message if the origin has since used a later ticket or the direct link, or if the ticket is from
@@ -113,6 +114,8 @@ class Detours:
         self._sought: dict[NodeId, int] = {}
         """The searches so far for each peer without a link or a detour; the peer whose turn is next comes first."""
         self._hold_downs: dict[NodeId, HoldDown] = {}
+        self._exited: set[NodeId] = set()
+        """The peers whose host has refused a connection since their link was last connected."""
         self._round_ms = 0
         """When the last round was."""
 
@@ -128,6 +131,17 @@ class Detours:
         if node not in self._sought:
             self._seek(node)
         return False
+
+    def on_refused(self, node: NodeId) -> None:
+        """Note that no process listens at a peer's address, so that its link isn't at fault."""
+        self._exited.add(node)
+
+    def on_connected(self, node: NodeId) -> None:
+        """Handle a new connection to a peer."""
+        detour = self._detours.get(node)
+        if node in self._exited and detour is not None and not detour.is_reported and not detour.closing:
+            self._close(detour)
+        self._exited.discard(node)
 
     def tick(self, gossip: Gossip) -> None:
         """Check the detours, look for the missing ones, and gossip which there are; called every round."""
@@ -187,13 +201,16 @@ class Detours:
                 detour.is_reported = True
                 log.warning("a link is broken", peer=detour.target, relay=detour.relay)
         if hold_down.is_over(now_ms):
-            detour.closing = list(LANES)
-            for lane in LANES:
-                self._send_along(detour, Step.CLOSE, lane)
-            wait_ms = limits.DETOUR_CLOSE_MS_MAX + self._peers.round_trips.of_ms(detour.target)
-            self._ports.scheduler.after(wait_ms, partial(self._abandon, detour))
+            self._close(detour)
         else:
             self._send_along(detour, Step.CHECK, URGENT)
+
+    def _close(self, detour: Detour) -> None:
+        detour.closing = list(LANES)
+        for lane in LANES:
+            self._send_along(detour, Step.CLOSE, lane)
+        wait_ms = limits.DETOUR_CLOSE_MS_MAX + self._peers.round_trips.of_ms(detour.target)
+        self._ports.scheduler.after(wait_ms, partial(self._abandon, detour))
 
     def _end(self, detour: Detour) -> None:
         del self._detours[detour.target]
