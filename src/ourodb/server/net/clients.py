@@ -120,7 +120,7 @@ class ClientProtocol(asyncio.Protocol):
             self._server.mark_dirty(self)
 
     def flush(self) -> None:
-        """Write what is outgoing; once a pass."""
+        """Write what is outgoing: at the end of a pass, or sooner if it is much."""
         self.dirty = False
         transport = self._transport
         if transport.is_closing() or self.is_ended:
