@@ -1,4 +1,4 @@
-"""PostgreSQL as Debian packages it, on loopback: a primary and two standbys, one of which has each commit on disk."""
+"""A plain PostgreSQL on loopback: a primary and two standbys, one of which has each commit on disk."""
 
 from __future__ import annotations
 
@@ -42,63 +42,61 @@ def is_here() -> bool:
 
 
 @contextmanager
-def postgres_load(keys: int) -> Iterator[Callable[[float], float]]:
-    """Three servers, and what measures their transfers a second, for so many seconds."""
+def replicated(programs: Path) -> Iterator[tuple[str, list[Path]]]:
+    """Run three servers; yield the primary's URL, and their folders."""
     with tempfile.TemporaryDirectory(prefix="ouro-postgres-") as temporary:
         folder = Path(temporary)
         if os.geteuid() == 0:
             shutil.chown(folder, "postgres")
         ports = free_ports(1 + len(STANDBYS))
-        (folder / "transfer.sql").write_text(TRANSFER)
         primary, started = folder / "primary", list[Path]()
-        connection = ("-h", "127.0.0.1", "-p", str(ports[0]), "-U", "postgres")
-        run("initdb", "-D", primary, "-U", "postgres", "--auth", "trust")
+        url = f"postgresql://postgres@127.0.0.1:{ports[0]}/postgres"
+
+        def start(data: Path, port: int) -> None:
+            run(programs / "pg_ctl", "-D", data, "-l", data / "log", "-o", f"-p {port}", "-w", "start")
+            started.append(data)
+
+        run(programs / "initdb", "-D", primary, "-U", "postgres", "--auth", "trust")
         with (primary / "postgresql.conf").open("a") as settings:
             settings.write(SETTINGS)
         try:
-            start(primary, ports[0], started)
+            start(primary, ports[0])
             for name, port in zip(STANDBYS, ports[1:], strict=True):
-                source = f"host=127.0.0.1 port={ports[0]} user=postgres application_name={name}"
-                run("pg_basebackup", "-D", folder / name, "-R", "-c", "fast", "-d", source)
-                start(folder / name, port, started)
-            rows = f"INSERT INTO accounts SELECT key, 1000000 FROM generate_series(1, {keys}) AS key"
-            table = "CREATE TABLE accounts (key bigint PRIMARY KEY, cents bigint)"
-            run("psql", *connection, "-c", table, "-c", rows, "-c", "VACUUM ANALYZE accounts")
-
-            def measure(seconds: float) -> float:
-                load = (
-                    "-n",
-                    "-M",
-                    "prepared",
-                    "-c",
-                    CLIENTS,
-                    "-T",
-                    max(round(seconds), 1),
-                    "-D",
-                    f"keys={keys}",
-                )
-                told = run("pgbench", *connection, *load, "-f", folder / "transfer.sql", "postgres")
-                found = re.search(r"^tps = ([0-9.]+)", told, re.MULTILINE)
-                assert found is not None, told
-                return float(found[1])
-
-            yield measure
+                source = f"{url}?application_name={name}"
+                run(programs / "pg_basebackup", "-D", folder / name, "-R", "-c", "fast", "-d", source)
+                start(folder / name, port)
+            yield url, started
         finally:
             for server in reversed(started):
-                run("pg_ctl", "-D", server, "-m", "immediate", "stop")
+                run(programs / "pg_ctl", "-D", server, "-m", "immediate", "stop")
 
 
-def start(folder: Path, port: int, started: list[Path]) -> None:
-    """Start a server, and note that it runs."""
-    run("pg_ctl", "-D", folder, "-l", folder / "log", "-o", f"-p {port}", "-w", "start")
-    started.append(folder)
+@contextmanager
+def postgres_load(keys: int) -> Iterator[Callable[[float], float]]:
+    """Three of Debian's servers, and what measures their transfers a second, for so many seconds."""
+    programs = PROGRAMS[-1]
+    with replicated(programs) as (url, folders):
+        script = folders[0].with_name("transfer.sql")
+        script.write_text(TRANSFER)
+        rows = f"INSERT INTO accounts SELECT key, 1000000 FROM generate_series(1, {keys}) AS key"
+        table = "CREATE TABLE accounts (key bigint PRIMARY KEY, cents bigint)"
+        run(programs / "psql", url, "-c", table, "-c", rows, "-c", "VACUUM ANALYZE accounts")
+
+        def measure(seconds: float) -> float:
+            load = ("-n", "-M", "prepared", "-c", CLIENTS, "-T", max(round(seconds), 1), "-D", f"keys={keys}")
+            told = run(programs / "pgbench", *load, "-f", script, url)
+            found = re.search(r"^tps = ([0-9.]+)", told, re.MULTILINE)
+            assert found is not None, told
+            return float(found[1])
+
+        yield measure
 
 
-def run(program: str, *arguments: Any) -> str:
+def run(program: Path, *arguments: Any) -> str:
     """Run one of PostgreSQL's programs, which refuse to be root; returns what it said."""
     as_other = ("runuser", "-u", "postgres", "--") if os.geteuid() == 0 else ()
     done = subprocess.run(
-        [*as_other, PROGRAMS[-1] / program, *map(str, arguments)],
+        [*as_other, program, *map(str, arguments)],
         cwd="/",
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
