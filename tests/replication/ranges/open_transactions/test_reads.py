@@ -93,12 +93,16 @@ def test_reads_equal_a_dict_through_splits_merges_moves_and_elections(
     for event in (
         lambda: ring.split(KEYS[7]),
         lambda: ring.split(KEYS[14]),
+        lambda: ring.move(KEYS[0], 1, 0, 2),
+        lambda: ring.move(KEYS[7], 1, 0, 2),
         lambda: ring.lead(KEYS[7], 0),
         lambda: ring.merge(KEYS[7]),
         lambda: ring.move(KEYS[14], 3, 2, 1),
         lambda: ring.kill(1),
         lambda: ring.start(1),
     ):
+        ring.run_for(1)
+        ring.until(lambda: not any(each.target_replicas for each in ring.node(0).view.ranges.values()))
         event()
         for _ in range(12):
             model.step()
@@ -204,6 +208,7 @@ def test_a_read_outlasts_a_paused_leader_and_fails_without_a_majority() -> None:
 def test_replicas_without_the_history_give_only_unchanged_rows() -> None:
     ring = Seated(6)
     ring.move(key(1), 3, 4, 5)
+    ring.run_for(10)
     client = ring.connect()
     moment = client.commit({key(at): b"old" for at in (1, 2, 3)})
     client.commit({key(1): b"new", key(2): None})
