@@ -53,6 +53,7 @@ class Model:
             state = self.states[moment]
             keys = chance.choices(KEYS, k=chance.randint(1, 9))
             assert client.get(*keys, moment=moment) == [state.get(each) or None for each in keys]
+            assert client.get(keys[0], moment=moment) == [state.get(keys[0]) or None]
             first, end = sorted(chance.choices([b"", *KEYS, b"\xff"], k=2))
             backward = chance.random() < 0.5
             rows = sorted(
@@ -173,6 +174,7 @@ def test_a_range_whose_time_a_backup_has_lifted_hides_no_commit() -> None:
     assert client.get(key(1), key(9), moment=moment) == [None, b"new"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", [NEW, NEWEST])
 def test_a_deposed_seat_gives_no_answer(moment: int) -> None:
     ring = Seated()

@@ -136,7 +136,8 @@ def test_dropped_spaces_stay_for_the_history_and_then_leave_no_key(has_new_seat:
     assert states(ring) == []
 
 
-def test_many_small_spaces_share_their_entries() -> None:
+def test_many_small_spaces_share_their_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.undo()
     ring = Seated(1)
     client = ring.connect()
     client.commit({key(0, at): b"value" for at in range(100)})
@@ -152,6 +153,7 @@ def test_a_replica_that_is_fetching_its_rows_clears_too(monkeypatch: pytest.Monk
     monkeypatch.setattr(limits, "STREAM_CHUNK_ROWS_MAX", 3)
     ring = Seated(4)
     ring.move(key(0), 0, 1, 2)
+    ring.run_for(10)
     ring.connect().commit(rows(9) | rows(9, 2), {space(1): DROPPED})
     ring.fate = lambda message: HOLD if message.verb == Verb.REFILL and ring.stored(3, space(1)) else PASS
     ring.submit(PlaceRanges(((ring.range_of(key(0)).id, tuple(map(ring.id, (0, 1, 3)))),)))

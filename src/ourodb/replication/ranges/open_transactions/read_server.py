@@ -13,10 +13,12 @@ from functools import partial
 from ourodb.base.ports import Link, NodeId, Ports
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept, encode_failure
 from ourodb.replication.ranges.client.requests import RangeClient
+from ourodb.replication.ranges.open_transactions.floors import Floor
 from ourodb.replication.ranges.open_transactions.read_messages import (
     BROKEN,
     DEPOSED,
@@ -37,7 +39,8 @@ from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.records.keys import next_position
+from ourodb.storage.records.keys import ROW_BYTE, next_position
+from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 
 OnAnswer = Callable[[Answer], None]
@@ -89,6 +92,26 @@ class SeatReadServer:
             self._read(replica, question, item, done)
         else:
             done(_answer_of(replica))
+
+    def record_at_hand(
+        self, seat: int, range_: Range, floor: Floor, position: bytes, at_us: int
+    ) -> bytes | None:
+        """The short way of a point read: return a record that is in memory here, and hasn't changed since a moment."""
+        replica = self._store.replicas.get(range_.id)
+        if (
+            replica is None
+            or self._is_deposed(seat)
+            or not self._has_range(replica, range_.since)
+            or not self._has_floor(replica, floor.index, floor.term)
+            or position in replica.intents.promises
+        ):
+            return None
+        try:
+            rows = self._table()
+            record = rows.store.get(DATA, rows.use.incarnation + position + ROW_BYTE)
+        except OuroError:
+            return None
+        return record if isinstance(record, bytes) and greatest_timestamp(record) <= at_us else None
 
     def _is_deposed(self, seat: int) -> bool:
         """A replica applies a later seat's entries only once its node's view has that seat."""

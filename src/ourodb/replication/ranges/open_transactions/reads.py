@@ -25,7 +25,7 @@ from ourodb.replication.ranges.open_transactions.read_messages import (
     Scan,
 )
 from ourodb.replication.ranges.open_transactions.read_requests import SeatRanges, within
-from ourodb.replication.ranges.open_transactions.rows import position_of
+from ourodb.replication.ranges.open_transactions.rows import position_of, value_of
 
 OnRead = Callable[[int, bytes, int], None]
 """Called with the status, the encoded cells and the flags of the answer, perhaps at once."""
@@ -35,6 +35,17 @@ NO_HISTORY: Final = (
     "no replica keeps these rows as they were when the snapshot was taken: it is older than the history, or the rows"
     " have changed and moved to other nodes since; run the transaction again"
 )
+
+
+def read_at_once(ranges: SeatRanges, key: bytes, at_us: int) -> bytes | None:
+    """Return the encoded cell of a key, if this node has it without a wait and without history."""
+    position = position_of(key)
+    range_ = ranges.at(position)
+    floor = ranges.floors.of(range_)
+    if floor is None or ranges.clock.flight_on([key], at_us) is not None:
+        return None
+    record = ranges.server.record_at_hand(ranges.seat, range_, floor, position, at_us)
+    return None if record is None else encode_cells([value_of(record) or None])
 
 
 class Read:

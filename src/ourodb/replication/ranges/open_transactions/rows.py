@@ -39,6 +39,8 @@ def value_of(record: bytes | None) -> bytes | None:
         return None
     if record[1] == UNIFORM:
         return record[_VALUE_AT:]
+    if len(record) == len(_DELETED) and record[1] == _DELETED[1]:
+        return None
     cell = decode_row(record).cells.get(_VALUE_ID)
     if cell is None:
         return MOVED

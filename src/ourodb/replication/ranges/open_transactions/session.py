@@ -36,7 +36,13 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     encode_answer,
     encode_cells,
 )
-from ourodb.replication.ranges.open_transactions.reads import NO_MAJORITY, KeysRead, Read, SpanRead
+from ourodb.replication.ranges.open_transactions.reads import (
+    NO_MAJORITY,
+    KeysRead,
+    Read,
+    SpanRead,
+    read_at_once,
+)
 from ourodb.replication.ranges.open_transactions.requests import (
     HEADER_BYTES,
     VERB_AT,
@@ -235,6 +241,12 @@ class Session:
         if not self._keys:
             self._finish(OK, b"", 0)
             return
+        if len(self._keys) == 1:
+            self._context.spaces.check_moment(self._keys[0], at_us)
+            cell = read_at_once(self._ranges, self._keys[0], at_us)
+            if cell is not None:
+                self._finish(OK, cell, 0)
+                return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
         is_own = self._is_own(keys[0])
         for place, key in enumerate(keys):
