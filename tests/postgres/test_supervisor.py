@@ -104,7 +104,7 @@ def test_a_node_that_cannot_start_it_says_why_and_tries_again(postgres_node: Rin
         old.wait_until_gone()
         with socket.create_server((node.address, postgres_node.postgres_port)):
             node.resume()
-            until(lambda: "couldn't start PostgreSQL: could not bind" in str(node.status()["attention"]))
+            until(lambda: "start PostgreSQL: could not bind" in str(node.status()["attention"]))
             assert "ouro_postgres_serving 0.0" in metrics_of(node)
     finally:
         node.resume()
