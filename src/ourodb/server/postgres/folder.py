@@ -47,7 +47,8 @@ INITDB_OPTIONS: Final = """
 """.split()
 
 ACCESS_METHODS: Final = """\
-CREATE FUNCTION pg_catalog.ourodb_handler(internal) RETURNS table_am_handler LANGUAGE internal AS 'heap_tableam_handler'
+CREATE FUNCTION pg_catalog.ourodb_handler(internal) RETURNS table_am_handler \
+    STRICT LANGUAGE internal AS 'heap_tableam_handler'
 COMMENT ON FUNCTION ourodb_handler IS 'access method handler of the tables in OuroDB'
 CREATE ACCESS METHOD local_heap TYPE TABLE HANDLER heap_tableam_handler
 UPDATE pg_class c SET relam = a.oid FROM pg_am a WHERE amname = 'local_heap' AND relam = 2 AND c.oid >= 12000
