@@ -50,13 +50,13 @@ ACCESS_METHODS: Final = """\
 CREATE FUNCTION pg_catalog.ourodb_handler(internal) RETURNS table_am_handler \
     STRICT LANGUAGE internal AS 'heap_tableam_handler'
 COMMENT ON FUNCTION ourodb_handler IS 'access method handler of the tables in OuroDB'
-CREATE ACCESS METHOD local_heap TYPE TABLE HANDLER heap_tableam_handler
-UPDATE pg_class c SET relam = a.oid FROM pg_am a WHERE amname = 'local_heap' AND relam = 2 AND c.oid >= 12000
-UPDATE pg_am SET amhandler = 'ourodb_handler'::regproc WHERE amname = 'heap'
+UPDATE pg_am SET amname = 'local_heap' WHERE amname = 'heap'
+INSERT INTO pg_am VALUES (9999, 'heap', 'ourodb_handler', 't')
+COMMENT ON ACCESS METHOD heap IS 'tables in OuroDB'
 VACUUM FREEZE
 """
-"""``heap`` becomes our method, so dumps name no other. Catalogs never ask pg_am. Temporary tables, and those of
-information_schema, get PostgreSQL's heap under another name. pg_dump omits these objects for their low OIDs.
+"""Our method takes the name ``heap``, so dumps name no other. Catalogs and temporary tables keep PostgreSQL's own.
+pg_dump omits these objects for their low OIDs; PostgreSQL's releases leave 9999 free, and nothing can drop it.
 """
 
 DEFAULTS: Final = """\

@@ -105,7 +105,7 @@ static void remove_relation(Form_pg_class removed) {
 static void add_relation(Form_pg_class added) {
     if (added->oid < FirstNormalObjectId) return;
     if (added->relkind == RELKIND_SEQUENCE) sequence_publish(added->oid);
-    if (RELKIND_HAS_TABLE_AM(added->relkind) && added->relam != HEAP_TABLE_AM_OID) {
+    if (RELKIND_HAS_TABLE_AM(added->relkind) && added->relam == HEAP_TABLE_AM_OID) {
         refuse("lasting tables with another access method than heap", "Leave the access method as it is.");
     }
 }
