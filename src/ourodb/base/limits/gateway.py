@@ -18,6 +18,9 @@ GATEWAY_QUEUED_BYTES_MAX: int = MIB
 GATEWAY_REQUESTS_AT_ONCE_MAX: Final = 16
 """Requests of one connection that the gateway begins in one loop pass."""
 
+GATEWAY_DECODED_BYTES_MAX: int = 64 * KIB
+"""A larger commit is decoded in slices of about this size."""
+
 GATEWAY_GET_KEYS_MAX: int = 1_024
 GATEWAY_SCAN_KEYS_MAX: int = 2_048
 """Keys that one GET answers, and stored keys that one SCAN looks at, deleted ones included."""

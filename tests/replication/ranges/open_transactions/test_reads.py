@@ -161,6 +161,23 @@ def test_a_read_waits_only_for_commits_in_flight_on_its_keys() -> None:
     ] * 3
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("verb", [GET, SCAN])
+def test_a_read_on_its_way_follows_a_split(verb: int) -> None:
+    ring = Seated(4)
+    ring.move(key(1), 1, 2, 3)
+    client = ring.connect()
+    moment = client.commit({key(1): b"left", key(8): b"right"})
+    ring.fate = lambda message: HOLD if message.verb == Verb.SEAT_READ else PASS
+    number = client.send(verb, [key(1), key(8 if verb == GET else 9)], moment=moment, count=9)
+    ring.until(lambda: ring.held)
+    ring.split(key(5))
+    ring.connect().commit({key(8): None})
+    ring.fate = everything_passes
+    ring.let_in()
+    assert [cell for cell in client.wait(number).cells if cell.isalpha()] == [b"left", b"right"]
+
+
 def test_a_range_whose_time_a_backup_has_lifted_hides_no_commit() -> None:
     ring = Seated(1, splits=[key(5)])
     client = ring.connect()

@@ -53,7 +53,25 @@ def test_requests_that_arrive_together_keep_their_order(ring: Seated) -> None:
     assert list(client.answers)[2:] == list(range(10, 60))
 
 
-def test_a_wrong_request_gets_an_error_and_writes_nothing(ring: Seated) -> None:
+def test_a_large_commit_is_the_same_in_any_slices(ring: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = ring.connect()
+    for size in range(180, 24, -7):
+        monkeypatch.setattr(limits, "GATEWAY_DECODED_BYTES_MAX", size)
+        writes = {key(at, size): bytes(at) or None for at in range(6)}
+        client.commit(writes, {space(size): MADE})
+        assert client.get(*writes) == list(writes.values())
+    assert client.ask(COMMIT, [key(1), bytes(30)] * 2).status == FAILED
+    client.ok(LOCK, [key(1)], mode=UPDATE, count=1)
+    client.send(COMMIT, [key(1), b"value"])
+    client.close()
+    assert (ring.connect().ok(LOCK, [key(1)], mode=UPDATE, count=1).cells, ring.ended) == ([None], [])
+
+
+@pytest.mark.parametrize("slice_bytes", [25, limits.GATEWAY_DECODED_BYTES_MAX])
+def test_a_wrong_request_gets_an_error_and_writes_nothing(
+    ring: Seated, monkeypatch: pytest.MonkeyPatch, slice_bytes: int
+) -> None:
+    monkeypatch.setattr(limits, "GATEWAY_DECODED_BYTES_MAX", slice_bytes)
     client = ring.connect()
     for verb, cells, fields in (
         (0, [], {}),
@@ -73,7 +91,7 @@ def test_a_wrong_request_gets_an_error_and_writes_nothing(ring: Seated) -> None:
         (LOAD, [key(1, 1), b"one", key(1, 2), b"two"], {}),
     ):
         assert client.ask(verb, cells, **fields).status == FAILED, (verb, cells)
-    client.write(REQUEST.pack(REQUEST.size + 5, 99, GET, 0, 0, 0, 0) + b"\0\0\0\2x")
+    client.write(REQUEST.pack(REQUEST.size + 5, 99, COMMIT, 0, 0, 0, 0) + b"\0\0\0\2x")
     assert client.wait(99).status == FAILED
     assert client.scan(b"", b"\xff") == []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator
 from typing import Final
 
 from ourodb.base import limits
@@ -13,6 +14,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     REQUEST,
     SPACE_BYTES,
     TOO_LARGE,
+    decode_cells,
 )
 
 HEADER_BYTES: Final[int] = REQUEST.size
@@ -77,8 +79,31 @@ class Requests:
         return request
 
 
+def cells_of(request: bytes, size: int) -> list[bytes | None]:
+    """Decode a request whose header has this size. This and the following functions raise ``Refused``."""
+    if size > len(request):
+        most = limits.GATEWAY_REQUEST_BYTES_MAX // limits.MIB
+        raise Refused(f"a transaction may write {most} MiB; change fewer rows at a time", TOO_LARGE)
+    try:
+        return decode_cells(request, HEADER_BYTES)
+    except ValueError as error:
+        raise Refused(str(error)) from None
+
+
+def slices_of(request: bytes, count: int) -> Iterator[list[bytes | None]]:
+    """Decode a commit's cells: first ``count`` pairs, then the other pairs in slices."""
+    start, end, is_first = HEADER_BYTES, len(request), True
+    while is_first or start < end:
+        at, cells, full = start, 0, start + limits.GATEWAY_DECODED_BYTES_MAX
+        while at < end and (cells < 2 * count if is_first else cells % 2 == 1 or at < full):
+            at += 4 + max(int.from_bytes(request[at : at + 4], "big", signed=True), 0)
+            cells += 1
+        yield cells_of(request[start - HEADER_BYTES : at], 0)
+        start, is_first = at, False
+
+
 def keys_of(cells: list[bytes | None], bytes_max: int = limits.GATEWAY_KEY_BYTES_MAX) -> list[bytes]:
-    """Check keys to read. This and the following functions raise ``Refused``."""
+    """Check keys to read."""
     keys: list[bytes] = []
     for cell in cells:
         if cell is None:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.ranges.open_transactions.context import SessionContext
 from ourodb.replication.ranges.open_transactions.loading import Loader
 from ourodb.replication.ranges.open_transactions.protocol import (
@@ -28,11 +29,9 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     REQUEST,
     SCAN,
     SPACE_BYTES,
-    TOO_LARGE,
     UNLOCK,
     UPDATE,
     WAITING,
-    decode_cells,
     encode_answer,
     encode_cells,
 )
@@ -44,13 +43,14 @@ from ourodb.replication.ranges.open_transactions.reads import (
     read_at_once,
 )
 from ourodb.replication.ranges.open_transactions.requests import (
-    HEADER_BYTES,
     VERB_AT,
     Refused,
     Requests,
+    cells_of,
     fates_of,
     keys_of,
     locked_of,
+    slices_of,
     span_of,
     writes_of,
 )
@@ -179,14 +179,18 @@ class Session:
         elif verb == UNLOCK:
             self._unlock()
         elif verb in (GET, SCAN, MOMENT):
-            self._read(_cells_of(request, size))
+            self._read(cells_of(request, size))
         elif verb == LOCK and mode <= UPDATE:
-            keys = locked_of(_cells_of(request, size))
+            keys = locked_of(cells_of(request, size))
             self._open().lock(keys, mode, self._flags, self._count, self._moment, self._locked)
+        elif verb == COMMIT and len(request) > limits.GATEWAY_DECODED_BYTES_MAX:
+            self._ranges.client.fetches.writes.slicer.add(self._committing(request), self._failed)
         elif verb == COMMIT:
-            self._commit(_cells_of(request, size))
+            cells = cells_of(request, size)
+            keys, values = writes_of(cells[2 * self._count :])
+            self._commit(fates_of(cells, self._count), keys, values)
         elif verb == LOAD:
-            self._load(_cells_of(request, size))
+            self._load(cells_of(request, size))
         else:
             raise Refused(f"no request has the verb {verb} and the mode {mode}")
 
@@ -293,9 +297,32 @@ class Session:
         keys, values = writes_of(cells)
         self._loader.load(keys, values, self._reply)
 
-    def _commit(self, cells: list[bytes | None]) -> None:
-        states = self._loader.states_of(fates_of(cells, self._count)) if self._count else {}
-        keys, values = writes_of(cells[2 * self._count :])
+    def _committing(self, request: bytes) -> SlicedWork[None]:
+        """Decode a large commit between other work: a long pause would cost this node's leaders their locks."""
+        slices = slices_of(request, self._count)
+        fates = fates_of(next(slices), self._count)
+        keys: list[bytes] = []
+        values: list[bytes | None] = []
+        for cells in slices:
+            next_keys, next_values = writes_of(cells)
+            if keys and keys[-1] >= next_keys[0]:
+                raise Refused("the keys of a commit don't ascend")
+            keys += next_keys
+            values += next_values
+            yield limits.STEP_UNITS
+        if self._is_closed:
+            self._end_transaction()
+        else:
+            self._commit(fates, keys, values)
+
+    def _failed(self, error: Exception) -> None:
+        if not isinstance(error, Refused):
+            self._ranges.end_seat(f"a commit has failed: {error!r}")
+            raise error
+        self._refuse(error)
+
+    def _commit(self, fates: dict[bytes, bytes], keys: list[bytes], values: list[bytes | None]) -> None:
+        states = self._loader.states_of(fates) if fates else {}
         if states:
             stored = [space for space in states if states[space] or space in self._loader.building]
             keys = [state_key(space) for space in stored] + keys
@@ -317,13 +344,3 @@ class Session:
         if transaction is not None:
             transaction.unlock(0)
         self._loader.end()
-
-
-def _cells_of(request: bytes, size: int) -> list[bytes | None]:
-    if size > len(request):
-        most = limits.GATEWAY_REQUEST_BYTES_MAX // limits.MIB
-        raise Refused(f"a transaction may write {most} MiB; change fewer rows at a time", TOO_LARGE)
-    try:
-        return decode_cells(request, HEADER_BYTES)
-    except ValueError as error:
-        raise Refused(str(error)) from None
