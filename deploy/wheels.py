@@ -196,8 +196,8 @@ def variables(target: Target, include: Path) -> dict[str, str]:
     }
 
 
-def postgres_extension(target: Target) -> Path:
-    """Build the extension of PostgreSQL for the target's machine, and return the library."""
+def postgres_extension(target: Target) -> Path | None:
+    """Build the extension of PostgreSQL, and return the library; None if the target's headers can't be fetched."""
     sys.path.insert(0, str(ROOT / "src"))
     from ourodb.errors import ConfigurationProblem
     from ourodb.server.postgres import library, programs
@@ -208,6 +208,10 @@ def postgres_extension(target: Target) -> Path:
         else:
             folder = WORK / f"postgresql-{target.machine}"
             prefix = programs.fetch([programs.PACKAGE], folder, MACHINES[target.machine].conda)
+    except ConfigurationProblem as problem:
+        print(f"{problem}\nSo the wheel has only the extension's sources, which nodes with --postgres build.")
+        return None
+    try:
         folders = [prefix / "include" / "server", prefix / "include"]
         return library.build(library.zig_compiler(target.machine), folders, WORK / "extension")
     except ConfigurationProblem as problem:
@@ -225,7 +229,8 @@ def build(target: Target) -> Path:
     )
     for name in SOURCES:
         shutil.copy(ROOT / name, folder)
-    shutil.copy(postgres_extension(target), folder / "src" / EXTENSION_LIBRARY)
+    if extension := postgres_extension(target):
+        shutil.copy(extension, folder / "src" / EXTENSION_LIBRARY)
     command = (python, "-c", BACKEND, target.suffix, target.platform)
     log = folder / "log.txt"
     with log.open("w") as file:
@@ -244,12 +249,12 @@ def faults_of_wheel(wheel: Path, target: Target) -> Iterator[str]:
         *SETTINGS["tool"]["ourodb"]["compiled"],
         *SETTINGS["tool"]["ourodb"]["native"],
     ]
-    libraries = {name.replace(".", "/") + target.suffix for name in modules} | {EXTENSION_LIBRARY}
+    libraries = {name.replace(".", "/") + target.suffix for name in modules}
     with ZipFile(wheel) as archive:
         names = set(archive.namelist())
         yield from (f"{name} is missing" for name in sorted(libraries - names))
         for name in sorted(names):
-            if name in libraries:
+            if name in libraries or name == EXTENSION_LIBRARY:
                 faults = faults_of_library(archive.read(name), target, is_module=name != EXTENSION_LIBRARY)
                 yield from (f"{name} {fault}" for fault in faults)
             elif name.endswith((".c", ".h", ".so")) and not name.startswith(EXTENSION):

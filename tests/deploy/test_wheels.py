@@ -62,7 +62,6 @@ def test_a_wheel_has_its_libraries_and_no_sources_of_them(tmp_path: Path) -> Non
             archive.writestr(name, "")
     faults = list(wheels.faults_of_wheel(tmp_path / "wheel", wheels.Target(11, "aarch64")))
     assert "ourodb/node/node.cpython-311-aarch64-linux-gnu.so is missing" in faults
-    assert f"{wheels.EXTENSION_LIBRARY} is missing" in faults
     assert faults[-2:] == ["ourodb/native.h doesn't belong there", f"{foreign} doesn't belong there"]
 
 
