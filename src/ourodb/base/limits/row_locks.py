@@ -31,7 +31,7 @@ OPEN_PATIENCE_MS: Final = 30_000
 
 ROW_LOCK_TICK_MS: Final = 50
 ROW_LOCK_POLL_MS: Final = 1_000
-"""How soon a waiter hears of its lock's holder, and after how long it has to ask again."""
+"""How often a leader looks at its waiters and at ended transactions, and after how long a waiter has to ask again."""
 
 ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
 """Locks of ended transactions that a leader frees in one tick."""

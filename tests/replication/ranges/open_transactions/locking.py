@@ -21,7 +21,7 @@ def two_ranges() -> Seated:
     ring.lead(A, 1)
     ring.lead(C, 2)
     ring.connect().commit({A: OLD, C: OLD})
-    ring.run_for(0.3)
+    ring.until(lambda: is_clean(ring))
     return ring
 
 

@@ -12,9 +12,10 @@ from typing import Final
 from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.leaders import Leaders, Ticket
 from ourodb.replication.ranges.open_transactions.steps import Reply
-from ourodb.replication.ranges.transactions.recovery import FORGET_MS
 from ourodb.storage.tokens import FIRST_BOUND
 
+FORGET_MS: Final = 500
+"""The records of so long a time are deleted together."""
 SWEEP_MS: Final = 1_000
 """Before the first step of the sweep, and before one is repeated."""
 

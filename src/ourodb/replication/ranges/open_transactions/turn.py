@@ -66,7 +66,7 @@ class Turn:
         self._records: list[bytes] = []
         self._record_bytes = 0
         self._keeps_all = True
-        self._told_tag = 0
+        self._seen_tag = self._told_tag = 0
 
     def begin(self) -> None:
         step, grant = self._step, self._grant
@@ -219,7 +219,10 @@ class Turn:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """Tell the gateway of a new holder, and have it ask again before its request expires."""
+        """Tell the gateway of a holder that stays, and have it ask again before its request expires.
+
+        In a queue that moves the waiters hear nothing, since each tag wakes a client twice.
+        """
         grant, waited_ms = self._grant, now_ms - self._began_ms
         if not grant.awaited or self._waiting.get(grant) is not self:
             return
@@ -228,7 +231,9 @@ class Turn:
             self._go_on()
         elif waited_ms >= limits.ROW_LOCK_POLL_MS:
             self._step.reply(_waiting_for(blocker, is_final=True))
-        elif blocker[1] and blocker[1] != self._told_tag and 2 * waited_ms >= limits.ROW_LOCK_TICK_MS:
+        elif blocker[1] != self._seen_tag:
+            self._seen_tag = blocker[1]
+        elif blocker[1] != self._told_tag:
             self._told_tag = blocker[1]
             self._step.reply(_waiting_for(blocker, is_final=False))
 
