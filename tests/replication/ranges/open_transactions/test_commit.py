@@ -30,6 +30,7 @@ from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.protocol import (
     ABORTED,
     DISK_FULL,
+    GET,
     KEY_SHARE,
     MADE,
     NO_KEY_UPDATE,
@@ -79,6 +80,26 @@ def test_a_commit_of_any_size_has_one_time(ring: Seated, count: int, size: int, 
     assert client.get(*rows, moment=at_us) == lock(client, *rows) == list(rows.values())
     client.close()
     ring.until(lambda: is_clean(ring))
+
+
+def test_a_slow_large_commit_fails_no_read_and_no_write(
+    ring: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    rows = dict.fromkeys(map(key, range(10, 18)), NEW)
+    client, reader = ring.connect(), ring.connect()
+    once(ring, steps.COMMIT, LOSE)
+    before = ask_commit(client, rows)
+    ring.until(lambda: ring.replica(0, A).intents.promises)
+    assert reader.get(*rows) == [None] * 8
+    assert waits(ring, client, before)
+    always(ring, steps.RESOLVE, HOLD)
+    assert client.wait(before).status == OK
+    read, write = reader.send(GET, rows), ask_commit(client, {key(17): OLD})
+    for _ in range(3):
+        assert waits(ring, reader, read, 11)
+        ring.let_in()
+    assert (reader.wait(read).cells, client.wait(write).status) == ([NEW] * 8, OK)
 
 
 def test_the_longest_keys_fit_into_entries(ring: Seated) -> None:

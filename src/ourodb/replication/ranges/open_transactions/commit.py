@@ -4,6 +4,9 @@ One locked key is the *anchor*. All keys outside its piece first get intents, al
 entry has the writes of that piece and, at the anchor, the record. That entry needs the anchor's lock, so a leader that
 has neither lock nor record knows that the transaction never commits. Unless it hears of the entry, the gateway asks for
 the record, which also voids the copies that are under way. Only then it tries again, or aborts.
+
+A *large* commit has more keys than one piece takes, and may last longer than a read waits at a replica. So reads pass
+its intents, and it counts as in flight (``clock``) until they are all resolved.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from ourodb.replication.ranges.open_transactions.leaders import Leaders, OnReply
 from ourodb.replication.ranges.open_transactions.records import Records
 from ourodb.replication.ranges.open_transactions.rows import position_of
 from ourodb.replication.ranges.open_transactions.steps import Reply
+from ourodb.replication.ranges.replica.transaction_records import LARGE
 
 
 class Commits:
@@ -35,7 +39,7 @@ class Commits:
 
     Attributes:
         end_seat: called with the reason if an outcome stays unknown.
-        large_keys: the keys of the commits under way that have more than one piece takes.
+        large_keys: the keys of the large commits under way.
     """
 
     def __init__(self, leaders: Leaders, end_seat: Callable[[str], None]) -> None:
@@ -74,6 +78,8 @@ class Commit:
         """The written and the locked keys that are to have no intents, ascending."""
         self._promised: list[bytes] = []
         self._large_keys = 0
+        self._flight: Flight | None = None
+        """Of a large commit that has taken place."""
         self._began_ms = self._prepared_ms = self._leaders.peers.now_ms()
 
     def begin(self) -> None:
@@ -106,7 +112,7 @@ class Commit:
 
     def _run(self, step: int, keys: list[bytes], done: OnReply, at_us: int = 0) -> None:
         errand = Errand(self._leaders, self._ticket, step, keys, done)
-        errand.at_us = at_us
+        errand.at_us, errand.mode = at_us, LARGE if self._large_keys else 0
         errand.go_on()
 
     def _confirmed(self, reply: Reply) -> None:
@@ -182,6 +188,8 @@ class Commit:
             self._committed(flight, outcome.at_us)
             return
         self._leaders.clock.end_commit(flight, 0)
+        if self._leaders.is_ending(refusal):
+            self._prepared_ms = self._leaders.peers.now_ms()
         waited_ms = self._leaders.peers.now_ms() - self._prepared_ms
         if is_stuck(self._leaders, self._ticket, refusal, waited_ms):
             self._abort(Reply(steps.STUCK))
@@ -193,7 +201,10 @@ class Commit:
     def _committed(self, flight: Flight, at_us: int) -> None:
         self._ticket.is_decided = True
         self._resolve(at_us)
-        self._leaders.clock.end_commit(flight, at_us)
+        if self._large_keys:
+            self._flight = flight
+        else:
+            self._leaders.clock.end_commit(flight, at_us)
         self._answer(protocol.OK, at_us, [])
 
     def _abort(self, reply: Reply) -> None:
@@ -225,6 +236,9 @@ class Commit:
         """The record stays until all ranges have answered; meanwhile the others may ask for it by themselves."""
         if reply.status == steps.DONE or not at_us:
             self._end(at_us)
+            if self._flight is not None:
+                self._leaders.floors.forget()
+                self._leaders.clock.end_commit(self._flight, at_us)
         elif reply.status != steps.DEPOSED:
             self._end(0)
             self._leaders.after(RETRY_MS, partial(self._resolve, at_us))

@@ -134,7 +134,8 @@ class Errand:
             self.on_piece(piece, reply)
         if self._done is None or not reply.is_final:
             return
-        if status == steps.DONE or (status == steps.WAITING and self._step == steps.LOCK):
+        may_wait = status == steps.WAITING and (self._step == steps.LOCK or self._leaders.is_ending(reply))
+        if status == steps.DONE or may_wait:
             self._progress_ms = now_ms
         may_repeat = status <= steps.AGAIN or (status == steps.LOST and self._step == steps.LOAD)
         if status == steps.DONE:

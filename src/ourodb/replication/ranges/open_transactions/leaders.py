@@ -85,7 +85,7 @@ class Leaders:
         self._writes = server.shared.writes
         self._notices = server.notices
         self._keyspace = keyspace
-        self._floors = floors
+        self.floors = floors
         self._last = 0
         self._listed: dict[bytes, Ticket] = {}
         self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
@@ -114,6 +114,11 @@ class Leaders:
     def is_undecided(self, transaction: bytes) -> bool:
         """If not, a wait for this transaction ends without any client's doing."""
         return transaction in self._listed and not self._listed[transaction].is_decided
+
+    def is_ending(self, reply: Reply) -> bool:
+        """Whether a step waits for a transaction whose cleanup makes progress, however long that takes."""
+        holder = self._listed.get(reply.detail) if reply.status == steps.WAITING else None
+        return holder is not None and holder.is_decided
 
     def _beat(self) -> None:
         if self.is_closed:
@@ -167,7 +172,7 @@ class Leaders:
             return
         reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
         if reply.status == steps.DONE and steps.PREPARE <= step <= steps.LOAD:
-            self._floors.note(reply.range, reply.index, reply.term)
+            self.floors.note(reply.range, reply.index, reply.term)
         elif reply.is_final and self._is_stale(reply):
             reply = Reply(steps.AGAIN)
         self.clock.hear(reply.at_us)
@@ -175,4 +180,4 @@ class Leaders:
 
     def _is_stale(self, reply: Reply) -> bool:
         """Whether a later leader has acknowledged something to this seat."""
-        return reply.term < self._floors.term_of(reply.range)
+        return reply.term < self.floors.term_of(reply.range)

@@ -19,6 +19,7 @@ from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept, encode_failure
 from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.open_transactions.floors import Floor
+from ourodb.replication.ranges.open_transactions.leader_step import ledger_of
 from ourodb.replication.ranges.open_transactions.read_messages import (
     BROKEN,
     DEPOSED,
@@ -196,11 +197,15 @@ class SeatReadServer:
 
     def _hidden_span(self, replica: RangeReplica, item: Get | Scan) -> tuple[bytes, bytes] | None:
         """Return positions of the read with an intent from before its moment."""
-        intents = replica.intents
+        intents, seat = ledger_of(replica), self._store.view.seat.number
         if isinstance(item, Scan):
-            return (item.start, item.end) if intents.hides(item.start, item.end, item.at_us) else None
+            return (
+                (item.start, item.end) if intents.hides_from(seat, item.start, item.end, item.at_us) else None
+            )
         for position in item.positions:
-            if position in intents.promises and intents.hides(position, next_position(position), item.at_us):
+            if position in intents.promises and intents.hides_from(
+                seat, position, next_position(position), item.at_us
+            ):
                 return position, next_position(position)
         return None
 

@@ -22,7 +22,7 @@ UNLOCK: Final = 3
 CONFIRM: Final = 4
 """Check that the locks have lasted, and that the leader still leads."""
 PREPARE: Final = 5
-"""Lock the keys that name no grant, and replace all these locks with intents."""
+"""Lock the keys that name no grant, and replace all these locks with intents. ``mode`` is ``LARGE`` or 0."""
 COMMIT: Final = 6
 """Lock likewise, and write the values and the record. The reply has the commit's time."""
 ASK: Final = 7

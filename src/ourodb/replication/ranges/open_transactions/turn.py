@@ -294,7 +294,7 @@ class Turn:
         for at, value in enumerate(step.request.values):
             position = step.positions[at]
             if position in self._grant.modes and not self._has_intent(position):
-                intent = RowPromise(first, b"", False, self._grant.modes[position])
+                intent = RowPromise(first, b"", False, self._grant.modes[position] | step.request.mode)
                 if not isinstance(value, int):
                     intent.changes = mutation_of(self._incarnation, position, value).encode()
                     intent.mode |= WRITES

@@ -13,14 +13,14 @@ from ourodb.base.ports import Store, Write
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
 from ourodb.replication.ranges.replica.intents import Intents, Noted
-from ourodb.replication.ranges.replica.transaction_records import WRITES
+from ourodb.replication.ranges.replica.transaction_records import LARGE, WRITES
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.reserve import apply_with_reserve
 
 
 def mode_of(intent: Noted) -> int:
     """The mode of the lock that a ``RowPromise`` stands for."""
-    return intent.row[-1] & ~WRITES
+    return intent.row[-1] & ~(WRITES | LARGE)
 
 
 def writes(intent: Noted) -> bool:
@@ -37,7 +37,8 @@ class Promised:
         asked_ms: when the leader last went on with their recovery; None: never.
     """
 
-    def __init__(self, at_us: int) -> None:
+    def __init__(self, at_us: int, is_large: bool) -> None:
+        self.is_large = is_large
         self.positions: list[bytes] = []
         self.first = 0
         self.at_us = at_us
@@ -73,7 +74,13 @@ class RowIntents(Intents):
                 yield intent
 
     def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
+        return self.hides_from(0, start, end, at_us)
+
+    def hides_from(self, seat: int, start: bytes, end: bytes | None, at_us: int) -> bool:
+        """``hides`` for a read of the seat with this number, with which the ids of its transactions begin."""
         for transaction, promised in self.transactions.items():
+            if promised.is_large and transaction.startswith(seat.to_bytes(8, "big")):
+                continue
             if (not at_us or promised.at_us < at_us) and any(
                 map(writes, self.between(transaction, start, end))
             ):
@@ -128,7 +135,7 @@ class RowIntents(Intents):
     def _add(self, transaction: bytes, intent: Noted) -> None:
         promised, at_us = self.transactions.get(transaction), intent.at_us
         if promised is None:
-            promised = self.transactions[transaction] = Promised(at_us)
+            promised = self.transactions[transaction] = Promised(at_us, bool(intent.row[-1] & LARGE))
         promised.at_us = min(promised.at_us, at_us)
         insort(promised.positions, intent.position, promised.first)
 

@@ -25,13 +25,15 @@ class Promise(msgspec.Struct, array_like=True, gc=False, omit_defaults=True, tag
 
 
 WRITES: Final = 4
+LARGE: Final = 8
+"""The reads of the commit's own seat pass this intent: they wait at the gateway until it is resolved."""
 
 
 class RowPromise(Promise, tag=0):
     """The intent of an open transaction, which also reads as a ``Promise``.
 
     Attributes:
-        mode: of its lock, plus ``WRITES`` if it has changes. This is the last byte of the encoding.
+        mode: of its lock, plus ``WRITES`` if it has changes, plus ``LARGE``. This is the last byte of the encoding.
     """
 
     mode: int = 0
