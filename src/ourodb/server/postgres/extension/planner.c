@@ -134,7 +134,6 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         index_close(index, NoLock);
         info->amcanparallel = false;
         info->amcanmarkpos = false;
-        info->amsearcharray = true;
         info->amcostestimate = estimate_index;
         /* This also keeps the planner from reading the ends of the index. */
         memset(info->canreturn, false, info->ncolumns);
