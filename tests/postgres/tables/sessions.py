@@ -1,0 +1,40 @@
+"""Statements on connections of psycopg2, also ones that wait for a lock."""
+
+from __future__ import annotations
+
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+import psycopg2
+
+from ourodb.testing.process import until
+
+PATIENCE_S = 120
+
+
+def run(connection: Any, statement: str) -> Any:
+    """The rows, or else how many rows the statement has changed."""
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else cursor.rowcount
+
+
+def outcome(connection: Any, statement: str) -> Any:
+    """Like ``run``, but an error gives its SQLSTATE."""
+    try:
+        return run(connection, statement)
+    except psycopg2.Error as error:
+        if connection.closed:
+            raise
+        return error.pgcode
+
+
+def blocked(waiter: Any, statement: str, holder: Any) -> Future[Any]:
+    """Start a statement, and return its future outcome once PostgreSQL says that it waits for the holder."""
+    question = f"SELECT 1 WHERE pg_backend_pid() = ANY(pg_blocking_pids({waiter.get_backend_pid()}))"
+    pool = ThreadPoolExecutor(1)
+    future = pool.submit(outcome, waiter, statement)
+    pool.shutdown(wait=False)
+    until(lambda: future.done() or run(holder, question), lambda: f"{statement} doesn't wait", PATIENCE_S)
+    assert not future.done(), future.result()
+    return future

@@ -1,0 +1,124 @@
+"""What two transactions see of each other, where OuroDB's mechanism is not PostgreSQL's."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import psycopg2
+import pytest
+from tests.postgres.tables.sessions import PATIENCE_S, blocked, outcome, run
+
+
+@pytest.fixture
+def pair(url: str, connect: Callable[[str], Any]) -> tuple[Any, Any]:
+    one = connect(url)
+    run(one, "CREATE TABLE t (id int PRIMARY KEY, mail text UNIQUE, n int DEFAULT 0)")
+    run(one, "INSERT INTO t VALUES (1, 'a'), (2, 'b')")
+    return one, connect(url)
+
+
+def after(pair: tuple[Any, Any], first: str, second: str, end: str = "COMMIT") -> Any:
+    """The outcome of the second statement, which waits for the transaction of the first."""
+    one, two = pair
+    run(one, f"BEGIN; {first}")
+    waiting = blocked(two, second, one)
+    run(one, end)
+    return waiting.result(PATIENCE_S)
+
+
+def test_an_update_that_waited_builds_on_the_newer_row(pair):
+    for total, where in enumerate(["id = 1", "mail = 'a'", "id + 0 = 1"], 1):
+        update = f"UPDATE t SET n = n + 1 WHERE {where} RETURNING n"
+        assert after(pair, update, update) == [(2 * total,)]
+    assert after(pair, "UPDATE t SET n = 0", "DELETE FROM t WHERE n > 0") == 0
+
+
+def test_an_update_of_a_row_that_moved_is_never_lost_silently(pair):
+    update = "UPDATE t SET n = 1 WHERE mail = 'a'"
+    assert after(pair, "UPDATE t SET id = 3 WHERE id = 1", update) == "40001"
+    assert after(pair, "UPDATE t SET id = 4 WHERE id = 3; INSERT INTO t VALUES (3)", update) == "40001"
+    assert after(pair, "DELETE FROM t WHERE id = 4; INSERT INTO t VALUES (4)", update) == 0
+
+
+def test_a_constraint_waits_for_the_writer_of_a_conflicting_row(pair):
+    run(pair[0], "CREATE EXTENSION btree_gist")
+    for constraint, code in [
+        ("PRIMARY KEY (k)", "23505"),
+        ("UNIQUE (k)", "23505"),
+        ("UNIQUE (k) INITIALLY DEFERRED", "23505"),
+        ("UNIQUE (r)", "23505"),
+        ("EXCLUDE USING gist (k WITH =, r WITH &&)", "23P01"),
+    ]:
+        run(pair[0], f"DROP TABLE IF EXISTS c; CREATE TABLE c (k int, r int4range, {constraint})")
+        insert = "INSERT INTO c VALUES (1, '[1,5)')"
+        assert after(pair, insert, insert) == code
+        assert after(pair, "DELETE FROM c", insert, "ROLLBACK") == code
+        assert after(pair, "DELETE FROM c", insert) == 1
+
+
+def test_a_foreign_key_leaves_no_orphan_at_either_level(pair):
+    run(pair[0], "CREATE TABLE child (id int REFERENCES t)")
+    for key, level in enumerate(["READ COMMITTED", "REPEATABLE READ"], 1):
+        run(pair[1], f"SET default_transaction_isolation = '{level}'")
+        insert, delete = f"INSERT INTO child VALUES ({key})", f"DELETE FROM t WHERE id = {key}"
+        assert after(pair, insert, delete) == "23503"
+        assert after(pair, f"DELETE FROM child; {delete}", insert) == ("23503" if key == 1 else "40001")
+
+
+def test_a_wait_can_be_avoided_or_ended_and_a_rollback_unlocks(pair):
+    one, two = pair
+    run(one, "BEGIN; INSERT INTO t VALUES (3); SAVEPOINT s; UPDATE t SET n = 1 WHERE id = 1")
+    assert run(two, "UPDATE t SET n = 1 WHERE id = 3") == 0
+    assert run(two, "SELECT id FROM t FOR KEY SHARE") == [(1,), (2,)]
+    assert run(two, "SELECT id FROM t FOR UPDATE SKIP LOCKED") == [(2,)]
+    assert outcome(two, "SELECT id FROM t FOR SHARE NOWAIT") == "55P03"
+    assert outcome(two, "SET LOCAL lock_timeout = 100; DELETE FROM t") == "55P03"
+    waiting = blocked(two, "DELETE FROM t", one)
+    two.cancel()
+    assert waiting.result(PATIENCE_S) == "57014"
+    waiting = blocked(two, "DELETE FROM t", one)
+    run(one, "ROLLBACK TO s")
+    assert waiting.result(PATIENCE_S) == 2
+
+
+def test_a_deadlock_of_a_row_and_a_table_ends_one_transaction(pair):
+    one, two = pair
+    run(one, "SET deadlock_timeout = 10; BEGIN; DELETE FROM t")
+    run(two, "SET deadlock_timeout = '1h'")
+    waiting = blocked(two, "DELETE FROM t", one)
+    assert outcome(one, "LOCK t") == "40P01"
+    assert waiting.result(PATIENCE_S) == 2
+
+
+def test_an_old_moment_never_reads_a_newer_index(pair):
+    one, two = pair
+    begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"
+    run(one, begin)
+    run(two, "UPDATE t SET n = 1")
+    assert run(one, "CREATE INDEX ON t (n); SELECT count(*) FROM t WHERE n = 0") == [(2,)]
+    run(one, f"ROLLBACK; {begin}")
+    run(two, "CREATE INDEX ON t (n)")
+    assert outcome(one, "SELECT * FROM t WHERE n = 1") == "40001"
+
+
+def test_a_cursor_shows_the_time_of_its_opening(pair):
+    one, two = pair
+    run(one, "BEGIN; DECLARE c CURSOR FOR SELECT n FROM t")
+    run(two, "UPDATE t SET n = 5")
+    assert run(one, "FETCH c") == [(0,)]
+    assert run(one, "UPDATE t SET n = n + 1 WHERE CURRENT OF c RETURNING id, n") == [(1, 6)]
+
+
+def test_an_error_after_the_commit_in_the_store_closes_the_connection(pair):
+    one, two = pair
+    run(one, "BEGIN; DELETE FROM t")
+    # PostgreSQL empties the first table as it commits, and fails for the second.
+    run(
+        one,
+        "CREATE TEMP TABLE a (id int PRIMARY KEY) ON COMMIT DELETE ROWS; CREATE TEMP TABLE b (id int REFERENCES a)",
+    )
+    with pytest.raises(psycopg2.Error):
+        run(one, "COMMIT")
+    assert one.closed
+    assert run(two, "SELECT * FROM t") == []

@@ -1,0 +1,78 @@
+"""Statements that outgrow the buffer, and the limits of the others."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterable
+from typing import Any
+
+import psycopg2
+import pytest
+from tests.postgres.tables.sessions import outcome, run
+
+PADDING = "x" * 8000
+COLUMNS = "(id int PRIMARY KEY, u int UNIQUE, padding text)"
+COUNTS = "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM t WHERE u BETWEEN -99999 AND 0)"
+STORAGE = "SELECT pg_relation_filenode('t')"
+
+
+def copy(connection: Any, keys: Iterable[int]) -> None:
+    lines = "".join(f"{key}\t{-key}\t{PADDING}\n" for key in keys)
+    connection.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
+
+
+def test_a_copy_over_the_limit_of_a_commit_joins_old_rows_and_keeps_its_constraints(url, connect):
+    one = connect(url)
+    run(one, f"CREATE TABLE t {COLUMNS}; ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES t INITIALLY DEFERRED")
+    copy(one, range(10))
+    run(one, "BEGIN; DELETE FROM t WHERE id = 0; SAVEPOINT s")
+    with pytest.raises(psycopg2.errors.UniqueViolation, match="COPY t, line 2491"):
+        copy(one, [*range(10, 2500), 5])
+    assert run(one, f"ROLLBACK TO s; {COUNTS}") == [(9, 9)]
+    copy(one, range(10, 9000))
+    assert run(one, f"COMMIT; {COUNTS}") == [(8999, 8999)]
+    assert outcome(one, "UPDATE t SET padding = padding || 'y'") == "54000"
+
+
+def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, connect):
+    one = connect(url)
+    run(one, f"BEGIN; CREATE TABLE t {COLUMNS}; SAVEPOINT s")
+    storage = run(one, STORAGE)
+    copy(one, range(600))
+    assert run(one, STORAGE) != storage
+    run(one, "ROLLBACK TO s; RELEASE s")
+    copy(one, range(400))
+    assert run(one, STORAGE) == storage
+    run(one, "DELETE FROM t WHERE id < 100; SAVEPOINT s")
+    copy(one, range(400, 800))
+    assert run(one, f"ROLLBACK TO s; COMMIT; {COUNTS}") == [(300, 300)]
+
+
+def test_builds_and_rewrites_load_their_spaces(url, connect):
+    one = connect(url)
+    run(one, "SET maintenance_work_mem = '1MB'")
+    run(one, f"CREATE TABLE t AS SELECT i * 7 % 500 id, -i u, '{PADDING}' p FROM generate_series(1, 500) i")
+    assert outcome(one, "CREATE UNIQUE INDEX ON t ((id % 499), p)") == "23505"
+    run(one, "CREATE INDEX ON t (u, p)")
+    for statement in (
+        "ALTER TABLE t ADD PRIMARY KEY (id)",
+        "ALTER TABLE t ALTER id TYPE numeric",
+        "VACUUM FULL t",
+    ):
+        run(one, statement)
+        assert run(one, COUNTS) == [(500, 500)]
+        assert run(one, "SELECT u FROM t WHERE id = 14") == [(-2,)]
+    assert run(one, "ANALYZE t; SELECT reltuples FROM pg_class WHERE relname = 't'") == [(500,)]
+
+
+def test_what_the_store_cannot_do_is_refused(url, connect):
+    one = connect(url)
+    run(one, "CREATE TABLE t (k text PRIMARY KEY, v text)")
+    [(ctid,)] = run(one, "INSERT INTO t VALUES ('x') RETURNING ctid")
+    assert outcome(one, "INSERT INTO t VALUES (repeat('x', 9000))") == "54000"
+    assert run(one, "SELECT k FROM t WHERE k < repeat('x', 99000)") == [("x",)]
+    assert run(one, "SELECT k FROM t WHERE k = repeat('x', 99000)") == []
+    assert outcome(one, "UPDATE t SET v = repeat('x', 4 << 20)") == "54000"
+    assert outcome(one, f"SELECT ctid FROM t; DELETE FROM t WHERE ctid = '{ctid}'") == "0A000"
+    assert outcome(one, "SELECT * FROM t TABLESAMPLE SYSTEM (50)") == "0A000"
+    assert outcome(one, 'CREATE INDEX ON t (lower(v COLLATE "en-x-icu"))') == "0A000"
