@@ -40,7 +40,7 @@ def run(server: Server, only: Sequence[str]) -> Outcomes:
 
 
 def baseline(only: Sequence[str]) -> Outcomes:
-    return chosen(on_plain("isolation", list(NOT_RUN), lambda server: run(server, ())), only)
+    return chosen(on_plain("isolation", list(NOT_RUN), lambda server: run(server, ()), autovacuum="on"), only)
 
 
 def judge(plain: Outcomes, ours: Outcomes) -> Verdict:

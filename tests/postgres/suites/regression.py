@@ -30,7 +30,7 @@ PSQL = (PROGRAMS / "psql", "-Xaq", "-v", "HIDE_TABLEAM=on", "-v", "HIDE_TOAST_CO
 STYLES = {
     "PGTZ": "America/Los_Angeles",
     "PGDATESTYLE": "Postgres, MDY",
-    "PGOPTIONS": "-c intervalstyle=postgres_verbose -c statement_timeout=120s",
+    "PGOPTIONS": "-c intervalstyle=postgres_verbose -c compute_query_id=regress -c statement_timeout=120s",
 }
 
 
@@ -81,7 +81,7 @@ def run(server: Server, only: Sequence[str]) -> Outcomes:
 
 
 def baseline(only: Sequence[str]) -> Outcomes:
-    return on_plain("regression", _scripts(only), lambda server: run(server, only))
+    return on_plain("regression", _scripts(only), lambda server: run(server, only), autovacuum="on")
 
 
 def difference(plain: str, ours: str) -> list[str]:

@@ -113,13 +113,14 @@ class Server:
             self._witness = self._wait_for_connection()
 
 
-def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes]) -> Outcomes:
+def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes], **settings: str) -> Outcomes:
     """The outcomes on a plain PostgreSQL with OuroDB's locale; a selection of tests runs there only once."""
+    settings = PLAIN_SETTINGS | settings
     options = [option for option in INITDB_OPTIONS if re.match("--(user|enc|.*locale|lc|no-sync)", option)]
 
     def fill(folder: Path) -> None:
         print(f"{name} on a plain PostgreSQL", flush=True)
-        plain = Postgres(programs=PROGRAMS, **PLAIN_SETTINGS)
+        plain = Postgres(programs=PROGRAMS, **settings)
         plain.initdb_options = options
         with plain:
             server = Server(plain.url())
@@ -127,7 +128,7 @@ def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes]) ->
         assert not server.faults, server.faults
 
     build = (PROGRAMS / "postgres").stat().st_mtime
-    folder = cached(f"plain-{name}-{digest(selection, options, PLAIN_SETTINGS, build)}", fill)
+    folder = cached(f"plain-{name}-{digest(selection, options, settings, build)}", fill)
     return json.loads((folder / "outcomes.json").read_text())
 
 
