@@ -68,7 +68,8 @@ bool catalog_row_may_be_in_image(Relation catalog, HeapTuple row) {
     AttrNumber columns[INDEX_MAX_KEYS];
     int count = key_columns(catalog, columns);
     for (int i = 0; i < count; i++) {
-        if (TupleDescAttr(RelationGetDescr(catalog), columns[i] - 1)->atttypid != OIDOID) continue;
+        Oid type = TupleDescAttr(RelationGetDescr(catalog), columns[i] - 1)->atttypid;
+        if (type != OIDOID && type != REGPROCOID) continue;
         bool is_null;
         Datum value = heap_getattr(row, columns[i], RelationGetDescr(catalog), &is_null);
         if (DatumGetObjectId(value) >= FirstNormalObjectId) return false;

@@ -57,7 +57,7 @@ void refusals_check_statement(Node *statement) {
 }
 
 /* An error here ends the transaction, as clients expect of a PREPARE TRANSACTION that fails. */
-static void on_transaction(XactEvent event, void *argument pg_attribute_unused()) {
+static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_PREPARE) refuse("PREPARE TRANSACTION", "Use COMMIT, which is atomic over all nodes.");
 }
 
@@ -82,7 +82,7 @@ static bool refuse_value(const char *what, const char *hint) {
     return false;
 }
 
-static bool check_default_level(int *level, void **extra pg_attribute_unused(), GucSource source pg_attribute_unused()) {
+static bool check_default_level(int *level, void **extra, GucSource source) {
     return *level != XACT_SERIALIZABLE || refuse_value("SERIALIZABLE", SERIALIZABLE_HINT);
 }
 
@@ -90,11 +90,11 @@ static bool check_level(int *level, void **extra, GucSource source) {
     return check_default_level(level, extra, source) && check_transaction_isolation(level, extra, source);
 }
 
-static bool check_counts(bool *is_on, void **extra pg_attribute_unused(), GucSource source pg_attribute_unused()) {
+static bool check_counts(bool *is_on, void **extra, GucSource source) {
     return *is_on || refuse_value("track_counts = off", "Leave it on: the counts show which catalogs have changed.");
 }
 
-static bool check_system_tables(bool *is_on, void **extra pg_attribute_unused(), GucSource source pg_attribute_unused()) {
+static bool check_system_tables(bool *is_on, void **extra, GucSource source) {
     return !*is_on || refuse_value("allow_system_table_mods", "Leave the structure of the catalogs as it is.");
 }
 
