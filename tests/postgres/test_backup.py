@@ -84,13 +84,10 @@ def test_feed_joins_export_and_import_do_not_reach_the_keyspace(ring, tmp_path):
     with pytest.raises(InvalidRequest, match=CLOSED_KEYSPACE):
         ring.session.execute(f"SELECT r.value FROM {rows} r LEFT JOIN shop.items i ON i.id = r.key")
     (tmp_path / "in.csv").write_text("key,value\n0x01,0x01\n")
-    for command in (
-        ["export", rows, str(tmp_path / "out.csv")],
-        ["import", str(tmp_path / "in.csv"), "--into", rows],
-    ):
-        done = ouro_here(*command, "--hosts", f"{node.address}:{node.port}")
-        assert done.returncode
-        assert CLOSED_KEYSPACE in done.stderr
+    hosts = f"--hosts={node.address}:{node.port}"
+    assert CLOSED_KEYSPACE in ouro_here("export", rows, str(tmp_path / "out.csv"), hosts).stderr
+    assert not (tmp_path / "out.csv").exists()
+    assert ouro_here("import", str(tmp_path / "in.csv"), "--into", rows, "--yes", hosts).returncode == 2
 
 
 def test_a_snapshot_comes_back_as_a_node_and_not_as_rows(ring, tmp_path):

@@ -33,6 +33,7 @@ FAULTS = (
 )
 """``seat`` is the node that runs PostgreSQL, and ``machine`` that node with all processes of its server."""
 OPTIONS = (f"--gossip-ms={GOSSIP_ROUND_MS}", "--durability=group", "--range-mb=1")
+SPLIT = ("accounts", "tellers", "branches", "history", "history_delta_idx")
 PATIENCE_S = 180
 BACKEND_PAUSE_S = 6
 
@@ -55,11 +56,13 @@ def run(programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed:
         end.callback(over.set)
         url = ring.postgres_url()
         ring.psql(TABLES)
+        split_tables(ring)
         pgbench, migrator = Pgbench(programs, url, folder, rate, seed), Migrator(url)
         clients = [threads.submit(client.run, over) for client in (pgbench, migrator)]
         _next_commit(pgbench)
         for fault in faults:
-            _split_a_range(ring, random)
+            with suppress(RingError):
+                split_table(ring, random.choice(SPLIT))
             time.sleep(random.uniform(0, 2))
             with _struck(ring, fault, random) as began:
                 back_s.append(_next_commit(pgbench) - began)
@@ -91,18 +94,29 @@ def _next_commit(pgbench: Pgbench) -> float:
     return eventually(lambda: pgbench.first_commit_after(runs), "a new client commits", PATIENCE_S)
 
 
-def _split_a_range(ring: Ring, random: Random) -> None:
-    """Split in the middle of a table, or before one; the tables are too small to split by their size."""
-    with suppress(RingError):
-        table = random.choice(("accounts", "tellers", "branches", "history", "history_delta_idx"))
-        numbers = ring.psql(
-            f"SELECT oid, pg_relation_filenode('{table}') FROM pg_database WHERE datname = 'postgres'"
-        )
-        space = "0x" + "".join(f"{int(number):08x}" for number in numbers.split("|"))
-        found = [one for one in ring.nodes[0].status("/ranges")["ranges"] if (one["from"] or "") <= space][-1]
-        ring.nodes[0].status(
-            "/split", {"range": found["id"], **({} if found["from"] == space else {"at": space})}
-        )
+def split_table(ring: Ring, table: str) -> None:
+    """Split before a table, or else in the middle of its first range. Raises RingError if that has one row."""
+    numbers = ring.psql(
+        f"SELECT oid, pg_relation_filenode('{table}') FROM pg_database WHERE datname = 'postgres'"
+    )
+    space = "".join(f"{int(number):08x}" for number in numbers.split("|"))
+    starts = [((one["from"] or "")[2:], one["id"]) for one in ring.nodes[0].status("/ranges")["ranges"]]
+    start, number = [each for each in starts if each[0] <= space][-1]
+    ring.nodes[0].status("/split", {"range": number, "at": None if start == space else space})
+
+
+def split_tables(ring: Ring) -> None:
+    """Have every transfer span several ranges; the tables are too small to split by their size."""
+    eventually(
+        lambda: all(
+            len(one["copies"]) == 3 and not one["moves_to"]
+            for one in ring.nodes[0].status("/ranges")["ranges"]
+        ),
+        "all nodes have all ranges",
+        PATIENCE_S,
+    )
+    for table in ("accounts", "history"):
+        split_table(ring, table)
 
 
 @contextmanager
