@@ -52,7 +52,7 @@ def holds(name: str, given: argparse.Namespace) -> bool:
 
 def main() -> None:
     given = arguments()
-    conda.install()
+    conda.programs("postgresql")
     hide_authorities()
     if given.sanitizers:
         os.environ["OURODB_CC"] = SANITIZING_COMPILER
