@@ -9,6 +9,7 @@ import json
 import os
 import re
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,12 +17,13 @@ from tests.harness.nodes import free_port
 
 from ourodb.base.children import child_command
 from ourodb.base.trust import Trust
-from ourodb.client.credentials import CA, Credentials
+from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.testing import cluster
 from ourodb.testing.places import free_network, free_postgres_port
 from ourodb.testing.process import RingError, start_node, until
 from ourodb.testing.psql import run_psql
+from ourodb.testing.ring import Ring
 
 pytestmark = pytest.mark.usefixtures("postgres_programs")
 
@@ -63,6 +65,7 @@ def test_the_cores_of_a_machine_have_one_server(tmp_path: Path, postgres_program
         url = f"postgresql://postgres@{address}:{port}/postgres?connect_timeout=3"
         assert url in log.read_text().partition(" ready: 2 cores")[2], log.read_text()
         assert run_psql(postgres_programs, url, ["SELECT 1"]) == "1"
+        assert os.geteuid() or not (tmp_path / "data").stat().st_mode & 0o007
     finally:
         process.terminate()
         assert process.wait() == 0
@@ -103,7 +106,6 @@ def test_passwords_and_tls() -> None:
         make_authority(ring.folder, ring.contact_points)
         until(lambda: "reloading configuration" in node.log)
         ring.psql("CREATE USER ann PASSWORD 'hers'", "ALTER ROLE postgres PASSWORD 'altered'")
-        ring.operator = Credentials("", "", str(ring.folder), Trust())
 
         restart()
         assert login("ann:hers") == "scram-sha-256:ann"
@@ -114,6 +116,15 @@ def test_passwords_and_tls() -> None:
         restart("--postgres-password=it's né\\w")
         assert login("postgres:it's%20n%C3%A9%5Cw")
         assert "PASSWORD" not in node.log
+
+
+def test_clients_need_a_certificate_where_the_node_asks_for_one() -> None:
+    with closing(Ring(1, postgres=True, tls=True, options=["--tls-clients=certificate"])) as ring:
+        ring.operator.named = Trust(cert=str(ring.folder / NODE))
+        ring.start()
+        assert ring.psql("SELECT client_dn IS NOT NULL FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
+        with pytest.raises(RingError, match="requires a valid client certificate"):
+            ring.psql("SELECT 1", url=f"{ring.postgres_url()}&sslcertmode=disable")
 
 
 @pytest.mark.parametrize("turn", [1, 2])

@@ -307,6 +307,8 @@ class Ring:
         nodes = self.nodes if node is None else [self.nodes[node]]
         login = "postgres" if self.user is None else f"postgres:{self.user[1]}"
         tls = {"sslmode": "verify-full", "sslrootcert": str(self.folder / CA)} if self.is_secure else {}
+        if self.is_secure and (trust := self.operator.trust).cert:
+            tls |= {"sslcert": trust.cert, "sslkey": trust.key or trust.cert}
         return postgres_url([f"{one.address}:{self.postgres_port}" for one in nodes], database, login, **tls)
 
     def wait_for_postgres(self) -> RingNode:

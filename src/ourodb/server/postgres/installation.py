@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import ipaddress
 import os
 import stat
 from pathlib import Path
@@ -10,7 +11,8 @@ from typing import Final
 
 from ourodb import __version__
 from ourodb.client.credentials import read_password
-from ourodb.config import Config, expanded
+from ourodb.client.local.ring import ring_around
+from ourodb.config import CORES_VARIABLE, Config, expanded
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.net.sockets import bind
 from ourodb.server.net.tls import Pems, Tls
@@ -76,10 +78,25 @@ class Installation:
                 f"PostgreSQL's user {account.name} can read the cluster's secret; close it: chmod 600 {secret[1:]}"
             )
 
+    def warning(self) -> str:
+        """Why the server's superusers may get at the cluster's secret; empty on loopback."""
+        secret, account = self.config.secret, self.account
+        if ipaddress.ip_address(self.config.listen).is_loopback:
+            return ""
+        if account.is_shared:
+            return "PostgreSQL runs as the node's user: its superusers can read the cluster's secret and data"
+        if secret and not secret.startswith("@") and secret != os.environ.get("OURO_SECRET"):
+            return (
+                f"PostgreSQL's user {account.name} may see the secret among the options; use --secret @FILE"
+            )
+        return ""
+
     def close_data_folder(self) -> None:
-        """Keep the server's user away from the store's files."""
+        """Keep the server's user away from the store's files, also from those of the other cores."""
         if not self.account.is_shared:
             data = self.config.data_path
+            if CORES_VARIABLE in os.environ:
+                data = ring_around(data) or data
             data.chmod(stat.S_IMODE(data.stat().st_mode) & ~stat.S_IRWXO)
 
     def new_folder(self) -> RunFolder:

@@ -7,7 +7,6 @@ leaves the seat to the others for a while.
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -53,15 +52,9 @@ class Supervisor:
 
     def start(self) -> asyncio.Task[None]:
         """Return the task that runs until ``stop``."""
-        installation = self._installation
-        installation.close_data_folder()
-        if (
-            installation.account.is_shared
-            and not ipaddress.ip_address(installation.config.listen).is_loopback
-        ):
-            log.warning(
-                "PostgreSQL runs as the node's user: its superusers can read the cluster's secret and data"
-            )
+        self._installation.close_data_folder()
+        if warning := self._installation.warning():
+            log.warning(warning)
         self._announce(STANDBY)
         self._running = asyncio.create_task(self._run())
         self._watch_url()
