@@ -39,6 +39,9 @@ ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
 COMMIT_WAIT_MS_MAX: Final = 2_000
 """How long a commit waits for an older open transaction to free a key; twice as long for a younger one."""
 
+RESOLUTION_DELAY_MS_MAX: Final = 4
+"""How long the intents of a hot row's commit stay unresolved, to share entries with the next holder's."""
+
 ROW_LOCK_DRAIN_MS: Final = 1_000
 """How long a leader admits no new transactions and waits for the others, before it hands over or its range merges."""
 

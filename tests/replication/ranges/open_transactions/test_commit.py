@@ -102,6 +102,18 @@ def test_a_slow_large_commit_fails_no_read_and_no_write(
     assert (reader.wait(read).cells, client.wait(write).status) == ([NEW] * 8, OK)
 
 
+def test_the_commits_of_a_hot_row_share_the_entries_of_another_range(ring: Seated) -> None:
+    clients, applied = [ring.connect() for _ in range(10)], ring.replica(2, C).applied
+    numbers = []
+    for at, client in enumerate(clients):
+        ask_lock(client, A)
+        numbers.append(ask_commit(client, {A: NEW, key(6_000 + at): NEW}))
+    last = ring.connect()
+    assert lock(last, A, key(6_009)) == [NEW, NEW]
+    assert {client.wait(number).status for client, number in zip(clients, numbers, strict=True)} == {OK}
+    assert ring.replica(2, C).applied == applied + len(clients) + 1
+
+
 def test_the_longest_keys_fit_into_entries(ring: Seated) -> None:
     longest = {
         key(at).ljust(limits.GATEWAY_KEY_BYTES_MAX, b"\0"): bytes(limits.GATEWAY_VALUE_BYTES_MAX)

@@ -232,6 +232,18 @@ def test_planned_changes_wait_a_second_for_holders(
     late.commit({D: NEW})
 
 
+def test_a_leader_gives_no_first_lock_while_it_hands_over() -> None:
+    ring = Seated()
+    ring.lead(A, 1)
+    client = ring.connect()
+    ring.fate = lambda message: HOLD if message.verb == Verb.COPY else PASS
+    ring.soon(1, ring.node(1).range_store.hand_over)
+    assert waits(ring, client, ask_lock(client, A))
+    ring.fate = everything_passes
+    ring.let_in()
+    client.commit({A: NEW})
+
+
 def test_the_preferred_leader_waits_for_a_long_transaction(ring: Seated) -> None:
     client = holder(ring, A)
     ring.submit(LeadRange(ring.range_of(A).id, ring.id(2)))

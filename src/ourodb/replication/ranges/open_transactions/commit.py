@@ -47,6 +47,24 @@ class Commits:
         self.records = Records(leaders)
         self.end_seat = end_seat
         self.large_keys = 0
+        self._put_off: list[Callable[[], None]] = []
+
+    def put_off(self, resolve: Callable[[], None]) -> None:
+        """Resolve intents along with the next commit's. A hot row's commits come singly, and share no entry else."""
+        if not self._put_off:
+            self.leaders.after(limits.RESOLUTION_DELAY_MS_MAX, partial(_call_all, self._put_off))
+        self._put_off.append(resolve)
+
+    def catch_up(self) -> None:
+        """Send the resolutions that were put off."""
+        if self._put_off:
+            _call_all(self._put_off)
+            self._put_off = []
+
+
+def _call_all(callbacks: list[Callable[[], None]]) -> None:
+    while callbacks:
+        callbacks.pop()()
 
 
 class Commit:
@@ -156,6 +174,7 @@ class Commit:
             return
         others, self._keys = keys[:start] + keys[end:], keys[start:end]
         self._promised = sorted(self._promised + others) if self._promised else others
+        self._commits.catch_up()
         self._run(steps.PREPARE, others, self._prepared)
 
     def _prepared(self, reply: Reply) -> None:
@@ -176,7 +195,7 @@ class Commit:
 
     def _decided(self, flight: Flight, reply: Reply) -> None:
         if reply.status == steps.DONE:
-            self._committed(flight, reply.at_us)
+            self._committed(flight, reply.at_us, is_hot=reply.tag > 0)
         elif reply.is_final:
             self._run(steps.ASK, [self._anchor], partial(self._told, flight, reply))
 
@@ -198,9 +217,12 @@ class Commit:
         else:
             self._abort(refusal)
 
-    def _committed(self, flight: Flight, at_us: int) -> None:
+    def _committed(self, flight: Flight, at_us: int, *, is_hot: bool = False) -> None:
         self._ticket.is_decided = True
-        self._resolve(at_us)
+        if is_hot and self._promised:
+            self._commits.put_off(partial(self._resolve, at_us))
+        else:
+            self._resolve(at_us)
         if self._large_keys:
             self._flight = flight
         else:

@@ -24,7 +24,7 @@ CONFIRM: Final = 4
 PREPARE: Final = 5
 """Lock the keys that name no grant, and replace all these locks with intents. ``mode`` is ``LARGE`` or 0."""
 COMMIT: Final = 6
-"""Lock likewise, and write the values and the record. The reply has the commit's time."""
+"""Lock likewise, and write values and record. The reply has the commit's time, and as tag the anchor's waiters."""
 ASK: Final = 7
 """The reply has the time of the record at the only key; 0: no earlier ``COMMIT`` has taken place, or will."""
 LOAD: Final = 8

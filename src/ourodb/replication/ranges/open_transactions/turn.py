@@ -304,7 +304,9 @@ class Turn:
     def _written(self, change: Change, error: Exception | None) -> None:
         self._grant.is_writing = False
         if error is None:
-            self._step.reply(Reply(steps.DONE, b"", change.at_us))
+            reply = Reply(steps.DONE, b"", change.at_us)
+            reply.tag = self._table.waiters(self._step.request.anchor)
+            self._step.reply(reply)
             self._release(0)
         else:
             self._step.refuse(error)

@@ -60,6 +60,7 @@ from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
+from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
 from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetch, end_of_log, finish
@@ -366,6 +367,9 @@ class RangeReplica:
     def drain(self, then: Callable[[], None], *, insists: bool = True) -> None:
         """Call ``then`` once no open transaction holds locks here (``Drain``); mostly at once."""
         row_locks = self.row_locks
+        if row_locks is None and self.leads and isinstance(self.intents, RowIntents):
+            # The term's first transaction must not get a lock now either.
+            row_locks = self.locks.rows = RowLocks(self.range.id, self.term, self.intents)
         if row_locks is None or self.hangs:
             then()
         else:

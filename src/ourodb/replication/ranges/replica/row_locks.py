@@ -146,6 +146,9 @@ class RowLocks:
             self._queues.setdefault(position, {})[grant] = None
         grant.awaited, grant.conflicts, grant.wake = position, conflicts, wake
 
+    def waiters(self, position: bytes) -> int:
+        return len(self._queues.get(position, ()))
+
     def leave(self, grant: RowGrant) -> None:
         """End the grant's wait, if it has one."""
         if grant.awaited:
