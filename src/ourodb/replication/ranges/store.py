@@ -553,8 +553,11 @@ class RangeStore:
         nodes = replica.range.final_replicas
         is_first = has_claim(replica, node) or (node in nodes and epoch > self._view.epoch)
         if is_first and node in replica.voters and self._preferred_leader.may_follow(number, node):
-            log.info("the leader hands over to the preferred leader", range=number, node=node)
-            replica.hand_over(node, insists=False)
+            replica.drain(partial(self._yield_to, replica, node), insists=False)
+
+    def _yield_to(self, replica: RangeReplica, node: NodeId) -> None:
+        log.info("the leader hands over to the preferred leader", range=replica.range.id, node=node)
+        replica.hand_over(node)
 
     # Status
 

@@ -360,9 +360,9 @@ class RangeReplica:
         """How many data centres with replicas the range prefers to a node's for its leader."""
         return self.group.ranks.get(node, len(self.group.ranks))
 
-    def hand_over(self, to: NodeId, *, insists: bool = True) -> None:
+    def hand_over(self, to: NodeId) -> None:
         """Transfer the leadership to another replica, if this one leads; after a ``drain``."""
-        self.drain(partial(self._transfer, to), insists=insists)
+        self.drain(partial(self._transfer, to))
 
     def drain(self, then: Callable[[], None], *, insists: bool = True) -> None:
         """Call ``then`` once no open transaction holds locks here (``Drain``); mostly at once."""
