@@ -57,6 +57,11 @@ static IndexBulkDeleteResult *clean_up(IndexVacuumInfo *info, IndexBulkDeleteRes
 
 static int tree_height(Relation index) { return index_is_stored(index) ? 0 : original(index)->amgettreeheight(index); }
 
+/* This also keeps the planner from reading the ends of the index. */
+static bool can_return(Relation index, int column) {
+    return !index_is_stored(index) && original(index)->amcanreturn(index, column);
+}
+
 static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) {
     if (!index_is_stored(index)) return original(index)->ambeginscan(index, key_count, order_count);
     IndexScanDesc scan = RelationGetIndexScan(index, key_count, order_count);
@@ -134,6 +139,7 @@ Datum index_handler(PG_FUNCTION_ARGS) {
     routine->amrescan = rescan;
     routine->amendscan = end_scan;
     if (routine->amgettuple) routine->amgettuple = next_entry;
+    if (routine->amcanreturn) routine->amcanreturn = can_return;
     if (routine->amgettreeheight) routine->amgettreeheight = tree_height;
     PG_RETURN_POINTER(routine);
 }

@@ -135,8 +135,6 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         info->amcanparallel = false;
         info->amcanmarkpos = false;
         info->amcostestimate = estimate_index;
-        /* This also keeps the planner from reading the ends of the index. */
-        memset(info->canreturn, false, info->ncolumns);
     }
 }
 
