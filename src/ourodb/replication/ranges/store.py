@@ -330,7 +330,7 @@ class RangeStore:
                 for sender, forced, message in self._early.pop(number):
                     if forced == self.replicas[number].forced:
                         self.replicas[number].step(sender, message)
-            elif number not in self._view.ranges:
+            elif number not in self._view.ranges and number < self._view.next_range:
                 del self._early[number]
 
     def _is_to_begin(self, number: int) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from tests.harness.seated import Seated, key
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
@@ -25,7 +27,7 @@ from tests.replication.ranges.open_transactions.locking import (
 )
 
 from ourodb.base import limits
-from ourodb.cluster.metadata.commands import LeadRange
+from ourodb.cluster.metadata.commands import LeadRange, SplitRange
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.protocol import (
@@ -43,6 +45,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     UNLOCK,
     UPDATE,
 )
+from ourodb.replication.ranges.open_transactions.rows import position_of
 from ourodb.sim.disk import SIM_WARM_KEYS_MAX, Conditions
 
 pytestmark = pytest.mark.slow
@@ -199,6 +202,24 @@ def test_splits_cost_no_lock(nodes: int) -> None:
     assert is_free(ring, D)
     client.commit({A: NEW, C: NEW})
     assert other.wait(number).cells == [NEW]
+
+
+def test_a_split_keeps_its_locks_though_the_followers_are_two_epochs_behind() -> None:
+    ring = Seated(5)
+    needed = {0, *map(ring.index, ring.node(0).metadata.voters[:3])}
+    late = [index for index in range(5) if index not in needed]
+    ring.move(A, 0, *late)
+    ring.lead(A, 0)
+    client, metadata = holder(ring, B), ring.node(0).metadata
+    ring.lagging.update(late)
+    for at in (D, B):
+        split = SplitRange(ring.range_of(at).id, position_of(at))
+        ring.soon(0, partial(metadata.submit_member, split, lambda _: None, spreads=False))
+        ring.until(lambda at=at: ring.range_of(at).start == position_of(at))
+    ring.until(lambda: ring.replica(0, B).can_give)
+    ring.run_for(0.01)
+    ring.lagging.clear()
+    client.commit({B: NEW})
 
 
 def test_a_new_range_with_another_first_leader_has_no_locks(ring: Seated) -> None:
