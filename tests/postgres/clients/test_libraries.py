@@ -84,6 +84,7 @@ def test_sqlalchemy_locks_changes_and_deletes_objects(engine):
         assert session.execute(totals).all() == [("Amy", 13)]
 
 
+@pytest.mark.filterwarnings("ignore:autoincrement")
 def test_alembic_finds_and_applies_a_migration_or_none_of_it(engine, more_packages):
     from alembic.autogenerate import compare_metadata, produce_migrations
     from alembic.migration import MigrationContext
@@ -91,7 +92,8 @@ def test_alembic_finds_and_applies_a_migration_or_none_of_it(engine, more_packag
 
     wanted = sa.MetaData()
     wanted.reflect(engine)
-    wanted.tables["lamps"].append_column(sa.Column("colour", sa.Text, server_default="red", index=True))
+    wanted.tables["lamps"].append_column(sa.Column("colour", sa.Text, server_default="red"))
+    sa.Index("by_colour", wanted.tables["lamps"].c.colour)
     wanted.tables["lamps"].c.price.type = sa.Numeric(6, 2)
     with engine.connect() as connection:
         context = MigrationContext.configure(connection)
