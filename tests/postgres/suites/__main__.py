@@ -9,10 +9,11 @@ import sys
 from contextlib import nullcontext
 from pathlib import Path
 
-from tests.harness import conda
 from tests.harness.authorities import hide_authorities
 from tests.postgres.suites import django, isolation, regression, sqlalchemy
 from tests.postgres.suites.servers import SANITIZING_COMPILER, Server, three_nodes
+
+from ourodb.server.postgres.programs import fetch_programs
 
 SUITES = {"regression": regression, "isolation": isolation, "django": django, "sqlalchemy": sqlalchemy}
 REPORTS = Path("reports", "suites")
@@ -52,7 +53,7 @@ def holds(name: str, given: argparse.Namespace) -> bool:
 
 def main() -> None:
     given = arguments()
-    conda.programs("postgresql")
+    fetch_programs()
     hide_authorities()
     if given.sanitizers:
         os.environ["OURODB_CC"] = SANITIZING_COMPILER
