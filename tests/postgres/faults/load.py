@@ -95,7 +95,13 @@ class Pgbench:
             "--log",
             "--client=2",
         ]
-        self._command += ["--jobs=2", f"--time={RUN_SECONDS}", f"--rate={rate / RUN_SECONDS}", "-Dnumber=0"]
+        # With --time, pgbench wouldn't log an abort that comes after its end.
+        self._command += [
+            "--jobs=2",
+            f"--transactions={max(rate // 2, 1)}",
+            f"--rate={rate / RUN_SECONDS}",
+            "-Dnumber=0",
+        ]
 
     def run(self, over: Event) -> None:
         try:
@@ -104,7 +110,7 @@ class Pgbench:
                     self._start()
                 self._collect()
             for process in self._running.values():
-                process.wait(60)
+                process.wait(180)
             self._collect()
         finally:
             for process in self._running.values():
