@@ -24,6 +24,17 @@ Settings = tuple[tuple[str, int], ...]
 
 FEW: Final = (2, 3)
 
+OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
+    "GATEWAY_GET_KEYS_MAX": FEW,
+    "GATEWAY_SCAN_KEYS_MAX": (3, 20),
+    "GATEWAY_ANSWER_BYTES_MAX": (32, 256),
+    "CLEARED_SPACES_MAX": FEW,
+    "CLEARED_SINGLY_KEYS_MAX": FEW,
+    "OPEN_PIECE_KEYS_MAX": (1, 2),
+    "ROW_LOCKS_FREED_PER_TICK_MAX": FEW,
+}
+"""The knobs that only open transactions meet."""
+
 KNOBS: Final[dict[str, tuple[int, ...]]] = {
     "CHUNK_ROWS_MAX": FEW,
     "CHUNK_KEYS_PER_PASS": (3, 8),
@@ -46,6 +57,7 @@ KNOBS: Final[dict[str, tuple[int, ...]]] = {
     "CHANGES_PER_ANSWER_MAX": FEW,
     "RAFT_WINDOW_BYTES_MAX": (64, 512),
     "CHAIN_RANGES_MAX": (1, 2),
+    **OF_SEAT,
 }
 """The values that a seed draws from, by the limit's name."""
 

@@ -15,7 +15,7 @@ drawn only for workloads that set no timestamps, and without faults that move th
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import fields
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from ourodb.base import limits
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.faults.kinds import FAULTS
-from ourodb.sim.knobs import KNOBS, LOCAL, draw_limits, format_limits
+from ourodb.sim.knobs import KNOBS, LOCAL, OF_SEAT, draw_limits, format_limits
 from ourodb.sim.machine import HEAL_AFTER_S
 from ourodb.sim.run import LOCAL_QUORUM, QUORUM, Plan
 from ourodb.sim.workloads import WORKLOADS
@@ -75,7 +75,7 @@ LED: Final = (
     "snapshot",
 )
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
-ONLY_LED: Final = ("transaction", "pairs", "pairs-at-one", "namesakes")
+ONLY_LED: Final = ("transaction", "pairs", "pairs-at-one", "namesakes", "open")
 """Workloads that need a keyspace with leaders."""
 BUNDLED: Final = ("set", "deletion", "monotonic", "pairs", "feed")
 """Workloads with statements that run in bundles. Only their clients are drawn with several threads."""
@@ -126,7 +126,11 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
         traits["consistency"] = GLOBAL if is_led or traits["workload"] in ONLY_LED else EVENTUAL
     if said.get("consistency", traits.get("consistency")) == GLOBAL:
         traits |= {"data_centers": 1, "heal_after_s": HEAL_AFTER_S, "sync_period_ms": None}
-        traits |= _pinned(profile.child("pins"), said)
+        if traits["workload"] == "open":
+            # Its keyspace is the seat's, which has three replicas and no spans.
+            traits |= {"factor": 3, "clients": traits["clients"] + 3}
+        else:
+            traits |= _pinned(profile.child("pins"), said)
     if profile.child("distant").one_in(DISTANT_ONE_IN):
         traits["round_trip_ms"] = profile.child("round trip").choice(ROUND_TRIPS_MS)
         traits["link_kbit"] = profile.child("link").choice(LINKS_KBIT)
@@ -143,7 +147,9 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
         traits["nodes"] = profile.child("nodes of data centres").choice(NODES_OF_DATA_CENTERS)
     if "threads" not in said and traits["workload"] in BUNDLED:
         traits["threads"] = profile.child("threads").choice(THREADS)
-    among = LOCAL if traits["data_centers"] > 1 or traits.get("round_trip_ms") else KNOBS
+    among: Collection[str] = LOCAL if traits["data_centers"] > 1 or traits.get("round_trip_ms") else KNOBS
+    if traits["workload"] != "open":
+        among = tuple(name for name in among if name not in OF_SEAT)
     needed = NEEDED_KNOBS.get(traits["workload"], ())
     traits.setdefault("small_limits", draw_limits(profile.child("limits"), among, needed))
     if traits["consistency"] == EVENTUAL and profile.child("outage").one_in(OUTAGE_ONE_IN):

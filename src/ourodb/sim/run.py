@@ -40,6 +40,7 @@ from ourodb.sim.trace import WORLD, Kind
 from ourodb.sim.workloads import WORKLOADS
 from ourodb.sim.workloads.backup import BackupWorkload
 from ourodb.sim.workloads.feed import FeedWorkload
+from ourodb.sim.workloads.open_transactions.workload import OpenWorkload
 from ourodb.sim.workloads.sides import SINGLE
 from ourodb.sim.workloads.stage import NeverDone, Reply, Script, Stage, Workload
 from ourodb.sim.world import FACTOR, World
@@ -75,7 +76,11 @@ NO_PROOF = "nothing is proved"
 STRUCK = "while faults struck"
 """The only phase in which possibly no operation is expected to succeed."""
 
-IN_SIMULATOR: dict[str, Callable[[Stage, World], Workload]] = {"backup": BackupWorkload, "feed": FeedWorkload}
+IN_SIMULATOR: dict[str, Callable[[Stage, World], Workload]] = {
+    "backup": BackupWorkload,
+    "feed": FeedWorkload,
+    "open": OpenWorkload,
+}
 """The workloads that reach into the nodes, and so run only in the simulator."""
 
 Inspect = Callable[[World, Stage], Script[list[str]]]

@@ -1,0 +1,10 @@
+"""The workload ``open``: open transactions, in the bytes that PostgreSQL's extension sends to the seat's gateway.
+
+``servers``       stands for the seat on every node, and connects clients to gateways, deposed ones too
+``backend``       a transaction's requests, and its transcript for ``checkers.transcripts``
+``applications``  a bank, lists, unique names, foreign keys and rebuilt tables, each with its own check
+``operator``      changes seats, ranges and clocks
+``workload``      the clients, and the last checks
+
+The clients share only ``protocol`` with the gateway, and the checkers nothing.
+"""

@@ -1,0 +1,197 @@
+"""One open transaction, as a backend of PostgreSQL runs it. Keys and values are tuples of numbers."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping, Sequence
+from itertools import chain
+from typing import Final
+
+from ourodb.replication.ranges.open_transactions import protocol
+from ourodb.sim.chance import Chance
+from ourodb.sim.checkers.constraints import Table
+from ourodb.sim.checkers.transcripts import Hold, Look, Rows, Transcript
+from ourodb.sim.history import Outcome
+from ourodb.sim.tasks import Promise, Script
+from ourodb.sim.workloads.open_transactions.servers import CLOSED, TIMED_OUT, Answer, Connection
+
+DATABASE: Final = 5
+LOADED: Final = 100
+"""The spaces from this number on are loaded, and their rows stay out of the transcript."""
+
+FAILURES: Final = {
+    CLOSED: "closed",
+    TIMED_OUT: "cancelled",
+    protocol.BUSY: "busy",
+    protocol.ABORTED: "aborted",
+    protocol.HISTORY_GONE: "history gone",
+    protocol.DISK_FULL: "disk full",
+    protocol.FAILED: "failed",
+}
+"""The statuses that contention and faults explain."""
+
+Columns = tuple[int, ...]
+
+
+class Failed(Exception):
+    """A request has failed; the text names its status."""
+
+
+def key_of(space: int, *columns: int) -> bytes:
+    return struct.pack(f">{2 + len(columns)}I", DATABASE, space, *columns)
+
+
+def columns_of(value: bytes | None) -> Columns | None:
+    """A value begins with the number of its writer."""
+    return tuple(map(int, value.split()[1:])) if value else None
+
+
+class Backend:
+    """One transaction on a connection. Its scripts raise ``Failed``."""
+
+    def __init__(self, connection: Connection, number: int, random: Chance) -> None:
+        self.connection = connection
+        self.random = random
+        self.transcript = Transcript(number, connection.seat)
+        self.stalls = False
+        """Its pauses may outlast an election."""
+        self.leaves = False
+        """It closes its connection right after it has sent its commit."""
+        self._loop = connection.world.loop
+        self._savepoint = 1
+        self._moment = protocol.NEW
+        self._moment_ns = 0
+
+    def think(self) -> Promise[None]:
+        """Pause between two statements."""
+        most_ms = 2_000 if self.stalls and self.random.one_in(2) else self.random.choice((1, 1, 5, 20))
+        return self.connection.world.sleep(self.random.below(most_ms) / 1000)
+
+    def _ask(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> Script[Answer]:
+        answer: Answer = yield self.connection.ask(verb, cells, **fields)
+        if answer.status != protocol.OK:
+            assert answer.status in FAILURES, f"an error that no fault explains: {answer}"
+            raise Failed(
+                ": ".join([FAILURES[answer.status], *[cell.decode() for cell in answer.cells if cell]])
+            )
+        return answer
+
+    # Reading
+
+    def take_moment(self) -> Script[None]:
+        """Without this, the first read takes the moment."""
+        self._moment_ns = self._loop.now_ns
+        self._moment = (yield from self._ask(protocol.MOMENT)).moment
+        self._note({})
+
+    def _read(self, verb: int, cells: Sequence[bytes], **fields: int) -> Script[Answer]:
+        if self._moment == protocol.NEW:
+            self._moment_ns = self._loop.now_ns
+        answer = yield from self._ask(verb, cells, moment=self._moment, **fields)
+        self._moment = self._moment or answer.moment
+        return answer
+
+    def _note(self, rows: Rows, span: tuple[bytes, bytes] | None = None) -> None:
+        self.transcript.looks.append(Look(rows, self._moment_ns, self._loop.now_ns, self._moment, span))
+
+    def get(self, *keys: bytes) -> Script[list[Columns | None]]:
+        values: list[bytes | None] = []
+        while len(values) < len(keys):
+            values += (yield from self._read(protocol.GET, keys[len(values) :])).cells
+        self._note(dict(zip(keys, values, strict=True)))
+        return list(map(columns_of, values))
+
+    def get_newest(self, key: bytes) -> Script[Columns | None]:
+        asked_ns = self._loop.now_ns
+        (value,) = (yield from self._ask(protocol.GET, [key], moment=protocol.NEWEST)).cells
+        self.transcript.looks.append(Look({key: value}, asked_ns, self._loop.now_ns))
+        return columns_of(value)
+
+    def scan(self, *prefix: int) -> Script[Table]:
+        """The rows whose keys begin with a space and some columns."""
+        span = key_of(*prefix), key_of(*prefix[:-1], prefix[-1] + 1)
+        rows = yield from self.scan_between(*span)
+        if prefix[0] < LOADED:
+            self._note(rows, span)
+        return {
+            struct.unpack(f">{len(key) // 4}I", key)[2:]: columns_of(value) or ()
+            for key, value in rows.items()
+        }
+
+    def scan_between(self, start: bytes, end: bytes) -> Script[Rows]:
+        """In pages of a random size, and in a random direction."""
+        bounds, is_backward, count = [start, end], self.random.one_in(2), self.random.choice((2, 100, 100))
+        cells: list[bytes] = []
+        while True:
+            flags = protocol.BACKWARD if is_backward else 0
+            answer = yield from self._read(protocol.SCAN, bounds, flags=flags, count=count)
+            assert all(answer.cells), f"a scan shows a deletion: {answer}"
+            assert len(answer.cells) // 2 <= count, f"a page is too long: {answer}"
+            cells += filter(None, answer.cells)
+            if not answer.flags & protocol.MORE:
+                break
+            bounds[is_backward] = cells.pop()
+            yield self.think()
+        inside = {key for key in cells[::2] if start <= key < end}
+        assert cells[::2] == sorted(inside, reverse=is_backward), f"a scan is out of order: {cells}"
+        return dict(zip(cells[::2], cells[1::2], strict=True))
+
+    # Locking
+
+    def lock(
+        self, mode: int, *keys: bytes, flags: int = 0, may_deadlock: bool = False
+    ) -> Script[list[Columns | None]]:
+        """Wait for ever, so that a lock which stays stops the run; but cancel a wait that may be in a circle."""
+        transcript, asked_ns = self.transcript, self._loop.now_ns
+        patience_ms = self.random.choice((1, 20, 200, 700)) if may_deadlock else 0
+        fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": transcript.number}
+        answer = yield from self._ask(protocol.LOCK, keys, patience_ms=patience_ms, **fields)
+        rows = dict(zip(keys, answer.cells, strict=True))
+        for key, value in rows.items():
+            look = Look({key: value}, asked_ns, self._loop.now_ns, is_lock=True)
+            transcript.looks.append(look)
+            if not flags & (protocol.IF_ABSENT if value else protocol.IF_PRESENT):
+                look.hold = Hold(key, mode, self._savepoint, self._loop.now_ns, value)
+                transcript.holds.append(look.hold)
+        return list(map(columns_of, answer.cells))
+
+    def savepoint(self) -> int:
+        self._savepoint += 1
+        return self._savepoint
+
+    def roll_back(self, savepoint: int = 0) -> None:
+        self.connection.tell(protocol.UNLOCK, count=savepoint)
+        self.transcript.holds = [hold for hold in self.transcript.holds if hold.savepoint < savepoint]
+        self._savepoint += 1
+
+    # Writing
+
+    def _encoded(self, columns: Columns | None) -> bytes | None:
+        return None if columns is None else " ".join(map(str, (self.transcript.number, *columns))).encode()
+
+    def write(self, key: bytes, *columns: int) -> None:
+        self.transcript.writes[key] = self._encoded(columns)
+
+    def delete(self, key: bytes) -> None:
+        self.transcript.writes[key] = protocol.MOVED if self.random.one_in(3) else None
+
+    def load(self, rows: Mapping[bytes, Columns | None]) -> Script[None]:
+        yield from self._ask(
+            protocol.LOAD, [cell for key in rows for cell in (key, self._encoded(rows[key]))]
+        )
+
+    def commit(self, *fates: tuple[bytes, bytes]) -> Script[None]:
+        transcript = self.transcript
+        cells = list(chain[bytes | None](*fates, *sorted(transcript.writes.items())))
+        patience_ms = 1 if self.leaves else 0
+        transcript.committing_ns = self._loop.now_ns
+        try:
+            answer = yield from self._ask(protocol.COMMIT, cells, count=len(fates), patience_ms=patience_ms)
+        except Failed as failure:
+            if failure.args[0] in ("closed", "cancelled"):
+                transcript.outcome = Outcome.UNKNOWN
+                self.connection.close()
+            raise
+        finally:
+            transcript.ended_ns = self._loop.now_ns
+        transcript.outcome, transcript.at_us = Outcome.DONE, answer.moment if transcript.writes else 0

@@ -1,0 +1,167 @@
+"""Stands for the seat on every node, as its PostgreSQL server would, and connects clients to the gateways."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from operator import call
+from typing import Final, NamedTuple
+
+from ourodb.base.ports import Link
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.ranges.open_transactions import protocol
+from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
+from ourodb.replication.ranges.open_transactions.session import Session
+from ourodb.sim.machine import Process
+from ourodb.sim.tasks import MS, US, Promise
+from ourodb.sim.trace import Kind
+from ourodb.sim.world import World
+
+SOCKET_NS: Final = 30 * US
+LOOK_NS: Final = 100 * MS
+LATE_MS: Final = (5, 5, 30, 30, 100, 300, 3_000)
+"""The delays of late messages. The last one outlasts a request."""
+
+CLOSED: Final = -1
+TIMED_OUT: Final = -2
+"""The statuses of a request without an answer."""
+
+
+class Answer(NamedTuple):
+    status: int
+    flags: int = 0
+    moment: int = 0
+    cells: Sequence[bytes | None] = ()
+
+
+class Servers:
+    """The servers of all nodes.
+
+    Attributes:
+        gateways: the open ones, by their processes.
+        late_one_in: so rarely a message between a gateway and a range is overtaken, as on a detour; 0: never.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.gateways: dict[Process, SeatGateway] = {}
+        self.late_one_in = 0
+        self._world = world
+        self._chance = world.chance.child("servers")
+        self._standing: dict[Process, None] = {}
+
+    def watch(self, _: object = None) -> None:
+        """Have each new process stand, from now on."""
+        for machine in self._world.ready:
+            process = machine.process
+            if process is not None and process not in self._standing:
+                self._standing[process] = None
+                process.soon(partial(self._stand, process))
+        self._world.loop.after(LOOK_NS, self.watch)
+
+    def _stand(self, process: Process) -> None:
+        program = process.machine.program
+        program.receive = partial(self._receive, process, program.receive)
+        if program.is_ready:
+            seated = partial(self.gateways.__setitem__, process)
+            program.member.seat.stand(seated, partial(self.gateways.pop, process))
+
+    def _receive(
+        self, process: Process, receive: Callable[[Link, bytes], None], link: Link, message: bytes
+    ) -> None:
+        def arrive() -> None:
+            process.arm()
+            receive(link, message)
+
+        if message[0] in (Verb.RANGE_WRITE, Verb.SEAT_READ) and self._chance.one_in(self.late_one_in):
+            process.after(self._chance.choice(LATE_MS), arrive)
+        else:
+            receive(link, message)
+
+    @property
+    def seated(self) -> list[Process]:
+        """The processes that take themselves for the seat's."""
+        return [process for process in self.gateways if process.is_alive]
+
+    def serves(self, seat: int) -> bool:
+        return any(self.gateways[process].seat == seat for process in self.seated)
+
+
+class Connection:
+    """A client's socket, on the gateway's machine. Implements ``machine.Client``."""
+
+    def __init__(self, world: World, process: Process, gateway: SeatGateway) -> None:
+        self.world = world
+        self.seat = gateway.seat
+        self.is_closed = False
+        self._process = process
+        self._gateway = gateway
+        self._session: Session
+        self._unsent = b""
+        self._number = 0
+        self._awaited: Promise[Answer] | None = None
+        self._in_process(self._accept)
+        self.tell(protocol.HELLO, moment=self.seat)
+        process.add_client(self)
+        self.is_closed = not process.is_alive
+
+    def another(self) -> Connection:
+        return Connection(self.world, self._process, self._gateway)
+
+    def tell(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> None:
+        """Send a request, and skip the answers to all before it."""
+        self._number += 1
+        data = protocol.encode_request(self._number, verb, cells, **fields)
+        self._in_process(lambda: self._session.receive(data), data)
+
+    def ask(
+        self, verb: int, cells: Sequence[bytes | None], patience_ms: int = 0, **fields: int
+    ) -> Promise[Answer]:
+        """Send a request, and wait for its last answer; for ever, unless there is a patience."""
+        self.tell(verb, cells, **fields)
+        promise = self._awaited = Promise()
+        if self.is_closed:
+            self._give(self._number, Answer(CLOSED))
+        elif patience_ms:
+            self.world.loop.after(patience_ms * MS, partial(self._give, self._number), Answer(TIMED_OUT))
+        return promise
+
+    def close(self, _: object = None) -> None:
+        self._in_process(self._end_session)
+        self.is_closed = True
+        self._give(self._number, Answer(CLOSED))
+
+    def _in_process(self, action: Callable[[], None], data: bytes = b"") -> None:
+        if not self.is_closed:
+            self._process.post(Kind.RECEIVE, call, action, data)
+
+    def _hear(self, data: bytes) -> None:
+        while data:
+            size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
+            cells, data = protocol.decode_cells(data[:size], protocol.ANSWER.size), data[size:]
+            if status != protocol.WAITING:
+                self._give(number, Answer(status, flags, moment, cells))
+
+    def _give(self, number: int, answer: Answer) -> None:
+        promise = self._awaited
+        if promise is not None and number == self._number and not promise.is_kept:
+            promise.keep(answer)
+
+    # In the gateway's process
+
+    def _accept(self) -> None:
+        self._session = self._gateway.connect(self._send, self.on_process_gone)
+
+    def _end_session(self) -> None:
+        self._session.close()
+        self._process.remove_client(self)
+
+    def _send(self, data: bytes) -> None:
+        self._unsent += data
+        self._process.answer(self)
+
+    def flush(self) -> None:
+        self.world.loop.after(SOCKET_NS, self._hear, self._unsent)
+        self._unsent = b""
+
+    def on_process_gone(self, *, with_machine: bool = False) -> None:
+        self.world.loop.after(SOCKET_NS, self.close)

@@ -1,0 +1,209 @@
+"""Clients run the applications' transactions, each on any gateway that is open.
+
+Faults may abort any transaction. But on the healed cluster each kind must succeed, every key must be free, and no
+intent, record, or row of a dropped or abandoned space may stay.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ourodb.base.ports import MICROS
+from ourodb.replication.ranges.open_transactions.protocol import SPACE_BYTES, UPDATE
+from ourodb.sim.chance import Chance
+from ourodb.sim.checkers.transcripts import Transcript, check_transcripts
+from ourodb.sim.history import Operation, Outcome
+from ourodb.sim.tasks import Task, gather
+from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS, CATALOG, Transaction
+from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Failed, key_of
+from ourodb.sim.workloads.open_transactions.operator import ACTS, Operator
+from ourodb.sim.workloads.open_transactions.servers import Connection, Servers
+from ourodb.sim.workloads.stage import TRIES_MAX, NeverDone, Script, Stage
+from ourodb.sim.world import World
+
+ACTS_MAX: Final = 12
+BURST: Final = 3
+"""A client runs so many transactions in a row, so that clients meet although a run has few."""
+BRISK_OPERATIONS: Final = 300
+"""After so many the clients slow down, since a run may wait for minutes until a node has left."""
+PAST_HISTORY_US: Final = 2 * 3_600 * MICROS
+TIDY_SECONDS_MAX: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """What a seed draws beside its plan.
+
+    Attributes:
+        splits, skews: how many the operator makes before the clients begin.
+        acts: what it does afterwards.
+        late_one_in: see ``Servers``.
+        leaves_one_in: so rarely a client closes its connection while its commit is in flight; 0: never.
+        stalls_one_in: so rarely a transaction makes long pauses.
+        pause_ms_max, gap_ms_max: between a client's bursts, and between the operator's acts.
+    """
+
+    applications: tuple[str, ...]
+    splits: int = 0
+    skews: int = 0
+    acts: tuple[str, ...] = ()
+    late_one_in: int = 0
+    leaves_one_in: int = 0
+    stalls_one_in: int = 0
+    races_clocks: bool = False
+    pause_ms_max: int = 100
+    gap_ms_max: int = 200
+
+
+def draw_setting(chance: Chance) -> Setting:
+    return Setting(
+        applications=tuple(chance.sample(list(APPLICATIONS), chance.between(1, 2))),
+        splits=chance.choice((0, 2, 3, 5)),
+        skews=chance.choice((0, 3)),
+        acts=tuple(act for act in ACTS if chance.one_in(2)),
+        late_one_in=chance.choice((0, 10, 30, 100)),
+        leaves_one_in=chance.choice((0, 0, 50)),
+        stalls_one_in=chance.choice((0, 50)),
+        races_clocks=chance.one_in(2),
+        gap_ms_max=chance.choice((200, 800)),
+    )
+
+
+class OpenWorkload:
+    """Open transactions."""
+
+    name = "open"
+
+    def __init__(self, stage: Stage, world: World, setting: Setting | None = None) -> None:
+        self._stage = stage
+        self._world = world
+        self._setting = setting or draw_setting(world.chance.child("setting"))
+        self._applications = [APPLICATIONS[name]() for name in self._setting.applications]
+        self._borders = [key for each in self._applications for key in each.borders]
+        self._servers = Servers(world)
+        self._operator = Operator(world, self._servers, self._borders)
+        self._transcripts: list[Transcript] = []
+        self._problems: list[str] = []
+
+    def set_up(self) -> Script[None]:
+        setting = self._setting
+        self._world.tell("world", str(setting))
+        self._servers.watch()
+        yield from self._insist(self.lock_all)
+        for act in ("split",) * setting.splits + ("usurp", "lead") + ("skew",) * setting.skews:
+            yield from self._operator.act(act, 100 + 3 * self._world.round_trip_ms)
+        yield self._world.sleep(1)
+        self._servers.late_one_in = setting.late_one_in
+        self._world.spawn(self._operate())
+        if setting.races_clocks:
+            self._world.spawn(self._operator.race_clocks())
+
+    def _operate(self) -> Script[None]:
+        random = self._stage.random.child("acts")
+        for _ in range(ACTS_MAX):
+            if self._setting.acts and not self._stage.is_over:
+                yield from self._operator.act(
+                    random.choice(self._setting.acts), random.below(self._setting.gap_ms_max)
+                )
+
+    def run_client(self, number: int) -> Script[None]:
+        """Each seat gets clients of its own, so those that wait at a deposed one hold up no others."""
+        tasks: dict[int, Task[None]] = {}
+        while not self._stage.is_over:
+            for process in self._servers.seated:
+                gateway = self._servers.gateways[process]
+                if gateway.seat not in tasks:
+                    tasks[gateway.seat] = Task(self._work(number, Connection(self._world, process, gateway)))
+            yield self._world.sleep(0.02)
+        yield gather(list(tasks.values()))
+
+    def _work(self, number: int, connection: Connection) -> Script[None]:
+        """The first client only takes moments, and the second only reads, so these go on while the others wait."""
+        stage, random = self._stage, self._stage.random
+        while not stage.is_over and self._servers.serves(connection.seat):
+            transactions = random.choice(self._applications).transactions
+            if number < 2:
+                transactions = transactions[-1:] if number else [self.take_moment]
+            for _ in range(BURST if number > 1 else 1):
+                yield from self._run(number, connection, random.choice(transactions))
+                if connection.is_closed:
+                    break
+            if connection.is_closed or random.one_in(4):
+                connection.close()
+                connection = connection.another()
+            slowness = (1 + len(stage.history) // BRISK_OPERATIONS) ** 3
+            yield stage.sleep(random.between(1, self._setting.pause_ms_max) * slowness / 1000)
+
+    def _run(self, number: int, connection: Connection, transaction: Transaction) -> Script[str]:
+        """Return the error, if any."""
+        stage = self._stage
+        backend = Backend(connection, len(self._transcripts) + 1, stage.random)
+        backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
+        backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
+        transcript = backend.transcript
+        self._transcripts.append(transcript)
+        operation = stage.history.invoke(number, transaction.__name__, transcript.number)
+        try:
+            yield from transaction(backend, operation)
+            transcript.outcome, error = Outcome.DONE, ""
+        except Failed as failure:
+            error = str(failure)
+        if not transcript.has_sent_commit:
+            backend.roll_back()
+        stage.history.complete(operation, transcript.outcome, operation.result, error)
+        return error
+
+    def _insist(self, transaction: Transaction) -> Script[None]:
+        error = "no node has the seat"
+        for _ in range(TRIES_MAX):
+            for process in self._servers.seated[-1:]:
+                connection = Connection(self._world, process, self._servers.gateways[process])
+                error = yield from self._run(0, connection, transaction)
+                connection.close()
+            if not error:
+                return
+            yield self._world.sleep(0.5)
+        raise NeverDone(f"{transaction.__name__}: {error}")
+
+    def finish(self) -> Script[None]:
+        self._servers.late_one_in = 0
+        yield from self._insist(self.lock_all)
+        for application in self._applications:
+            for transaction in dict.fromkeys(application.transactions):
+                yield from self._insist(transaction)
+        if "spaces" in self._setting.applications:
+            for machine in self._world.machines:
+                machine.jump(PAST_HISTORY_US)
+            yield from self._insist(self.find_garbage)
+            for application in self._applications:
+                yield from self._insist(application.transactions[-1])
+        yield from self._world.poll(lambda: not self._leftovers(), TIDY_SECONDS_MAX, 0.25)
+        self._problems += self._leftovers()
+
+    def take_moment(self, backend: Backend, operation: Operation) -> Script[None]:
+        yield from backend.take_moment()
+
+    def lock_all(self, backend: Backend, operation: Operation) -> Script[None]:
+        keys = {key for one in self._transcripts for key in one.writes}.union(self._borders)
+        yield from backend.lock(UPDATE, *sorted(key for key in keys if key < key_of(LOADED)))
+        backend.write(key_of(CATALOG, 1))
+        yield from backend.commit()
+
+    def find_garbage(self, backend: Backend, operation: Operation) -> Script[None]:
+        (live,) = yield from backend.get(key_of(CATALOG, 0))
+        rows = yield from backend.scan_between(key_of(LOADED), key_of(1 << 31))
+        if any(live is None or key[:SPACE_BYTES] != key_of(*live) for key in rows):
+            raise Failed("a space isn't cleared")
+
+    def _leftovers(self) -> list[str]:
+        return [
+            f"range {number} keeps {len(replica.intents.promises)} intents and {len(replica.intents.records)} records"
+            for machine in self._world.ready
+            for number, replica in machine.program.member.range_store.replicas.items()
+            if replica.leads and (replica.intents.promises or replica.intents.records)
+        ]
+
+    def problems(self) -> list[str]:
+        found = [problem for each in self._applications for problem in each.problems(self._stage.history)[:3]]
+        return found + check_transcripts(self._transcripts) + self._problems

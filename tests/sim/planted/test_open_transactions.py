@@ -1,0 +1,352 @@
+"""One mistake for each rule of open transactions, which the workload ``open`` has to find, or else a schedule.
+
+If this fails, the workload's clients no longer meet the situation that the rule is for, or a checker has gone blind.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+from tests.harness.seated import Seated
+from tests.replication.ranges.open_transactions import test_clock, test_commit, test_locks
+from tests.replication.ranges.open_transactions.locking import two_ranges
+from tests.sim.planted.hunt import Mistake, hunt
+
+from ourodb.base import limits
+from ourodb.cql.schema.model import GLOBAL
+from ourodb.replication.ranges.open_transactions import steps, turn
+from ourodb.replication.ranges.open_transactions.clock import SeatClock
+from ourodb.replication.ranges.open_transactions.commit import Commit
+from ourodb.replication.ranges.open_transactions.confirmation import SeatConfirmation
+from ourodb.replication.ranges.open_transactions.floors import Floors
+from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
+from ourodb.replication.ranges.open_transactions.leader_step import LeaderStep
+from ourodb.replication.ranges.open_transactions.leaders import Leaders
+from ourodb.replication.ranges.open_transactions.loading import Loader
+from ourodb.replication.ranges.open_transactions.lock_server import LockServer
+from ourodb.replication.ranges.open_transactions.protocol import IF_ABSENT, IF_PRESENT
+from ourodb.replication.ranges.open_transactions.read_server import SeatReadServer
+from ourodb.replication.ranges.open_transactions.records import Records
+from ourodb.replication.ranges.open_transactions.seat import Candidate
+from ourodb.replication.ranges.open_transactions.session import Session
+from ourodb.replication.ranges.open_transactions.spaces import Spaces
+from ourodb.replication.ranges.open_transactions.transaction import Transaction
+from ourodb.replication.ranges.open_transactions.turn import Turn
+from ourodb.replication.ranges.open_transactions.versions import Versions
+from ourodb.replication.ranges.replica import row_locks
+from ourodb.sim import ouro, run
+from ourodb.sim.workloads.open_transactions import servers, workload
+from ourodb.sim.workloads.open_transactions.workload import Setting
+
+pytestmark = pytest.mark.thorough
+
+STALE = ("is stale", "not of its moment", "a moment is before")
+SHARED = ("one lock at once", "order of their locks", "money")
+STUCK = "doesn't get anywhere"
+LOADED = "differs from what was loaded"
+
+BANK = Setting(("bank",), splits=5, races_clocks=True, pause_ms_max=20)
+LISTS, NAMES, FAMILIES, SPACES = (
+    replace(BANK, applications=(name,)) for name in ("append", "unique", "orphan", "spaces")
+)
+
+
+def around(owner: object, name: str, wrong: Callable[..., Any]) -> Mistake:
+    """The mistake that calls ``wrong`` with a function and its arguments, in place of that function."""
+
+    def mistake(patch: pytest.MonkeyPatch) -> None:
+        right = getattr(owner, name)
+        patch.setattr(owner, name, lambda *given: wrong(right, *given))
+
+    return mistake
+
+
+def always(owner: object, name: str, result: object = None) -> Mistake:
+    return around(owner, name, lambda *given: result)
+
+
+def setting_first(owner: object, name: str, **fields: object) -> Mistake:
+    """The mistake that sets attributes of an object before one of its methods runs."""
+    return around(owner, name, lambda right, self, *given: vars(self).update(fields) or right(self, *given))
+
+
+def unheard(step: int) -> Mistake:
+    """The clock doesn't hear the times in the replies to a step."""
+
+    def heard(right: Any, self: Leaders, kind: int, done: Any, outcome: Any) -> None:
+        if kind == step:
+            outcome.at_us = 0
+        right(self, kind, done, outcome)
+
+    return around(Leaders, "_heard", heard)
+
+
+def sent_without_the_clock(right: Any, self: Leaders, item: Any, done: Any) -> None:
+    if item.step == steps.COMMIT:
+        item.at_us = 0
+    right(self, item, done)
+
+
+def opened_at_the_wall_clock(right: Any, self: Candidate, gateway: SeatGateway) -> None:
+    gateway._ranges.clock._now_us = 0
+    right(self, gateway)
+
+
+def intents_only_for_writes(right: Any, self: Turn) -> Any:
+    values = dict(zip(self._step.positions, self._step.request.values, strict=True))
+    return [each for each in right(self) if values[each.position] != steps.LOCKED]
+
+
+def forgotten_at_once(right: Any, self: Commit) -> None:
+    self._commits.records.forget(self._anchor, self._ticket.id)
+    right(self)
+
+
+def told_without_asking(right: Any, self: Commit, flight: Any, reply: steps.Reply) -> None:
+    if reply.status == steps.AGAIN:
+        self._told(flight, steps.Reply(steps.LOST), steps.Reply(steps.DONE))
+    else:
+        right(self, flight, reply)
+
+
+def left_to_the_cleaner(right: Any, self: Loader, states: Any, at_us: int) -> None:
+    self.end()
+    right(self, states, at_us)
+
+
+def loaded_without_a_grant(right: Any, self: LockServer, replica: Any, request: Any, answer: Any) -> None:
+    if request.step == steps.LOAD:
+        own = steps.id_of(steps.seat_of(request.transaction), 1 << 60)
+        request = msgspec.structs.replace(request, transaction=own, turn=0, grants=[])
+    right(self, replica, request, answer)
+
+
+def claimed_without_a_lock(
+    right: Any, self: Transaction, keys: Any, mode: int, flags: int, *given: Any
+) -> None:
+    right(self, keys, mode, IF_ABSENT | IF_PRESENT if flags & IF_ABSENT else flags, *given)
+
+
+def with_seats_that_linger(patch: pytest.MonkeyPatch) -> None:
+    """A gateway goes on for a second after its seat has ended, unless a range tells it."""
+    changed = Candidate.view_changed
+
+    def later(self: Candidate) -> None:
+        if self.gateway is None:
+            changed(self)
+        else:
+            self._ports.scheduler.after(1_000, partial(changed, self))
+
+    patch.setattr(Candidate, "view_changed", later)
+
+
+def with_short_delays(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(servers, "LATE_MS", (5, 30))
+
+
+def with_slow_commits(patch: pytest.MonkeyPatch) -> None:
+    """The deciding entry, its answer, and the resolving of intents each come late."""
+    send = Leaders.send
+
+    def later(self: Leaders, item: Any, done: Any) -> None:
+        if item.step in (steps.COMMIT, steps.RESOLVE):
+            self.after(5, partial(send, self, item, lambda reply: self.after(15, partial(done, reply))))
+        else:
+            send(self, item, done)
+
+    patch.setattr(Leaders, "send", later)
+
+
+def with_an_eager_cleaner(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(limits, "CLEANER_TICK_MS", 5)
+    patch.setattr(limits, "CLEANER_ABANDONED_MS", 0)
+
+
+def with_large_commits(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 1)
+
+
+def with_lost_messages(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(servers, "LATE_MS", (2_600,))
+
+
+class Case(NamedTuple):
+    mistake: Mistake
+    telling: str | tuple[str, ...]
+    setting: Setting
+    circumstances: Mistake = with_short_delays
+    seconds: float = 1
+    faults: tuple[str, ...] = ()
+    first: int = 0
+
+
+def late(setting: Setting, one_in: int = 4) -> Setting:
+    return replace(setting, late_one_in=one_in)
+
+
+def under(setting: Setting, *acts: str) -> Setting:
+    return replace(setting, acts=acts, pause_ms_max=100)
+
+
+CASES = {
+    # The clock
+    "a commit doesn't carry the clock": Case(around(Leaders, "send", sent_without_the_clock), STALE, BANK),
+    "the clock hears nothing": Case(always(SeatClock, "hear"), STALE, BANK),
+    "the clock doesn't hear intents": Case(unheard(steps.PREPARE), STALE, NAMES, with_slow_commits),
+    "a seat begins at its wall clock": Case(
+        around(Candidate, "_opened", opened_at_the_wall_clock), STALE, under(LISTS, "usurp"), seconds=2
+    ),
+    # Reads
+    "a get ignores commits in flight": Case(always(SeatClock, "flight_on"), STALE, late(LISTS)),
+    "a scan ignores commits in flight": Case(
+        always(SeatClock, "flight_between"), STALE, replace(late(BANK, 2), splits=0)
+    ),
+    "a replica answers below the floor": Case(
+        around(SeatReadServer, "_has_floor", lambda right, self, replica, index, term: index > 0),
+        STALE,
+        BANK,
+        faults=("slow",),
+    ),
+    "a read ignores intents": Case(always(SeatReadServer, "_hidden_span"), STALE, late(BANK)),
+    "a read ignores the past": Case(always(Versions, "_is_newer", False), "an index differs", NAMES),
+    # Seats
+    "a replica answers an old seat": Case(
+        always(SeatReadServer, "_is_deposed", False), STALE, under(BANK, "usurp"), with_seats_that_linger, 2
+    ),
+    "a leader serves an old seat": Case(
+        always(LeaderStep, "is_deposed", False),
+        (*STALE, *SHARED, "had left"),
+        under(LISTS, "usurp"),
+        with_seats_that_linger,
+        2,
+    ),
+    "a seat outlasts a commit that is left": Case(
+        setting_first(Session, "close", _may_commit=False),
+        "after its client had left",
+        replace(late(LISTS), leaves_one_in=3),
+    ),
+    "a seat gets a second gateway": Case(
+        around(Candidate, "_has_won", lambda right, self: self._metadata.view.seat.node == self._peers.me),
+        (*STALE, *SHARED, STUCK, "records", "had left"),
+        replace(late(LISTS), leaves_one_in=10),
+    ),
+    # Locks
+    "a deletion ignores KEY SHARE": Case(
+        lambda patch: patch.setattr(turn, "CONFLICTS", (0, 0b1100, 0b1110, 0b1110)), "an orphan", FAMILIES
+    ),
+    "a claim keeps no lock": Case(
+        around(Transaction, "lock", claimed_without_a_lock), "a unique value", NAMES
+    ),
+    "a lost lock is taken again": Case(
+        always(Turn, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1
+    ),
+    "an ended transaction keeps its locks": Case(
+        always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
+    ),
+    "a savepoint undoes nothing": Case(
+        around(Transaction, "unlock", lambda right, self, savepoint: right(self, savepoint and 1 << 32)),
+        STUCK,
+        BANK,
+    ),
+    "a savepoint undoes all": Case(
+        around(Transaction, "unlock", lambda right, self, savepoint: right(self, min(savepoint, 1))),
+        SHARED,
+        BANK,
+    ),
+    "a lock ignores intents": Case(always(row_locks.RowLocks, "_blocking_intent"), (*STALE, *SHARED), BANK),
+    "a shared lock ignores written intents": Case(
+        always(row_locks, "writes", False), "a lock is stale", FAMILIES, with_slow_commits
+    ),
+    # Commits
+    "a record goes before it is heard": Case(
+        around(Commit, "_decide", forgotten_at_once), "refused", late(LISTS, 20), with_lost_messages, 8
+    ),
+    "silence counts as an abort": Case(
+        around(Commit, "_decided", told_without_asking), "refused", late(LISTS, 20), with_lost_messages, 8
+    ),
+    "a large commit leaves the floors": Case(always(Floors, "forget"), STALE, BANK, with_large_commits),
+    "records stay": Case(always(Records, "forget"), "records", BANK),
+    # Spaces
+    "an old moment reads a new space": Case(always(Spaces, "check_moment"), LOADED, SPACES),
+    "the cleaner takes a live space": Case(
+        around(Loader, "committed", left_to_the_cleaner), LOADED, SPACES, with_an_eager_cleaner
+    ),
+    "an abandoned space stays": Case(
+        around(Loader, "end", lambda right, self: self.building.clear()), "isn't cleared", SPACES
+    ),
+}
+
+
+def prepare(case: Case, patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(workload, "draw_setting", lambda chance: case.setting)
+    patch.setattr(workload, "TIDY_SECONDS_MAX", 10)
+    patch.setattr(workload, "TRIES_MAX", 40)
+    patch.setattr(run, "FINISH_SECONDS_MAX", 30)
+    patch.setattr(ouro, "GATHERS_MS", 0)
+    case.circumstances(patch)
+
+
+PLAN: dict[str, Any] = {"consistency": GLOBAL, "clients": 7, "quiet_seconds": 0, "gap_ms_max": 300}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_seeds_find_mistakes(name: str) -> None:
+    case = CASES[name]
+    circumstances = partial(prepare, case)
+    hunt(
+        case.mistake,
+        case.telling,
+        "open",
+        case.faults,
+        circumstances=circumstances,
+        first=case.first,
+        seconds=case.seconds,
+        **PLAN,
+    )
+
+
+TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[[Seated], None]]] = {
+    "the clock doesn't hear locks": (
+        unheard(steps.LOCK),
+        test_clock.test_a_commit_is_later_than_what_its_locks_have_seen,
+    ),
+    "the clock doesn't hear loads": (unheard(steps.LOAD), test_clock.test_a_commit_is_later_than_its_loads),
+    "a moment isn't confirmed": (
+        around(SeatConfirmation, "confirm", lambda right, self, done: done(True)),
+        test_clock.test_a_deposed_seat_gives_no_moment,
+    ),
+    "a value without a lock isn't confirmed": (
+        always(Turn, "_needs_confirmation", False),
+        test_locks.test_a_leader_without_a_majority_calls_no_row_missing,
+    ),
+    "a late request counts": (
+        always(Turn, "_is_late", False),
+        partial(test_locks.test_a_lock_that_arrives_after_its_cancel_holds_nothing, savepoint=1),
+    ),
+    "only written keys get intents": (
+        around(Turn, "_intents", intents_only_for_writes),
+        test_commit.test_a_key_that_is_only_locked_stays_held_in_its_mode_under_the_next_leader,
+    ),
+    "a deposed leader's lock is believed": (
+        always(Leaders, "_is_stale", False),
+        test_clock.test_a_lock_of_a_deposed_leader_is_asked_for_again,
+    ),
+    "a late piece is written": (
+        around(LockServer, "serve", loaded_without_a_grant),
+        test_commit.test_a_late_piece_of_a_load_is_refused,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", TOO_RARE_FOR_SEEDS)
+def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    (mistake, schedule), ring = TOO_RARE_FOR_SEEDS[name], two_ranges()
+    mistake(monkeypatch)
+    with pytest.raises(AssertionError) as found:
+        schedule(ring)
+    assert found.traceback[-1].name.startswith("test_"), "a step on the way has failed, not a check"

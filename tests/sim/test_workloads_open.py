@@ -1,0 +1,65 @@
+"""The workload of open transactions. If this fails, they break a promise, or their checker passes a wrong history."""
+
+from __future__ import annotations
+
+import pytest
+
+from ourodb.sim.__main__ import judged, told
+from ourodb.sim.checkers.transcripts import Hold, Look, Transcript, check_transcripts
+from ourodb.sim.history import Outcome
+from ourodb.sim.profiles import drawn
+from ourodb.sim.run import Plan
+from ourodb.sim.workloads.open_transactions import workload
+from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
+
+KEY = b"k"
+DONE, REFUSED, UNKNOWN = Outcome
+
+
+@pytest.mark.parametrize(
+    ("outcome", "look", "problem"),
+    [
+        (DONE, Look({KEY: b"v"}, 30, 31, 100), ""),
+        (DONE, Look({KEY: None}, 15, 31, 99), ""),
+        (DONE, Look({KEY: None}, 15, 31), ""),
+        (UNKNOWN, Look({KEY: b"v"}, 30, 31, 5), ""),
+        (UNKNOWN, Look({KEY: None}, 30, 31), ""),
+        (DONE, Look({KEY: b"v"}, 15, 31, 99), "a read is not of its moment"),
+        (DONE, Look({}, 15, 31, 100, (b"a", b"z")), "a read is not of its moment"),
+        (DONE, Look({KEY: None}, 30, 31, 99), "a moment is before the known"),
+        (DONE, Look({KEY: None}, 30, 31), "a read is stale"),
+        (DONE, Look({KEY: None}, 30, 31, is_lock=True), "a lock is stale"),
+        (REFUSED, Look({KEY: b"v"}, 30, 31), "a refused transaction has written"),
+    ],
+)
+def test_a_read_is_judged_by_the_commit_before_it(outcome: Outcome, look: Look, problem: str) -> None:
+    writer = Transcript(1, 1, [], [], {KEY: b"v"}, outcome, 10, 20, 100 if outcome is DONE else 0)
+    found = check_transcripts([writer, Transcript(2, 1, [look])])
+    assert [each[: len(problem)] for each in found] == ([problem] if problem else [])
+
+
+@pytest.mark.parametrize(
+    ("modes", "conflict"), [((0, 2), False), ((1, 1), False), ((3, 0), True), ((2, 1), True)]
+)
+def test_only_compatible_locks_may_overlap(modes: tuple[int, int], conflict: bool) -> None:
+    holders = [Transcript(1, 1, [], [Hold(KEY, mode, 1, 5, None)], {}, DONE, 10, 20) for mode in modes]
+    assert bool(check_transcripts(holders)) == conflict
+
+
+@pytest.mark.slow
+def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
+    setting = workload.Setting(tuple(APPLICATIONS), skews=3, acts=("split",))
+    monkeypatch.setattr(workload, "draw_setting", lambda chance: setting)
+    plan = Plan(1, "open", consistency="global", seconds=1, quiet_seconds=0)
+    verdict = judged(plan)
+    assert verdict.problems == []
+    own_doing = ("cancelled", "after the snapshot", "isn't cleared")
+    assert [error for error in verdict.errors if not any(text in error for text in own_doing)] == []
+    assert judged(plan).trace == verdict.trace
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_seeds(seed: int) -> None:
+    verdict = judged(drawn(seed, workloads=["open"]))
+    assert verdict.is_ok, "\n".join(told(verdict))
