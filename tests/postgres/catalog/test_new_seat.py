@@ -18,6 +18,8 @@ CHANGES_OF_THE_IMAGE = (
     "VACUUM FULL pg_description, pg_class, pg_authid",
     "REINDEX TABLE pg_depend",
     "UPDATE pg_enum SET enumlabel = 'blue' WHERE enumlabel = 'sad'",
+    "CREATE ACCESS METHOD second TYPE TABLE HANDLER heap_tableam_handler",
+    "CREATE TABLE of_second USING second AS SELECT 1 AS a",
 )
 TEMPORARY_OBJECTS = """
     CREATE TYPE pg_temp.colour AS ENUM ('red');
@@ -28,6 +30,7 @@ TEMPORARY_OBJECTS = """
     CREATE VIEW seen AS SELECT * FROM scratch;
     CREATE AGGREGATE pg_temp.total (int) (sfunc = int4pl, stype = int);
     CREATE STATISTICS pairs ON id, note FROM scratch;
+    CREATE FUNCTION public.note_of(scratch) RETURNS text RETURN $1.note;
     COMMENT ON COLUMN scratch.id IS 'a comment';
     GRANT SELECT ON scratch TO clerk;
     INSERT INTO scratch (note) VALUES ('a'), ('b');

@@ -30,7 +30,8 @@ REFUSED = {
     "SET track_counts = off": "track_counts",
     "SET allow_system_table_mods = on": "allow_system_table_mods",
     "CREATE EXTENSION pageinspect": 'the extension "pageinspect"',
-    "CREATE ACCESS METHOD m TYPE TABLE HANDLER heap_tableam_handler": "other access methods",
+    "CREATE FUNCTION h(internal) RETURNS table_am_handler LANGUAGE internal AS 'heap_tableam_handler';"
+    "CREATE ACCESS METHOD m TYPE TABLE HANDLER h": "other access methods",
     "CREATE DATABASE d OID 70000": "choosing a database's OID",
     "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de'": "databases with a locale",
     "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C.UTF-8'": "databases with a locale",
@@ -121,10 +122,11 @@ def test_concurrently_builds_under_the_lock_and_warns(url, connect):
     for statement in (
         "CREATE UNIQUE INDEX CONCURRENTLY i ON v (a)",
         "REINDEX INDEX CONCURRENTLY i",
-        "REFRESH MATERIALIZED VIEW CONCURRENTLY v",
     ):
         rows(session, statement)
         assert "without CONCURRENTLY" in session.notices.pop()
+    rows(session, "REFRESH MATERIALIZED VIEW CONCURRENTLY v")
+    assert not session.notices
     assert value(session, "SET enable_seqscan = off; SELECT a FROM v WHERE a = 2") == 2
     rows(session, "DROP INDEX CONCURRENTLY i")
     with pytest.raises(psycopg2.errors.ActiveSqlTransaction):

@@ -112,6 +112,9 @@ def searches(random: Random, kind: str, columns: str) -> Iterator[str]:
     for _ in range(25):
         where = " AND ".join(condition(random, kind) for _ in range(random.randint(1, 3)))
         yield f"SELECT id FROM t WHERE {where} ORDER BY {random.choice([forward, backward])}"
+    for _ in range(5):
+        where = " OR ".join(f"{condition(random, kind)} AND n = {random.randrange(2)}" for _ in range(3))
+        yield f"SELECT count(*), sum(id) FROM t WHERE {where}"
     yield "DROP INDEX i"
 
 
@@ -147,6 +150,7 @@ def change(random: Random) -> str:
         f"UPDATE t SET u = {other} WHERE u = {key}",
         f"UPDATE t SET n = (n + 1) % 5 WHERE id > {key} AND n <> {small}",
         f"DELETE FROM t WHERE id = {key}",
+        f"UPDATE t SET n = {small} WHERE id = {key} OR u = {other}",
         f"DELETE FROM t WHERE n = {small} AND u < {key}",
         "DELETE FROM child a USING child b WHERE a.u = b.u AND a.ctid < b.ctid",
         (
@@ -171,7 +175,8 @@ DEFINITIONS = (
 READS = (
     "SELECT * FROM t ORDER BY id, u, n",
     "SELECT u, n FROM t WHERE u > 0 ORDER BY u DESC",
-    "SELECT count(*), sum(id) FROM t WHERE n = 1",
+    "SELECT count(*), sum(id) FROM t WHERE n IN (1, 3, 1)",
+    "SELECT count(*), sum(id) FROM t WHERE n = 2 OR u < 9 OR (id + n = 30 AND n > 1) OR u IS NULL",
     "SELECT count(*), sum(id) FROM t WHERE id + n > 10 AND n > 1",
     "SELECT * FROM child ORDER BY u",
 )

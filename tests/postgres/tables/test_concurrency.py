@@ -39,6 +39,7 @@ def test_an_update_of_a_row_that_moved_is_never_lost_silently(pair):
     assert after(pair, "UPDATE t SET id = 3 WHERE id = 1", update) == "40001"
     assert after(pair, "UPDATE t SET id = 4 WHERE id = 3; INSERT INTO t VALUES (3)", update) == "40001"
     assert after(pair, "DELETE FROM t WHERE id = 4; INSERT INTO t VALUES (4)", update) == 0
+    assert after(pair, "UPDATE t SET id = 5 WHERE id = 4", "DELETE FROM t WHERE id = 4 AND n = 0") == 0
 
 
 def test_a_constraint_waits_for_the_writer_of_a_conflicting_row(pair):
@@ -100,6 +101,13 @@ def test_an_old_moment_never_reads_a_newer_index(pair):
     run(one, f"ROLLBACK; {begin}")
     run(two, "CREATE INDEX ON t (n)")
     assert outcome(one, "SELECT * FROM t WHERE n = 1") == "40001"
+
+
+def test_an_insert_never_hides_a_row_of_its_moment(pair):
+    one, two = pair
+    run(one, "BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO t VALUES (3, 'c')")
+    run(two, "DELETE FROM t WHERE id = 1")
+    assert outcome(one, "INSERT INTO t VALUES (1, 'd')") == "40001"
 
 
 def test_a_cursor_shows_the_time_of_its_opening(pair):

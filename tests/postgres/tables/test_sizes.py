@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterable
+from random import Random
 from typing import Any
 
 import psycopg2
 import pytest
 from tests.postgres.tables.sessions import outcome, run
 
-PADDING = "x" * 8000
-COLUMNS = "(id int PRIMARY KEY, u int UNIQUE, padding text)"
+NOISE = Random(1).randbytes(4000).hex()
+COLUMNS = "(id int PRIMARY KEY, u int UNIQUE, padding text STORAGE EXTERNAL)"
 COUNTS = "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM t WHERE u BETWEEN -99999 AND 0)"
 STORAGE = "SELECT pg_relation_filenode('t')"
 
 
 def copy(connection: Any, keys: Iterable[int]) -> None:
-    lines = "".join(f"{key}\t{-key}\t{PADDING}\n" for key in keys)
+    lines = "".join(f"{key}\t{-key}\t{NOISE}\n" for key in keys)
     connection.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
 
 
@@ -51,7 +52,7 @@ def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, conn
 def test_builds_and_rewrites_load_their_spaces(url, connect):
     one = connect(url)
     run(one, "SET maintenance_work_mem = '1MB'")
-    run(one, f"CREATE TABLE t AS SELECT i * 7 % 500 id, -i u, '{PADDING}' p FROM generate_series(1, 500) i")
+    run(one, f"CREATE TABLE t AS SELECT i * 7 % 500 id, -i u, '{NOISE}' p FROM generate_series(1, 500) i")
     assert outcome(one, "CREATE UNIQUE INDEX ON t ((id % 499), p)") == "23505"
     run(one, "CREATE INDEX ON t (u, p)")
     for statement in (
@@ -72,6 +73,8 @@ def test_what_the_store_cannot_do_is_refused(url, connect):
     assert outcome(one, "INSERT INTO t VALUES (repeat('x', 9000))") == "54000"
     assert run(one, "SELECT k FROM t WHERE k < repeat('x', 99000)") == [("x",)]
     assert run(one, "SELECT k FROM t WHERE k = repeat('x', 99000)") == []
+    assert run(one, "UPDATE t SET v = repeat('x', 4 << 20); SELECT length(v) FROM t") == [(4 << 20,)]
+    run(one, "ALTER TABLE t ALTER v SET STORAGE EXTERNAL")
     assert outcome(one, "UPDATE t SET v = repeat('x', 4 << 20)") == "54000"
     assert outcome(one, f"SELECT ctid FROM t; DELETE FROM t WHERE ctid = '{ctid}'") == "0A000"
     assert outcome(one, "SELECT * FROM t TABLESAMPLE SYSTEM (50)") == "0A000"

@@ -40,21 +40,22 @@ static bool returns_ctid(const Scan *scan) {
 
 static Cursor *open_scan(ScanState *node) {
     Snapshot snapshot = node->ps.state->es_snapshot;
-    if (IsA(node, SeqScanState)) {
-        node->ss_currentScanDesc = table_beginscan(node->ss_currentRelation, snapshot, 0, NULL);
-        return ((TableScan *)node->ss_currentScanDesc)->cursor;
-    }
+    Relation table = node->ss_currentRelation;
+    if (IsA(node, SeqScanState)) node->ss_currentScanDesc = table_beginscan(table, snapshot, 0, NULL);
+    if (IsA(node, BitmapHeapScanState)) node->ss_currentScanDesc = table_beginscan_bm(table, snapshot, 0, NULL);
+    if (node->ss_currentScanDesc) return ((TableScan *)node->ss_currentScanDesc)->cursor;
     IndexScanState *scan = (IndexScanState *)node;
-    scan->iss_ScanDesc = index_beginscan(node->ss_currentRelation, scan->iss_RelationDesc, snapshot,
-                                         &scan->iss_Instrument, scan->iss_NumScanKeys, 0);
-    if (scan->iss_NumRuntimeKeys == 0) index_rescan(scan->iss_ScanDesc, scan->iss_ScanKeys, scan->iss_NumScanKeys, NULL, 0);
+    scan->iss_ScanDesc =
+        index_beginscan(table, scan->iss_RelationDesc, snapshot, &scan->iss_Instrument, scan->iss_NumScanKeys, 0);
+    if (scan->iss_NumRuntimeKeys == 0)
+        index_rescan(scan->iss_ScanDesc, scan->iss_ScanKeys, scan->iss_NumScanKeys, NULL, 0);
     return scan->iss_ScanDesc->opaque;
 }
 
 static void advise_scan(ScanState *node, Descent descent) {
     Advice advice = descent.advice;
     if (advice.keeping == KEEP_NONE && returns_ctid((Scan *)node->ps.plan)) advice.keeping = KEEP_ROW;
-    if (descent.locks) advice.locker = node;
+    if (descent.locks && !IsA(node, BitmapHeapScanState)) advice.locker = node;
     if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual) advice.limit = NULL;
     open_scan(node)->advice = advice;
@@ -105,7 +106,7 @@ static bool advise_child(PlanState *child, Walk *walk) {
 }
 
 static void advise(PlanState *node, Descent descent) {
-    if (IsA(node, SeqScanState) || IsA(node, IndexScanState)) {
+    if (IsA(node, SeqScanState) || IsA(node, IndexScanState) || IsA(node, BitmapHeapScanState)) {
         if (table_is_stored(((ScanState *)node)->ss_currentRelation)) advise_scan((ScanState *)node, descent);
         return;
     }
@@ -115,7 +116,8 @@ static void advise(PlanState *node, Descent descent) {
 
 bool advice_give(QueryDesc *query) {
     bool has_scans = false;
-    Descent descent = {.advice.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE, .has_scans = &has_scans};
+    Descent descent = {.advice.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE,
+                       .has_scans = &has_scans};
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
     foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
         if (subplan) advise(subplan, descent);
@@ -133,12 +135,13 @@ void advice_read_by_lock(Cursor *cursor) {
     const Search *search = &cursor->search;
     if (!advice->locker || !advice->is_only_read || advice->locker->ps.qual) return;
     if (IsolationUsesXactSnapshot() || *cursor->view.moment != MOMENT_NEW) return;
-    if (!search->is_of_points || !search->is_exact || search->count != 1 || cursor->row_space.data) return;
+    if (!cursor_seeks_one_row(cursor) || !search->is_exact) return;
     Row row = {.key = search->spans[0].first};
     BufferItem *item = buffer_find(row.key);
     if (space_is_private(buffer_space(row.key)) || (item && item->write)) return;
     /* The value of an earlier KEY SHARE may be old in all but its keys, which is all that a foreign key reads. */
-    bool checks_foreign_key = InNoForceRLSOperation() && advice->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
+    bool checks_foreign_key =
+        InNoForceRLSOperation() && advice->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
     if (item && item->grant && advice->mode == LockTupleKeyShare && !checks_foreign_key) return;
     transaction_lock_stored(&row, 1, advice->mode, LOCK_IF_PRESENT);
     cursor_answer(cursor, row);
@@ -170,5 +173,6 @@ void advice_lock_ahead(Cursor *cursor, Row *rows, int count) {
             wanted[wanted_count++] = rows[i];
         }
     }
-    if (!space_is_private(buffer_space(rows->key))) transaction_lock_stored(wanted, wanted_count, advice->mode, LOCK_IF_PRESENT);
+    if (!space_is_private(buffer_space(rows->key)))
+        transaction_lock_stored(wanted, wanted_count, advice->mode, LOCK_IF_PRESENT);
 }

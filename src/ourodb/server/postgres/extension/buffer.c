@@ -47,9 +47,10 @@ void buffer_charge(Size bytes) {
     if (unchecked_bytes < MEMORY_CHECK_BYTES) return;
     unchecked_bytes = 0;
     if (MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("the transaction's rows need more than OuroDB's limit of %d MiB of memory", MEMORY_BYTES_MAX >> 20),
-                errhint("Use several transactions, COPY or CREATE TABLE AS."));
+        ereport(
+            ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+            errmsg("the transaction's rows need more than OuroDB's limit of %d MiB of memory", MEMORY_BYTES_MAX >> 20),
+            errhint("Use several transactions, COPY or CREATE TABLE AS."));
 }
 
 /* Where a key's space is in the list, or belongs. */
@@ -78,7 +79,8 @@ static Space *ensure_space(Bytes key) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     space = palloc0_object(Space);
     memcpy(space->prefix, key.data, SPACE_BYTES);
-    space->memory = BumpContextCreate(TopTransactionContext, "OuroDB space", 0, ALLOCSET_SMALL_INITSIZE, BLOCK_BYTES_MAX);
+    space->memory =
+        BumpContextCreate(TopTransactionContext, "OuroDB space", 0, ALLOCSET_SMALL_INITSIZE, BLOCK_BYTES_MAX);
     space->head = palloc0(size_of_item(LEVELS));
     spaces = list_insert_nth(spaces, position_of(key), space);
     MemoryContextSwitchTo(caller);

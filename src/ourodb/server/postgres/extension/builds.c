@@ -137,8 +137,6 @@ static void rebuild(Relation table, Oid index) {
     index_close(opened, NoLock);
 }
 
-static bool runs(NodeTag kind) { return current_statement->utility && nodeTag(current_statement->utility) == kind; }
-
 static void rekey(Build *build) {
     Relation table = build->table;
     LockRelation(table, AccessExclusiveLock);
@@ -147,7 +145,7 @@ static void rekey(Build *build) {
     foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
         if (!ReindexIsProcessingIndex(shape->index)) rebuild(table, shape->index);
     }
-    if (!runs(T_AlterTableStmt)) return;
+    if (!statement_is(T_AlterTableStmt)) return;
     MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
     current_statement->rekeyed = lappend_oid(current_statement->rekeyed, RelationGetRelid(table));
     MemoryContextSwitchTo(caller);
@@ -161,12 +159,13 @@ static bool compares_bytes(Oid function, void *context) {
 /* Another version of ICU or of the C library could compute other entries for the same rows. */
 static bool refuse_foreign_locales(Node *node, void *context) {
     if (!node) return false;
-    List *collations = IsA(node, RowCompareExpr) ? ((RowCompareExpr *)node)->inputcollids : list_make1_oid(exprInputCollation(node));
+    List *collations =
+        IsA(node, RowCompareExpr) ? ((RowCompareExpr *)node)->inputcollids : list_make1_oid(exprInputCollation(node));
     foreach_oid(collation, collations) {
         if (collation_is_built_in(collation)) continue;
         if (get_collation_isdeterministic(collation) && check_functions_in_node(node, compares_bytes, NULL)) continue;
         refuse(psprintf("collation \"%s\" in an expression of an index", get_collation_name(collation)),
-                "Use a built-in collation, such as pg_unicode_fast.");
+               "Use a built-in collation, such as pg_unicode_fast.");
     }
     return expression_tree_walker(node, refuse_foreign_locales, context);
 }
@@ -180,7 +179,7 @@ static void fill_index(Build *build) {
     if (build->shape->has_entries) {
         sort_rows(build);
         load_sorted(build, build->shape->space);
-    } else if (runs(T_ReindexStmt) || runs(T_VacuumStmt) || runs(T_ClusterStmt)) {
+    } else if (statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt)) {
         /* These leave the rows under their primary key. */
         build->counts->heap_tuples = -1;
     } else {
@@ -191,7 +190,7 @@ static void fill_index(Build *build) {
 IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
     if (!index_is_searchable(index) && !index->rd_index->indisexclusion) {
-        if (runs(T_IndexStmt))
+        if (statement_is(T_IndexStmt))
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
                            get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
@@ -252,7 +251,8 @@ static void rebuild_returned(Oid oid) {
 
 void build_after_alter(AlterTableStmt *statement) {
     foreach_node(AlterTableCmd, command, statement->cmds) {
-        if (command->subtype == AT_AddConstraint) rebuild_adopted(statement->relation, castNode(Constraint, command->def));
+        if (command->subtype == AT_AddConstraint)
+            rebuild_adopted(statement->relation, castNode(Constraint, command->def));
     }
     foreach_oid(table, current_statement->rekeyed) rebuild_returned(table);
 }

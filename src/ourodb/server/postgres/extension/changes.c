@@ -42,19 +42,24 @@ static bool tells_of_move(Bytes value) {
     return value.data && (value.length == 0 || row_head(value).birth & BIRTH_AFTER_MOVE);
 }
 
-static TM_Result judge_absence(Relation table, Bytes stored) {
+static TM_Result judge_absence(Relation table, Row row, Bytes stored) {
     if (!tells_of_move(stored)) return TM_Deleted;
     if (table->rd_rel->relispartition)
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("tuple to be locked was already moved to another partition due to concurrent update"));
-    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("could not serialize access due to concurrent update"),
+    /* Under another key the row can't meet the statement's condition. */
+    if (!IsolationUsesXactSnapshot() && row_head(row.value).version == current_statement->sought_version)
+        return TM_Deleted;
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+            errmsg("could not serialize access due to concurrent update"),
             IsolationUsesXactSnapshot() ? 0 : errdetail("Another transaction changed the row's primary key."));
 }
 
 void change_refuse_if_moved(Relation table, Row row) {
     if (space_is_private(buffer_space(row.key)) || item_write_seen(buffer_find(row.key), InvalidCommandId)) return;
-    transaction_lock_stored(&row, 1, LockTupleKeyShare, LOCK_IF_PRESENT);
-    judge_absence(table, row.value);
+    Row now = row;
+    transaction_lock_stored(&now, 1, LockTupleKeyShare, LOCK_IF_PRESENT);
+    judge_absence(table, row, now.value);
 }
 
 /* Locks a version that another transaction wrote. */
@@ -63,7 +68,7 @@ static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_Fai
     Row now = row;
     if (!transaction_lock_stored(&now, 1, attempt->mode, LOCK_IF_PRESENT | (attempt->waits ? 0 : LOCK_NO_WAIT)))
         return TM_WouldBlock;
-    if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, now.value);
+    if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, row, now.value);
     if (row_is_version(row, now.value)) return TM_Ok;
     bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
     if (attempt->mode == LockTupleKeyShare && has_same_keys && !is_overwritten) return TM_Ok;
@@ -132,15 +137,16 @@ static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
     return row_in(put_row(table, key, row_new_head(), slot, command));
 }
 
-void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options, struct BulkInsertStateData *bulk) {
+void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
+                   struct BulkInsertStateData *bulk) {
     if (bulk && copying_line() > 0) {
         change_insert_many(table, &slot, 1, command, options, bulk);
         return;
     }
     scratch_begin();
     Row row = insert_row(table, slot, command);
-    /* The other bulk inserts fill a new table, which has neither indexes nor triggers yet. */
-    if (bulk) buffer_relieve(relation_space(table));
+    /* The other bulk inserts fill a new table, which has neither indexes nor triggers yet, and seldom a reader. */
+    if (bulk && table->rd_refcnt == 1) buffer_relieve(relation_space(table));
     else stamp(table, slot, ctid_keep(table, row, KEEP_IDENTITY), command, false);
     scratch_end();
 }
@@ -239,6 +245,8 @@ TM_Result change_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
         attempt.row = ctid_row(table, ctid);
         result = take(&attempt, ctid, failure);
         failure->traversed = true;
+        /* The executor wants the last command that changed the row: a later one than its own is an error. */
+        if (result == TM_SelfModified) failure->cmax = buffer_find(attempt.row.key)->write->seen_from - 1;
     }
     last_locked_version = row_head(attempt.row.value).version;
     row_show(RelationGetRelid(table), attempt.row.value, ctid, slot);

@@ -6,7 +6,8 @@
 
 #include "access/tableam.h"
 
-void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options, struct BulkInsertStateData *bulk);
+void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
+                   struct BulkInsertStateData *bulk);
 
 void change_insert_many(Relation table, TupleTableSlot **slots, int count, CommandId command, int options,
                         struct BulkInsertStateData *bulk);

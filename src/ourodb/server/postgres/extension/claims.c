@@ -10,7 +10,9 @@
 
 #include "access/genam.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "miscadmin.h"
+#include "utils/snapmgr.h"
 
 typedef struct Claim {
     BufferItem *item;
@@ -29,7 +31,8 @@ void report_duplicate(Relation table, Oid index, const Datum *values, const bool
         ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION), errmsg("could not create unique index \"%s\"", name),
                 key ? errdetail("Key %s is duplicated.", key) : errdetail("Duplicate keys exist."),
                 errtableconstraint(table, name));
-    ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION), errmsg("duplicate key value violates unique constraint \"%s\"", name),
+    ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION),
+            errmsg("duplicate key value violates unique constraint \"%s\"", name),
             key ? errdetail("Key %s already exists.", key) : 0, errtableconstraint(table, name));
 }
 
@@ -47,7 +50,8 @@ pg_noreturn static void report_claim(Claim *claim) {
     }
     Relation table = table_open(claim->table, NoLock);
     IndexValues values;
-    shape_values(shape_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value), &values);
+    shape_values(shape_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value),
+                 &values);
     report_duplicate(table, claim->index, values.values, values.nulls, false);
 }
 
@@ -67,6 +71,16 @@ static Way way_of(const Claim *claim, Oid locked_table) {
     return claim->table == locked_table || space_is_private(buffer_space(claim->item->key)) ? BY_READING : BY_CLAIMING;
 }
 
+/* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
+static void check_free_at_moment(Pair *pairs, int count) {
+    gateway_get(CONNECTION_MAIN, view_of(GetTransactionSnapshot()).moment, pairs, count);
+    for (int i = 0; i < count; i++) {
+        if (!pairs[i].value.data) continue;
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("could not serialize access due to concurrent delete"));
+    }
+}
+
 static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
     Pair *pairs = palloc_array(Pair, count);
     List *asked = NIL;
@@ -76,10 +90,12 @@ static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
         asked = lappend(asked, &claims[i]);
     }
     if (way == BY_READING) gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, list_length(asked));
-    else transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? LOCK_IF_ABSENT : 0);
+    else
+        transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? LOCK_IF_ABSENT : 0);
     foreach_ptr(Claim, claim, asked) {
         if (claim->row) judge(claim, pairs[foreach_current_index(claim)].value);
     }
+    if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, list_length(asked));
 }
 
 static void settle(Claim *claims, int count, Oid locked_table) {
@@ -120,7 +136,8 @@ static void add(Claim claim) {
     if (statement->claim_count == statement->claim_room) {
         statement->claim_room = Max(8, 2 * statement->claim_room);
         Size size = statement->claim_room * sizeof(Claim);
-        statement->claims = statement->claims ? repalloc(statement->claims, size) : MemoryContextAlloc(statement->memory, size);
+        statement->claims =
+            statement->claims ? repalloc(statement->claims, size) : MemoryContextAlloc(statement->memory, size);
     }
     statement->claims[statement->claim_count++] = claim;
     if (statement->claim_count == BATCH_KEYS_MAX && !statement->utility) claims_settle();

@@ -22,15 +22,16 @@ enum { EMPTY_TABLE_BYTES = 2 << 20, FULL_BUFFER_BYTES = 16 << 20 };
 
 /* PostgreSQL passes its state of COPY only to its own callback for errors. */
 static CopyFromState running_copy(void) {
-    Node *utility = current_statement->utility;
-    if (!utility || !IsA(utility, CopyStmt) || !error_context_stack) return NULL;
+    if (!statement_is(T_CopyStmt) || !error_context_stack) return NULL;
     return error_context_stack->callback == CopyFromErrorCallback ? error_context_stack->arg : NULL;
 }
 
 uint64 copying_line(void) { return running_copy() ? running_copy()->cur_lineno : 0; }
 
 /* A cursor or an outer statement would see the loaded rows. COPY opens its table twice, and a partition once. */
-static bool is_in_use(Relation table) { return !running_copy() || table->rd_refcnt > (table == running_copy()->rel ? 2 : 1); }
+static bool is_in_use(Relation table) {
+    return !running_copy() || table->rd_refcnt > (table == running_copy()->rel ? 2 : 1);
+}
 
 static bool is_empty_in_store(Relation table) {
     Statement *statement = current_statement;
@@ -38,7 +39,8 @@ static bool is_empty_in_store(Relation table) {
     Span span = span_under(relation_space(table));
     Pair *pairs;
     int count = 0;
-    while (count == 0 && !span_is_empty(span)) count = gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &pairs);
+    while (count == 0 && !span_is_empty(span))
+        count = gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &pairs);
     MemoryContext caller = MemoryContextSwitchTo(statement->memory);
     statement->probed = lappend_oid(statement->probed, RelationGetRelid(table));
     MemoryContextSwitchTo(caller);

@@ -168,7 +168,8 @@ static Row row_on_display(Relation table, uint64 number) {
     dlist_foreach(each, &displays) {
         Display *display = dlist_container(Display, link, each.cur);
         uint64 position = (number - display->first_number) & NUMBER_MASK;
-        if (position < (uint64)display->count && display->table == RelationGetRelid(table)) return display->rows[position];
+        if (position < (uint64)display->count && display->table == RelationGetRelid(table))
+            return display->rows[position];
     }
     refuse_unknown();
 }

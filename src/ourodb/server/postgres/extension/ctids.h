@@ -9,9 +9,9 @@
 #include "lib/ilist.h"
 
 typedef enum {
-    KEEP_NONE,      /* The ctid lasts while its row is on display. */
-    KEEP_ROW,       /* It lasts for the transaction. */
-    KEEP_IDENTITY,  /* And the same version always gets the same ctid, which costs memory for each row. */
+    KEEP_NONE,     /* The ctid lasts while its row is on display. */
+    KEEP_ROW,      /* It lasts for the transaction. */
+    KEEP_IDENTITY, /* And the same version always gets the same ctid, which costs memory for each row. */
 } Keeping;
 
 /* Rows that have a ctid without being kept: the current one of a scan, or a batch of COPY. */

@@ -87,8 +87,7 @@ static void turn(Cursor *cursor, ScanDirection direction) {
     cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : first_page_rows(&cursor->advice);
     if (cursor->current) {
         Bytes key = cursor->page[cursor->position - 1].key;
-        int span = 0;
-        while (bytes_compare(cursor->search.spans[span].end, key) <= 0) span++;
+        int span = search_span_of(&cursor->search, key);
         enter_span(cursor, cursor->search.is_of_points ? span + direction : span);
         if (is_backward) cursor->rest.end = key;
         else cursor->rest.first = bytes_join(key, (Bytes){"", 1});

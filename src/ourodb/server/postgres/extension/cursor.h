@@ -33,8 +33,8 @@ typedef struct {
     int span; /* Where the next page begins: in `rest`, which is a part of this span. */
     Span rest;
     int page_rows;
-    Pair *page;   /* What the search found. */
-    Row *rows;    /* The row for each of these. */
+    Pair *page; /* What the search found. */
+    Row *rows;  /* The row for each of these. */
     int count;
     int fetched;  /* How many of the rows have been read. */
     int position; /* Of the next row. */
@@ -48,6 +48,11 @@ void cursor_reset(Cursor *cursor);
 
 void cursor_start(Cursor *cursor, View view, Search search, bool finds_entries);
 
+/* Whether the search is for one value of the primary key. */
+static inline bool cursor_seeks_one_row(const Cursor *cursor) {
+    return cursor->search.is_of_points && cursor->search.count == 1 && !cursor->row_space.data;
+}
+
 /* Lets a search of one point find this row, or none if it has no value, without reading. */
 void cursor_answer(Cursor *cursor, Row row);
 
@@ -59,5 +64,5 @@ ItemPointerData cursor_ctid(Cursor *cursor);
 
 void cursor_close(Cursor *cursor);
 
-/* A started cursor over the newest pairs of a space, for a table that no other transaction can change. */
+/* A started cursor over the newest pairs of a space. They are of one moment only if a lock keeps writers out. */
 Cursor *cursor_over(Relation table, Bytes space);

@@ -28,7 +28,8 @@ bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTable
         bool is_null;
         Datum old = slot_getattr(before, number, &was_null);
         Datum new = slot_getattr(after, number, &is_null);
-        if (was_null != is_null || (!is_null && !datum_image_eq(old, new, column->attbyval, column->attlen))) return true;
+        if (was_null != is_null || (!is_null && !datum_image_eq(old, new, column->attbyval, column->attlen)))
+            return true;
     }
     return false;
 }
@@ -55,9 +56,10 @@ static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
         if (has_key(table, shape, row, key)) return row;
         /* A commit between the two reads has changed the entry too. */
         if (bytes_equal(transaction_get_one(view, key), value))
-            ereport(ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
-                    errmsg("an index of \"%s\" has an entry that its row does not give", RelationGetRelationName(table)),
-                    errhint("Make sure that the index's functions are immutable, and run REINDEX."));
+            ereport(
+                ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
+                errmsg("an index of \"%s\" has an entry that its row does not give", RelationGetRelationName(table)),
+                errhint("Make sure that the index's functions are immutable, and run REINDEX."));
     }
 }
 
@@ -69,7 +71,8 @@ static bool has_values(Relation table, Relation index, Row row, const Datum *val
         if (nulls[i] != own.nulls[i]) return false;
         if (nulls[i]) continue;
         FmgrInfo *compare = index_getprocinfo(index, i + 1, BTORDER_PROC);
-        if (DatumGetInt32(FunctionCall2Coll(compare, shape->columns[i].collation, values[i], own.values[i])) != 0) return false;
+        if (DatumGetInt32(FunctionCall2Coll(compare, shape->columns[i].collation, values[i], own.values[i])) != 0)
+            return false;
     }
     return true;
 }
@@ -84,7 +87,8 @@ Row entry_find_twin(Relation table, Relation index, const Datum *values, const b
         scratch_begin();
         bool is_twin = !bytes_equal(row->key, row_key) && has_values(table, index, *row, values, nulls);
         scratch_end();
-        if (is_twin) twin = (Row){bytes_copy(CurrentMemoryContext, row->key), bytes_copy(CurrentMemoryContext, row->value)};
+        if (is_twin)
+            twin = (Row){bytes_copy(CurrentMemoryContext, row->key), bytes_copy(CurrentMemoryContext, row->value)};
     }
     cursor_close(cursor);
     return twin;
@@ -113,11 +117,13 @@ static void put_entry(Relation table, IndexShape *shape, const Datum *values, co
     if (shape->is_strict && shape_constrains(shape, nulls)) claim_written(table, shape, item, write);
 }
 
-bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row, IndexUniqueCheck check) {
+bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row,
+                  IndexUniqueCheck check) {
     IndexShape *shape = shape_of_index(index);
     if (!shape->has_entries && !shape->holds_rows) return true;
     if (check != UNIQUE_CHECK_EXISTING) {
-        if (unchanged.version == row_head(row.value).version && list_member_oid(unchanged.indexes, shape->index)) return true;
+        if (unchanged.version == row_head(row.value).version && list_member_oid(unchanged.indexes, shape->index))
+            return true;
         put_entry(table, shape, values, nulls, row);
     }
     /* The executor checks an exclusion constraint itself, with a scan. */
@@ -143,7 +149,8 @@ void entries_delete(Relation table, Row row, CommandId command) {
     foreach_ptr(IndexShape, shape, indexes) delete_entry(shape, row, slot, command);
 }
 
-bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command) {
+bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after,
+                    CommandId command) {
     TableShape *of_table = shape_of_table(table);
     bool has_moved = !bytes_equal(old.key, new.key);
     bool needs_entries = has_moved;

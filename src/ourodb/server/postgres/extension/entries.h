@@ -7,7 +7,8 @@
 #include "access/genam.h"
 
 /* Like aminsert: false if a deferrable constraint must be checked again. */
-bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row, IndexUniqueCheck check);
+bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row,
+                  IndexUniqueCheck check);
 
 /* Deletes the entries of a row. PostgreSQL leaves that to VACUUM, and never tells an index. */
 void entries_delete(Relation table, Row row, CommandId command);

@@ -228,7 +228,8 @@ int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int cou
 }
 
 void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) {
-    for (int filled = 0; filled < count;) filled += gateway_get_some(connection, moment, pairs + filled, count - filled);
+    for (int filled = 0; filled < count;)
+        filled += gateway_get_some(connection, moment, pairs + filled, count - filled);
 }
 
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {

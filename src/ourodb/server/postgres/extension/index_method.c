@@ -6,11 +6,15 @@
 
 #include "advice.h"
 #include "builds.h"
+#include "builtins.h"
 #include "entries.h"
 #include "ourodb.h"
 #include "refusals.h"
+#include "statement.h"
+#include "unions.h"
 
 #include "access/amapi.h"
+#include "access/relation.h"
 #include "pgstat.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
@@ -36,7 +40,9 @@ static Method *method_of(Oid handler) {
 
 static IndexAmRoutine *original(Relation index) { return &method_of(index->rd_amhandler)->original; }
 
-static bool reads_store(IndexScanDesc scan) { return scan->heapRelation && table_is_stored(scan->heapRelation); }
+static bool reads_store(IndexScanDesc scan) {
+    return scan->heapRelation ? table_is_stored(scan->heapRelation) : index_is_stored(scan->indexRelation);
+}
 
 static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
     return table_is_stored(table) ? build_index(table, index, info) : original(index)->ambuild(table, index, info);
@@ -44,7 +50,8 @@ static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) 
 
 static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,
                    bool is_unchanged, IndexInfo *info) {
-    if (!table_is_stored(table)) return original(index)->aminsert(index, values, nulls, ctid, table, check, is_unchanged, info);
+    if (!table_is_stored(table))
+        return original(index)->aminsert(index, values, nulls, ctid, table, check, is_unchanged, info);
     scratch_begin();
     bool is_alone = entry_insert(table, index, values, nulls, ctid_row(table, ctid), check);
     scratch_end();
@@ -95,6 +102,11 @@ static void start_search_for_conflicts(IndexScanDesc scan) {
     scan->xs_snapshot->speculativeToken = 0;
 }
 
+static void count_search(IndexScanDesc scan) {
+    pgstat_count_index_scan(scan->indexRelation);
+    if (scan->instrument) scan->instrument->nsearches++;
+}
+
 static void start_search(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     IndexShape *shape = shape_of_index(scan->indexRelation);
@@ -108,8 +120,7 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
         if (ScanDirectionIsForward(direction)) advice_read_by_lock(cursor);
     }
     MemoryContextSwitchTo(caller);
-    pgstat_count_index_scan(scan->indexRelation);
-    if (scan->instrument) scan->instrument->nsearches++;
+    count_search(scan);
 }
 
 static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
@@ -120,7 +131,16 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
     scan->xs_heaptid = cursor_ctid(cursor);
     scan->xs_recheck = !cursor->search.is_exact;
+    if (cursor->advice.locker && cursor_seeks_one_row(cursor))
+        current_statement->sought_version = row_head(cursor->current->value).version;
     return true;
+}
+
+static int64 fill_bitmap(IndexScanDesc scan, TIDBitmap *bitmap) {
+    if (!reads_store(scan)) return original(scan->indexRelation)->amgetbitmap(scan, bitmap);
+    union_add(scan, bitmap);
+    count_search(scan);
+    return 0;
 }
 
 static void end_scan(IndexScanDesc scan) {
@@ -137,9 +157,37 @@ Datum index_handler(PG_FUNCTION_ARGS) {
     routine->amvacuumcleanup = clean_up;
     routine->ambeginscan = begin_scan;
     routine->amrescan = rescan;
+    routine->amgetbitmap = fill_bitmap;
     routine->amendscan = end_scan;
     if (routine->amgettuple) routine->amgettuple = next_entry;
     if (routine->amcanreturn) routine->amcanreturn = can_return;
     if (routine->amgettreeheight) routine->amgettreeheight = tree_height;
     PG_RETURN_POINTER(routine);
+}
+
+/* These functions would read the index's file. On a stored table they have nothing to do. */
+static const struct {
+    Oid oid;
+    PGFunction original;
+    Oid handler;
+} chores[] = {
+    {F_BRIN_SUMMARIZE_NEW_VALUES, brin_summarize_new_values, F_BRINHANDLER},
+    {F_BRIN_SUMMARIZE_RANGE, brin_summarize_range, F_BRINHANDLER},
+    {F_BRIN_DESUMMARIZE_RANGE, brin_desummarize_range, F_BRINHANDLER},
+    {F_GIN_CLEAN_PENDING_LIST, gin_clean_pending_list, F_GINHANDLER},
+};
+
+static Datum do_chore(PG_FUNCTION_ARGS) {
+    size_t chore = 0;
+    while (chore < lengthof(chores) && chores[chore].oid != fcinfo->flinfo->fn_oid) chore++;
+    if (chore == lengthof(chores)) refuse("an alias of this function", "Call the built-in function.");
+    Relation index = relation_open(PG_GETARG_OID(0), AccessShareLock);
+    bool is_idle = index->rd_amhandler == chores[chore].handler && index_is_stored(index);
+    relation_close(index, AccessShareLock);
+    bool has_bad_block = PG_NARGS() > 1 && (uint64)PG_GETARG_INT64(1) > InvalidBlockNumber;
+    return is_idle && !has_bad_block ? Int64GetDatum(0) : chores[chore].original(fcinfo);
+}
+
+void index_method_init(void) {
+    for (size_t i = 0; i < lengthof(chores); i++) builtin_replace(chores[i].oid, chores[i].original, do_chore);
 }

@@ -11,12 +11,11 @@
  *   integer    80 + n and its n lowest bytes, as few as possible; 7f - n if it is negative. Also boolean, "char",
  *              oid, money, date, time and timestamps, as the numbers that PostgreSQL keeps, and an enum, as its OID
  *   interval   two integers: whole days, with 30 for a month, and the microseconds that remain
- *   float      the bits of a float8 as an integer, all but the sign inverted if it is negative; -0 is 0, NaN the highest
- *   string     its bytes, with 00 ff for 00, then 00 01. For text, name, bytea, and char(n) without trailing blanks
- *   numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come e as an integer
- *              and d as a string, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros
- *   uuid       its 16 bytes
- *   any other  the u32 of PostgreSQL's hash function, or nothing: shapes.c chooses
+ *   float      the bits of a float8 as an integer, all but the sign inverted if it is negative; -0 is 0, NaN the
+ * highest string     its bytes, with 00 ff for 00, then 00 01. For text, name, bytea, and char(n) without trailing
+ * blanks numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come e as an
+ * integer and d as a string, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros uuid
+ * its 16 bytes any other  the u32 of PostgreSQL's hash function, or nothing: shapes.c chooses
  */
 
 #include "keys.h"
@@ -141,7 +140,8 @@ static int64 integer_of(Oid type, Datum value) {
 }
 
 static void add_exact(StringInfo key, Oid type, Datum value) {
-    if (type == TEXTOID || type == BYTEAOID || type == BPCHAROID) add_text(key, DatumGetTextPP(value), type == BPCHAROID);
+    if (type == TEXTOID || type == BYTEAOID || type == BPCHAROID)
+        add_text(key, DatumGetTextPP(value), type == BPCHAROID);
     else if (type == NAMEOID) add_string(key, DatumGetCString(value), strlen(DatumGetCString(value)));
     else if (type == UUIDOID) pq_sendbytes(key, DatumGetUUIDP(value)->data, UUID_LEN);
     else if (type == NUMERICOID) add_numeric(key, DatumGetNumeric(value));

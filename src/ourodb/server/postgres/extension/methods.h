@@ -9,9 +9,14 @@
 typedef struct {
     TableScanDescData base;
     Cursor *cursor;
+    List *branches; /* Of a union, and the position of the one that runs. */
+    int branch;
 } TableScan;
 
 typedef struct {
     IndexFetchTableData base;
     const Row *found; /* By the index scan, if the fetch belongs to one. */
 } IndexFetch;
+
+/* Replaces the functions that maintain GIN and BRIN indexes. */
+void index_method_init(void);

@@ -12,6 +12,7 @@
 #include "shapes.h"
 #include "statement.h"
 #include "transaction.h"
+#include "unions.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -26,6 +27,7 @@ static void on_transaction(XactEvent event, void *argument) {
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
         transaction_end(event == XACT_EVENT_COMMIT);
         ctids_end();
+        unions_end();
         shapes_end();
     }
 }
@@ -45,4 +47,5 @@ void _PG_init(void) {
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
     catalog_init();
+    index_method_init();
 }

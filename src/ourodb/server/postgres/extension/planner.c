@@ -1,5 +1,5 @@
 /* A scan pays for its requests and for the rows that cross the socket. The unit is seq_page_cost, and a table's pages
- * are the cost of reading all of it. There are no parallel, bitmap or index-only scans.
+ * are the cost of reading all of it. There are no parallel or index-only scans.
  */
 
 #include "planner.h"
@@ -90,7 +90,8 @@ static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexShape
         Form form = shape->columns[position].form;
         RestrictInfo *pin = find_pin(path, shape, position);
         if (!pin || IsA(pin->clause, NullTest)) reach.is_of_points = false;
-        if (!pin && form == FORM_ORDERED) reach.conditions = list_concat(reach.conditions, conditions_on(path, position));
+        if (!pin && form == FORM_ORDERED)
+            reach.conditions = list_concat(reach.conditions, conditions_on(path, position));
         if (!pin) break;
         if (form == FORM_NOTHING) continue;
         reach.conditions = lappend(reach.conditions, pin);
@@ -100,18 +101,22 @@ static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexShape
     return reach;
 }
 
-/* Gives the whole cost, but for the first request. With no selectivity PostgreSQL adds none for the table's pages. */
+/* Gives the whole cost, but for the first request. With no selectivity PostgreSQL adds none for the table's pages, and
+ * intersects no bitmaps, which unions.c relies on.
+ */
 static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
                            Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
     IndexShape *shape = shape_of_path(path);
     Reach reach = reach_of(root, path, shape);
     List *conditions = add_predicate_to_index_quals(path->indexinfo, reach.conditions);
-    double rows = clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
+    double rows =
+        clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
     if (reach.is_of_points) rows = Min(rows, reach.spans);
     double requests = (reach.is_of_points ? 1 : Max(reach.spans, 1)) * (shape->has_entries ? 2 : 1);
-    double cost = (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (shape->has_entries ? FETCHED_ROW_COST : 0));
-    if (conditions == NIL) cost += WHOLE_TABLE_COST;
+    double cost =
+        (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (shape->has_entries ? FETCHED_ROW_COST : 0));
+    if (conditions == NIL) cost += WHOLE_TABLE_COST + 1;
     *startup = index_other_operands_eval_cost(root, get_quals_from_indexclauses(path->indexclauses));
     *total = *startup + cost * seq_page_cost + rows * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
     *selectivity = 0;
@@ -130,7 +135,8 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         Relation index = index_open(info->indexoid, NoLock);
         bool is_ahead = is_ahead_of_moment(table, index);
         root->glob->transientPlan |= is_ahead;
-        if (is_ahead || !index_is_searchable(index)) relation->indexlist = foreach_delete_current(relation->indexlist, info);
+        if (is_ahead || !index_is_searchable(index))
+            relation->indexlist = foreach_delete_current(relation->indexlist, info);
         index_close(index, NoLock);
         info->amcanparallel = false;
         info->amcanmarkpos = false;
@@ -156,9 +162,16 @@ static bool is_ordered(const IndexPath *path) {
     return true;
 }
 
+static void check_bitmap(Path *path) {
+    if (IsA(path, BitmapAndPath)) elog(ERROR, "the planner intersects the searches of a stored table");
+    if (!IsA(path, BitmapOrPath)) return;
+    foreach_ptr(Path, branch, ((BitmapOrPath *)path)->bitmapquals) check_bitmap(branch);
+}
+
 static void adapt_path(Path *path) {
     path->startup_cost += REQUEST_COST * seq_page_cost;
     path->total_cost += REQUEST_COST * seq_page_cost;
+    if (IsA(path, BitmapHeapPath)) check_bitmap(((BitmapHeapPath *)path)->bitmapqual);
     if (!IsA(path, IndexPath)) return;
     /* The planner makes an index-only scan of any index for a query that needs no column. */
     path->pathtype = T_IndexScan;

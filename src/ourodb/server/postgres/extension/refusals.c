@@ -6,7 +6,6 @@
 
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
-#include "catalog/pg_am.h"
 #include "catalog/pg_largeobject.h"
 #include "nodes/parsenodes.h"
 #include "utils/fmgroids.h"
@@ -49,9 +48,6 @@ void refusals_check_statement(Node *statement) {
     case T_CreateExtensionStmt:
         check_extension(((CreateExtensionStmt *)statement)->extname);
         return;
-    case T_CreateAmStmt:
-        if (((CreateAmStmt *)statement)->amtype != AMTYPE_TABLE) return;
-        refuse("other access methods for tables", "Use heap. Run pg_dump with --no-table-access-method.");
     default: return;
     }
 }

@@ -5,6 +5,7 @@
 #include "gateway.h"
 
 #include "access/heaptoast.h"
+#include "access/toast_internals.h"
 #include "access/xact.h"
 #include "common/pg_prng.h"
 #include "utils/memutils.h"
@@ -16,8 +17,25 @@ RowHead row_new_head(void) {
     return (RowHead){last, (uint32)last << 1, (uint32)last};
 }
 
+static HeapTuple compress_long_values(HeapTuple tuple, TupleDesc columns) {
+    Datum *values = palloc_array(Datum, columns->natts);
+    bool *nulls = palloc_array(bool, columns->natts);
+    heap_deform_tuple(tuple, columns, values, nulls);
+    for (int i = 0; i < columns->natts; i++) {
+        Form_pg_attribute column = TupleDescAttr(columns, i);
+        bool may_compress = column->attstorage == TYPSTORAGE_EXTENDED || column->attstorage == TYPSTORAGE_MAIN;
+        if (nulls[i] || column->attlen != -1 || !may_compress) continue;
+        Pointer value = DatumGetPointer(values[i]);
+        if (VARATT_IS_COMPRESSED(value) || VARSIZE_ANY(value) <= TOAST_TUPLE_THRESHOLD) continue;
+        Datum shorter = toast_compress_datum(values[i], column->attcompression);
+        if (DatumGetPointer(shorter)) values[i] = shorter;
+    }
+    return heap_form_tuple(columns, values, nulls);
+}
+
 Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command) {
     if (HeapTupleHasExternal(tuple)) tuple = toast_flatten_tuple(tuple, columns);
+    if (tuple->t_len > TOAST_TUPLE_THRESHOLD) tuple = compress_long_values(tuple, columns);
     if (sizeof head + tuple->t_len > VALUE_BYTES_MAX)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("a row of %u bytes is over OuroDB's limit of %d MiB", tuple->t_len, VALUE_BYTES_MAX >> 20),
@@ -37,7 +55,8 @@ void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {
     Bytes stored = bytes_from(value, sizeof(RowHead));
     ItemPointerData place = ctid ? *ctid : (ItemPointerData){0};
     HeapTuple tuple = MemoryContextAlloc(slot->tts_mcxt, HEAPTUPLESIZE + stored.length);
-    *tuple = (HeapTupleData){stored.length, place, table, memcpy((char *)tuple + HEAPTUPLESIZE, stored.data, stored.length)};
+    *tuple =
+        (HeapTupleData){stored.length, place, table, memcpy((char *)tuple + HEAPTUPLESIZE, stored.data, stored.length)};
     ExecForceStoreHeapTuple(tuple, slot, true);
     slot->tts_tid = place;
     slot->tts_tableOid = table;

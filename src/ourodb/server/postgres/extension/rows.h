@@ -1,7 +1,8 @@
 /* A row as the store has it. This is a stored format.
  *
  * The key is the table's space, then the primary key or a hidden key (keys.c). The value is a RowHead, then
- * PostgreSQL's heap tuple, which points to nothing outside itself. Both are in the byte order of the machine.
+ * PostgreSQL's heap tuple, which points to nothing outside itself and may have compressed values.
+ * Both are in the byte order of the machine.
  */
 
 #pragma once
@@ -16,8 +17,8 @@ typedef Pair Row;
 /* Readers only compare these numbers, which each backend counts up from a random start. */
 typedef struct {
     uint64 version;
-    uint32 birth;   /* Lasts through all updates. Its lowest bit is BIRTH_AFTER_MOVE. */
-    uint32 keyed;   /* Lasts through the updates that KEY SHARE allows. */
+    uint32 birth; /* Lasts through all updates. Its lowest bit is BIRTH_AFTER_MOVE. */
+    uint32 keyed; /* Lasts through the updates that KEY SHARE allows. */
 } RowHead;
 
 /* The row replaced VALUE_MOVED, and tells the same to those who lock the row that was there before. */

@@ -24,6 +24,17 @@ Search search_under(Bytes prefix) {
     return search;
 }
 
+static int compare_with_span(const void *key, const void *span) {
+    if (bytes_compare(*(Bytes *)key, ((Span *)span)->first) < 0) return -1;
+    return bytes_compare(*(Bytes *)key, ((Span *)span)->end) >= 0;
+}
+
+int search_span_of(const Search *search, Bytes key) {
+    if (search->count == 0) return -1;
+    Span *span = bsearch(&key, search->spans, search->count, sizeof(Span), compare_with_span);
+    return span ? span - search->spans : -1;
+}
+
 bool search_can_pin(const KeyColumn *column, Oid type) {
     if (column->form == FORM_NOTHING) return true;
     return column->form == FORM_HASH ? type == column->type : key_kind_of(type) == key_kind_of(column->type);
@@ -67,7 +78,8 @@ static int parts_of(KeyColumn *column, ScanKey pin, Bytes **parts) {
     int count = 0;
     for (int i = 0; i < value_count; i++) {
         if (pin->sk_flags & SK_SEARCHNULL) (*parts)[count++] = key_with_null(EMPTY_KEY, column);
-        else if (!nulls || !nulls[i]) (*parts)[count++] = key_with_value(EMPTY_KEY, column, type_of(column, pin), values[i]);
+        else if (!nulls || !nulls[i])
+            (*parts)[count++] = key_with_value(EMPTY_KEY, column, type_of(column, pin), values[i]);
     }
     qsort(*parts, count, sizeof(Bytes), compare_parts);
     return qunique(*parts, count, sizeof(Bytes), compare_parts);
@@ -106,7 +118,8 @@ static void narrow(Span *span, const KeyColumn *column, Bytes part, StrategyNumb
 static bool is_of_calendar(Oid type) { return type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID; }
 
 static Bytes part_of_day(KeyColumn *column, int64 day) {
-    return key_with_value(EMPTY_KEY, column, INT8OID, Int64GetDatum(column->type == DATEOID ? day : day * USECS_PER_DAY));
+    return key_with_value(EMPTY_KEY, column, INT8OID,
+                          Int64GetDatum(column->type == DATEOID ? day : day * USECS_PER_DAY));
 }
 
 /* A comparison between dates and timestamps of different types depends on the time zone, so this leaves a margin. */
@@ -127,7 +140,8 @@ static void narrow_by_row(Span *span, IndexShape *shape, ScanKey row) {
     KeyColumn *first = &shape->columns[row->sk_attno - 1];
     ScanKey member = (ScanKey)DatumGetPointer(row->sk_argument);
     Bytes part = EMPTY_KEY;
-    for (int number = row->sk_attno; member->sk_attno == number && !(member->sk_flags & SK_ISNULL); number++, member++) {
+    for (int number = row->sk_attno; member->sk_attno == number && !(member->sk_flags & SK_ISNULL);
+         number++, member++) {
         KeyColumn *column = &shape->columns[number - 1];
         Oid type = type_of(column, member);
         if (column->form != FORM_ORDERED || column->is_descending != first->is_descending) break;

@@ -17,5 +17,8 @@ Search search_under(Bytes prefix);
 
 Search search_for(IndexShape *shape, ScanKey conditions, int count);
 
+/* The position of the span that holds a key, or -1. */
+int search_span_of(const Search *search, Bytes key);
+
 /* Whether equality with a value of this type gives the bytes of the column. */
 bool search_can_pin(const KeyColumn *column, Oid type);

@@ -69,7 +69,8 @@ bool collation_is_built_in(Oid collation) {
 }
 
 static bool sorts_by_bytes(Oid family, Oid collation) {
-    return family == TEXT_PATTERN_BTREE_FAM_OID || family == BPCHAR_PATTERN_BTREE_FAM_OID || collation_is_built_in(collation);
+    return family == TEXT_PATTERN_BTREE_FAM_OID || family == BPCHAR_PATTERN_BTREE_FAM_OID ||
+           collation_is_built_in(collation);
 }
 
 static Oid type_of_column(Relation index, const IndexInfo *info, int position) {
@@ -86,11 +87,12 @@ static Oid hash_function_of(Relation index, const IndexInfo *info, int position)
     Oid type = type_of_column(index, info, position);
     if (class_type == RECORDOID) return InvalidOid;
     if (IsPolymorphicType(class_type) && class_type != ANYENUMOID && type >= FirstGenbkiObjectId) return InvalidOid;
-    Oid equals = info->ii_ExclusionOps
-                     ? info->ii_ExclusionOps[position]
-                     : get_opfamily_member_for_cmptype(index->rd_opfamily[position], class_type, class_type, COMPARE_EQ);
+    Oid equals = info->ii_ExclusionOps ? info->ii_ExclusionOps[position]
+                                       : get_opfamily_member_for_cmptype(index->rd_opfamily[position], class_type,
+                                                                         class_type, COMPARE_EQ);
     if (!OidIsValid(equals) || !op_hashjoinable(equals, type)) return InvalidOid;
-    if (equals >= FirstNormalObjectId && !OidIsValid(getExtensionOfObject(OperatorRelationId, equals))) return InvalidOid;
+    if (equals >= FirstNormalObjectId && !OidIsValid(getExtensionOfObject(OperatorRelationId, equals)))
+        return InvalidOid;
     Oid function;
     return get_op_hash_functions(equals, &function, NULL) ? function : InvalidOid;
 }
@@ -118,7 +120,8 @@ static Bitmapset *inputs_of(const IndexInfo *info) {
     Bitmapset *inputs = NULL;
     for (int i = 0; i < info->ii_NumIndexKeyAttrs; i++) {
         AttrNumber attribute = info->ii_IndexAttrNumbers[i];
-        if (attribute != InvalidAttrNumber) inputs = bms_add_member(inputs, attribute - FirstLowInvalidHeapAttributeNumber);
+        if (attribute != InvalidAttrNumber)
+            inputs = bms_add_member(inputs, attribute - FirstLowInvalidHeapAttributeNumber);
     }
     pull_varattnos((Node *)info->ii_Expressions, 1, &inputs);
     pull_varattnos((Node *)info->ii_Predicate, 1, &inputs);

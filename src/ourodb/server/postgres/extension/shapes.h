@@ -25,15 +25,15 @@ typedef struct {
 
 typedef struct {
     Oid index;
-    Bytes space;       /* Of the keys: the table's, if the index holds the rows. */
-    bool has_entries;  /* In a space of its own. */
-    bool holds_rows;   /* It is a strict primary key, and its keys are those of the rows. */
-    bool is_strict;    /* It is unique, immediate and exact, so the claim of one key checks a row. */
-    bool is_guarded;   /* It has another constraint, which needs a lock on the values and a scan. */
+    Bytes space;      /* Of the keys: the table's, if the index holds the rows. */
+    bool has_entries; /* In a space of its own. */
+    bool holds_rows;  /* It is a strict primary key, and its keys are those of the rows. */
+    bool is_strict;   /* It is unique, immediate and exact, so the claim of one key checks a row. */
+    bool is_guarded;  /* It has another constraint, which needs a lock on the values and a scan. */
     bool is_btree;
     Bitmapset *inputs; /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
     IndexInfo *info;
-    EState *executor;  /* For expressions and predicate, in the transaction `executor_of`. */
+    EState *executor; /* For expressions and predicate, in the transaction `executor_of`. */
     LocalTransactionId executor_of;
     int column_count;
     KeyColumn columns[FLEXIBLE_ARRAY_MEMBER];

@@ -44,7 +44,9 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
         claims_settle();
     }
     PG_FINALLY();
-    { current_statement = statement.outer; }
+    {
+        current_statement = statement.outer;
+    }
     PG_END_TRY();
 }
 
@@ -52,9 +54,13 @@ static void on_finish(QueryDesc *query) {
     Statement statement = statement_of(query);
     current_statement = &statement;
     PG_TRY();
-    { next_finish(query); }
+    {
+        next_finish(query);
+    }
     PG_FINALLY();
-    { current_statement = statement.outer; }
+    {
+        current_statement = statement.outer;
+    }
     PG_END_TRY();
 }
 
@@ -63,8 +69,8 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
                            QueryCompletion *completion) {
     Node *utility = planned->utilityStmt;
     Statement statement = {.outer = current_statement, .utility = utility, .memory = CurrentMemoryContext};
+    statement.kind = nodeTag(utility);
     statement.defers_claims = IsA(utility, CopyStmt);
-    bool alters_table = IsA(utility, AlterTableStmt);
     if (PlannedStmtRequiresSnapshot(planned)) transaction_fix_moment();
     current_statement = &statement;
     PG_TRY();
@@ -72,10 +78,12 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
         standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver, completion);
         claims_settle();
         if (statement.batch_memory) MemoryContextDelete(statement.batch_memory);
-        if (alters_table) build_after_alter((AlterTableStmt *)utility);
+        if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);
     }
     PG_FINALLY();
-    { current_statement = statement.outer; }
+    {
+        current_statement = statement.outer;
+    }
     PG_END_TRY();
 }
 

@@ -6,9 +6,11 @@
 
 typedef struct Statement {
     struct Statement *outer;
-    Node *utility;        /* NULL for a plan. */
-    MemoryContext memory; /* Lasts at least as long as the statement. */
-    Keeping keeping;      /* For scans without advice. */
+    Node *utility;         /* NULL for a plan. */
+    NodeTag kind;          /* Of the utility statement. */
+    MemoryContext memory;  /* Lasts at least as long as the statement. */
+    Keeping keeping;       /* For scans without advice. */
+    uint64 sought_version; /* Of the row that the plan has found by one value of its primary key. */
     bool defers_claims;
     struct Claim *claims;
     int claim_count;
@@ -20,5 +22,7 @@ typedef struct Statement {
 
 /* Never NULL. */
 extern Statement *current_statement;
+
+static inline bool statement_is(NodeTag kind) { return current_statement->kind == kind; }
 
 void statement_init(void);

@@ -9,10 +9,13 @@
 #include "planner.h"
 #include "refusals.h"
 #include "statement.h"
+#include "unions.h"
 
 #include "access/multixact.h"
 #include "catalog/storage.h"
 #include "commands/defrem.h"
+#include "commands/vacuum.h"
+#include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/smgr.h"
 #include "utils/snapmgr.h"
@@ -25,13 +28,15 @@ static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count
     if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
     RelationIncrementReferenceCount(table);
     TableScan *scan = palloc_object(TableScan);
-    *scan = (TableScan){{.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, cursor_open(table)};
+    *scan =
+        (TableScan){.base = {.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, .cursor = cursor_open(table)};
     scan->cursor->advice.keeping = current_statement->keeping;
     return &scan->base;
 }
 
 static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
     cursor_reset(((TableScan *)scan)->cursor);
+    union_reset((TableScan *)scan);
 }
 
 static void end_scan(TableScanDesc scan) {
@@ -39,6 +44,11 @@ static void end_scan(TableScanDesc scan) {
     RelationDecrementReferenceCount(scan->rs_rd);
     if (scan->rs_flags & SO_TEMP_SNAPSHOT) UnregisterSnapshot(scan->rs_snapshot);
     pfree(scan);
+}
+
+static void show_current(Cursor *cursor, TupleTableSlot *slot) {
+    ItemPointerData ctid = cursor_ctid(cursor);
+    row_show(RelationGetRelid(cursor->table), cursor->current->value, &ctid, slot);
 }
 
 static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
@@ -50,14 +60,20 @@ static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot
         MemoryContextSwitchTo(caller);
         if (is_counted) pgstat_count_heap_scan(scan->rs_rd);
     }
-    const Row *row = cursor_step(cursor, direction);
-    if (!row) {
+    if (!cursor_step(cursor, direction)) {
         ExecClearTuple(slot);
         return false;
     }
-    ItemPointerData ctid = cursor_ctid(cursor);
-    row_show(RelationGetRelid(scan->rs_rd), row->value, &ctid, slot);
+    show_current(cursor, slot);
     if (is_counted) pgstat_count_heap_getnext(scan->rs_rd);
+    return true;
+}
+
+static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs_test, uint64 *lossy, uint64 *exact) {
+    if (!union_step((TableScan *)scan)) return false;
+    show_current(((TableScan *)scan)->cursor, slot);
+    pgstat_count_heap_fetch(scan->rs_rd);
+    *needs_test = true;
     return true;
 }
 
@@ -86,7 +102,8 @@ static void find_latest_version(TableScanDesc scan, ItemPointer ctid) {
     Row row = ctid_row(scan->rs_rd, ctid);
     Row latest = row;
     Write *write;
-    while ((write = item_write_seen(buffer_find(latest.key), view.command)) && write->moved_to) latest.key = write->moved_to->key;
+    while ((write = item_write_seen(buffer_find(latest.key), view.command)) && write->moved_to)
+        latest.key = write->moved_to->key;
     if (row.value.data) latest.value = transaction_get_one(view, latest.key);
     if (row_lives_in(row, latest.value)) *ctid = ctid_keep(scan->rs_rd, latest, KEEP_ROW);
     else if (row.value.data) change_refuse_if_moved(scan->rs_rd, row);
@@ -114,28 +131,52 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
 
 static void create_storage(Relation table, const RelFileLocator *locator, char persistence, TransactionId *frozen,
                            MultiXactId *oldest_multi) {
-    if (persistence == RELPERSISTENCE_TEMP) refuse("temporary tables in its own access method", "Use CREATE TEMPORARY TABLE.");
+    Bytes space = space_of(locator->dbOid, locator->relNumber);
+    if (persistence == RELPERSISTENCE_TEMP) {
+        /* REFRESH ... CONCURRENTLY compares the view with a temporary copy, and drops that. */
+        if (!statement_is(T_RefreshMatViewStmt))
+            refuse("temporary tables in its own access method", "Leave out USING.");
+        transaction_drop_space(space);
+    }
     *frozen = InvalidTransactionId;
     *oldest_multi = InvalidMultiXactId;
     smgrclose(RelationCreateStorage(*locator, persistence, true));
-    buffer_make_space(space_of(locator->dbOid, locator->relNumber));
+    buffer_make_space(space);
 }
 
 static void truncate_new_table(Relation table) { build_new_space(table); }
 
-static void refuse_tablespace(Relation table, const RelFileLocator *locator) { refuse("tablespaces", "Leave the table where it is."); }
+static void refuse_tablespace(Relation table, const RelFileLocator *locator) {
+    refuse("tablespaces", "Leave the table where it is.");
+}
 
 static void copy_for_cluster(Relation from, Relation to, Relation index, bool sorts, TransactionId oldest,
-                             TransactionId *frozen, MultiXactId *oldest_multi, double *rows, double *removed, double *dead) {
+                             TransactionId *frozen, MultiXactId *oldest_multi, double *rows, double *removed,
+                             double *dead) {
     *frozen = InvalidTransactionId;
     *oldest_multi = InvalidMultiXactId;
     *rows = build_copy(from, to);
 }
 
-/* There is nothing to clean. The report keeps autovacuum from coming back. */
-static void report_vacuum(Relation table, struct VacuumParams *parameters, BufferAccessStrategy strategy) {
+static int64 count_rows(Relation table) {
+    Cursor *cursor = cursor_over(table, relation_space(table));
+    int64 count = 0;
+    while (cursor_step(cursor, ForwardScanDirection)) count++;
+    cursor_close(cursor);
+    return count;
+}
+
+/* There is nothing to clean. A user's VACUUM renews the planner's count, and the report satisfies autovacuum. */
+static void report_vacuum(Relation table, VacuumParams *parameters, BufferAccessStrategy strategy) {
+    TimestampTz start = GetCurrentTimestamp();
     PgStat_StatTabEntry *counts = pgstat_fetch_stat_tabentry(RelationGetRelid(table));
-    pgstat_report_vacuum(RelationGetRelid(table), false, counts ? counts->live_tuples : 0, 0, GetCurrentTimestamp());
+    int64 rows = counts ? counts->live_tuples : 0;
+    if (!AmAutoVacuumWorkerProcess() && !(parameters->options & VACOPT_ANALYZE)) {
+        rows = count_rows(table);
+        vac_update_relstats(table, 1, rows, 0, 0, RelationGetIndexList(table) != NIL, InvalidTransactionId,
+                            InvalidMultiXactId, NULL, NULL, false);
+    }
+    pgstat_report_vacuum(RelationGetRelid(table), false, rows, 0, start);
 }
 
 /* To ANALYZE a table is one block, from whose rows it draws its sample. */
@@ -146,7 +187,8 @@ static bool next_sample_block(TableScanDesc scan, ReadStream *blocks) {
     return BlockNumberIsValid(read_stream_next_block(blocks, &strategy));
 }
 
-static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead, TupleTableSlot *slot) {
+static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead,
+                            TupleTableSlot *slot) {
     if (!next_row(scan, ForwardScanDirection, slot)) return false;
     *live += 1;
     return true;
@@ -173,6 +215,7 @@ static const TableAmRoutine routine = {
     .scan_end = end_scan,
     .scan_rescan = rescan,
     .scan_getnextslot = next_row,
+    .scan_bitmap_next_tuple = next_of_bitmap,
     .parallelscan_estimate = refuse_parallel_scan,
     .index_fetch_begin = begin_fetch,
     .index_fetch_reset = reset_fetch,

@@ -100,6 +100,23 @@ static bool has_temporary_container(HTAB *answers, Object object) {
     return is_found;
 }
 
+/* PostgreSQL drops such a function with the session, and no statement can change these types. */
+static bool has_temporary_signature(HTAB *answers, Oid function) {
+    ScanKeyData key;
+    ScanKeyInit(&key, Anum_pg_proc_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(function));
+    Relation functions = table_open(ProcedureRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(functions, ProcedureOidIndexId, true, SnapshotAny, 1, &key);
+    HeapTuple row = systable_getnext(scan);
+    Form_pg_proc form = row ? (Form_pg_proc)GETSTRUCT(row) : NULL;
+    bool is_found = form && is_temporary(answers, (Object){TypeRelationId, form->prorettype});
+    for (int i = 0; form && i < form->pronargs; i++) {
+        is_found |= is_temporary(answers, (Object){TypeRelationId, form->proargtypes.values[i]});
+    }
+    systable_endscan(scan);
+    table_close(functions, AccessShareLock);
+    return is_found;
+}
+
 static bool is_temporary(HTAB *answers, Object object) {
     if (object.oid < FirstNormalObjectId) return false;
     if (object.catalog == NamespaceRelationId) return isAnyTempNamespace(object.oid);
@@ -109,7 +126,8 @@ static bool is_temporary(HTAB *answers, Object object) {
         check_stack_depth();
         /* The search may come back here: a column of a partition key is a part of its own table. */
         answer->is_temporary = false;
-        answer->is_temporary = has_temporary_container(answers, object);
+        answer->is_temporary = has_temporary_container(answers, object) ||
+                               (object.catalog == ProcedureRelationId && has_temporary_signature(answers, object.oid));
     }
     return answer->is_temporary;
 }

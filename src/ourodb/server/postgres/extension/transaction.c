@@ -90,7 +90,8 @@ Bytes transaction_get_one(View view, Bytes key) {
 }
 
 static bool is_within(const BufferItem *item, Span span) {
-    return item && item->key.data && bytes_compare(item->key, span.first) >= 0 && bytes_compare(item->key, span.end) < 0;
+    return item && item->key.data && bytes_compare(item->key, span.first) >= 0 &&
+           bytes_compare(item->key, span.end) < 0;
 }
 
 /* Lays the buffer's writes over all stored pairs of a span, until `merged` is full. Returns its count. */

@@ -9,16 +9,20 @@
 #include "sequences.h"
 #include "snapshots.h"
 
+#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_am.h"
 #include "catalog/pg_class.h"
 #include "commands/defrem.h"
 #include "miscadmin.h"
+#include "parser/parse_func.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 
 /* folder.py gives the methods these names. */
 #define STORED_METHOD "heap"
+#define STORED_HANDLER "ourodb_handler"
 #define LOCAL_METHOD "local_heap"
 
 static bool will_be_temporary(const RangeVar *table) {
@@ -28,10 +32,21 @@ static bool will_be_temporary(const RangeVar *table) {
     return schemas && isTempNamespace(linitial_oid(schemas));
 }
 
-/* PostgreSQL rejects any other name: there is no third method. */
+/* Every method but the local one has our handler. PostgreSQL rejects an unknown name. */
 static void choose_method(char **method, bool is_temporary) {
-    if (*method && strcmp(*method, STORED_METHOD) != 0 && strcmp(*method, LOCAL_METHOD) != 0) return;
-    *method = pstrdup(is_temporary ? LOCAL_METHOD : STORED_METHOD);
+    const char *name = *method ? *method : default_table_access_method;
+    if (is_temporary && OidIsValid(get_table_am_oid(name, true))) *method = pstrdup(LOCAL_METHOD);
+    else if (strcmp(name, LOCAL_METHOD) == 0) *method = pstrdup(STORED_METHOD);
+}
+
+/* A second name for heap becomes one for our method. PostgreSQL rejects a function that is no handler. */
+static void choose_handler(CreateAmStmt *statement) {
+    Oid handler = LookupFuncName(statement->handler_name, 1, &(Oid){INTERNALOID}, false);
+    if (get_func_rettype(handler) != TABLE_AM_HANDLEROID) return;
+    if (handler >= FirstNormalObjectId) {
+        refuse("other access methods for tables", "Use heap. Run pg_dump with --no-table-access-method.");
+    }
+    statement->handler_name = list_make2(makeString("pg_catalog"), makeString(STORED_HANDLER));
 }
 
 static void keep_method(AlterTableStmt *statement) {
@@ -53,6 +68,8 @@ static void choose_methods(Node *statement) {
         choose_method(&into->accessMethod, will_be_temporary(into->rel));
     } else if (IsA(statement, AlterTableStmt)) {
         keep_method((AlterTableStmt *)statement);
+    } else if (IsA(statement, CreateAmStmt) && ((CreateAmStmt *)statement)->amtype == AMTYPE_TABLE) {
+        choose_handler((CreateAmStmt *)statement);
     } else if (IsA(statement, ExplainStmt)) {
         Query *query = castNode(Query, ((ExplainStmt *)statement)->query);
         if (query->utilityStmt) choose_methods(query->utilityStmt);
@@ -64,17 +81,23 @@ static void warn_of_lock(const char *command, const char *waiters) {
             errdetail("%s wait until the transaction has ended.", waiters));
 }
 
+/* PostgreSQL has its own rules for temporary tables and catalogs, and its own error for a missing name. */
+static bool may_be_stored(RangeVar *name) {
+    if (!name) return true;
+    Oid relation = RangeVarGetRelid(name, NoLock, true);
+    return relation >= FirstNormalObjectId && get_rel_persistence(relation) != RELPERSISTENCE_TEMP;
+}
+
 static void remove_concurrently(Node *statement, bool is_top_level) {
     if (IsA(statement, IndexStmt) && ((IndexStmt *)statement)->concurrent) {
+        if (!may_be_stored(((IndexStmt *)statement)->relation)) return;
         PreventInTransactionBlock(is_top_level, "CREATE INDEX CONCURRENTLY");
         ((IndexStmt *)statement)->concurrent = false;
         warn_of_lock("CREATE INDEX", "Writes to the table");
-    } else if (IsA(statement, RefreshMatViewStmt) && ((RefreshMatViewStmt *)statement)->concurrent) {
-        if (((RefreshMatViewStmt *)statement)->skipData) return; /* PostgreSQL rejects the two together. */
-        ((RefreshMatViewStmt *)statement)->concurrent = false;
-        warn_of_lock("REFRESH MATERIALIZED VIEW", "Reads of the view");
     } else if (IsA(statement, ReindexStmt)) {
-        foreach_node(DefElem, option, ((ReindexStmt *)statement)->params) {
+        ReindexStmt *reindex = (ReindexStmt *)statement;
+        if (reindex->kind == REINDEX_OBJECT_SYSTEM || !may_be_stored(reindex->relation)) return;
+        foreach_node(DefElem, option, reindex->params) {
             if (strcmp(option->defname, "concurrently") != 0 || !defGetBoolean(option)) continue;
             PreventInTransactionBlock(is_top_level, "REINDEX CONCURRENTLY");
             option->arg = (Node *)makeInteger(false);

@@ -1,0 +1,18 @@
+/* The rows that any of several searches finds, for `a = 1 OR b = 2`. PostgreSQL plans this as a bitmap scan. */
+
+#pragma once
+
+#include "methods.h"
+
+#include "nodes/tidbitmap.h"
+
+/* Adds the search of an index scan to a bitmap. */
+void union_add(IndexScanDesc scan, TIDBitmap *bitmap);
+
+/* Moves the scan's cursor to the next row of its bitmap, which the executor must test. False: there is none. */
+bool union_step(TableScan *scan);
+
+/* Frees the searches that the scan has taken from its bitmap. */
+void union_reset(TableScan *scan);
+
+void unions_end(void);

@@ -1,0 +1,30 @@
+"""The planner reads few rows where an index allows it, and never a file of a stored table."""
+
+from __future__ import annotations
+
+from tests.postgres.tables.sessions import run
+
+PLANS = {
+    "WHERE id = 1": "Index Scan using t_pkey",
+    "WHERE id = 1 OR mail = 'a'": "BitmapOr",
+    "WHERE state = 'new' ORDER BY id LIMIT 3": "Index Scan using t_state_id_idx",
+    "WHERE mail > ''": "Seq Scan",
+    "WHERE place <@ box '(0,0),(1,1)'": "Seq Scan",
+}
+
+
+def test_plans_fit_the_store(url, connect):
+    one = connect(url)
+    run(one, "CREATE TYPE state AS ENUM ('new', 'done')")
+    run(one, "CREATE TABLE t (id int PRIMARY KEY, mail text UNIQUE, state state DEFAULT 'done', place point)")
+    run(
+        one,
+        "INSERT INTO t SELECT i, i FROM generate_series(1, 500) i; UPDATE t SET state = 'new' WHERE id > 490",
+    )
+    run(one, "CREATE INDEX ON t (state, id); CREATE INDEX ON t USING spgist (place); ANALYZE t")
+    assert "no query will use it" in one.notices.pop()
+    for search, node in PLANS.items():
+        plan = str(run(one, f"EXPLAIN SELECT id FROM t {search}"))
+        assert node in plan
+        assert "Sort" not in plan
+    assert run(one, "CREATE INDEX b ON t USING brin (id); SELECT brin_summarize_new_values('b')") == [(0,)]
