@@ -397,6 +397,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "make sweep": MANY_SEEDS,
         "make soak": NotTyped("it never ends", "make sweep"),
         "--keep-going": MANY_SEEDS,
+        "--fresh 500": MANY_SEEDS,
     },
     "docs/internals/scale/README.md": {
         "ourodb.sim.scale": NotTyped(
