@@ -23,6 +23,7 @@ from ourodb.replication.ranges.open_transactions import steps, turn
 from ourodb.replication.ranges.open_transactions.clock import SeatClock
 from ourodb.replication.ranges.open_transactions.commit import Commit
 from ourodb.replication.ranges.open_transactions.confirmation import SeatConfirmation
+from ourodb.replication.ranges.open_transactions.errand import Errand
 from ourodb.replication.ranges.open_transactions.floors import Floors
 from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
 from ourodb.replication.ranges.open_transactions.leader_step import LeaderStep
@@ -326,7 +327,11 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[[Seated], None]]] = {
     ),
     "a late request counts": (
         always(Turn, "_is_late", False),
-        partial(test_locks.test_a_lock_that_arrives_after_its_cancel_holds_nothing, savepoint=1),
+        test_locks.test_a_late_unlock_leaves_later_locks,
+    ),
+    "a cancelled lock is undone only once": (
+        setting_first(Errand, "stop", on_answered=None),
+        test_locks.test_a_cancelled_lock_that_reaches_the_next_leader_is_undone_there,
     ),
     "only written keys get intents": (
         around(Turn, "_intents", intents_only_for_writes),

@@ -139,6 +139,20 @@ def test_a_lock_that_arrives_after_its_cancel_holds_nothing(ring: Seated, savepo
     assert is_free(ring, A)
 
 
+def test_a_cancelled_lock_that_reaches_the_next_leader_is_undone_there(ring: Seated) -> None:
+    client = ring.connect()
+    once(ring, steps.LOCK, HOLD)
+    ask_lock(client, A)
+    ring.until(lambda: ring.held)
+    client.send(UNLOCK, count=1)
+    ring.run_for(0.05)
+    ring.soon(1, lambda: ring.replica(1, A).hand_over(ring.id(2)))
+    ring.until(lambda: ring.replica(2, A).is_current)
+    ring.let_in()
+    ring.run_for(0.15)
+    assert is_free(ring, A)
+
+
 def test_a_late_unlock_leaves_later_locks(ring: Seated) -> None:
     client = holder(ring, A, savepoint=2)
     once(ring, steps.UNLOCK, HOLD)

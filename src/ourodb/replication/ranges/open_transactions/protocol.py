@@ -96,7 +96,9 @@ FAILED: Final = 7
 MOVED: Final = b""
 """A deletion which tells later locks, as long as history lasts, that the row has another key. Reads see no value."""
 SPACE_BYTES: Final = 8
-"""A *space* is the keys with one prefix of this length. Dropping a shorter prefix drops all spaces under it."""
+"""A *space* is the keys with one prefix of this length. Dropping a shorter prefix drops all spaces under it. Other
+clients may read or drop a new space only once its maker has the answer to its commit.
+"""
 MADE: Final = b"m"
 DROPPED: Final = b"d"
 

@@ -191,6 +191,11 @@ class Transaction:
 
     def _undo(self, turn: int) -> None:
         """Undo the LOCK under way, and all locks from a turn on."""
+        if self._locking is not None and self._locking[1].unanswered:
+            # Its request may still reach another leader than the UNLOCK does.
+            errand = self._locking[1]
+            self._unlocking += 1
+            errand.on_answered = partial(self._unlock_from, turn, errand.keys)
         ticket, keys = self._opened(), dict.fromkeys(self._stop_locking())
         while self._taken and self._taken[-1][1] >= turn:
             _, _, key, before = self._taken.pop()
@@ -200,9 +205,12 @@ class Transaction:
                 self._key_bytes -= len(key)
         if keys:
             self._unlocking += 1
-            errand = Errand(self._leaders, ticket, steps.UNLOCK, sorted(keys), self._unlocked)
-            errand.tag = turn
-            errand.go_on()
+            self._unlock_from(turn, sorted(keys))
+
+    def _unlock_from(self, turn: int, keys: list[bytes]) -> None:
+        errand = Errand(self._leaders, self._opened(), steps.UNLOCK, keys, self._unlocked)
+        errand.tag = turn
+        errand.go_on()
 
     def _unlocked(self, reply: Reply) -> None:
         self._unlocking -= 1

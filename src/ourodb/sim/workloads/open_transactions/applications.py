@@ -257,10 +257,14 @@ class Rebuilds:
             rows[len(ROWS),] = ()
             backend.write(key_of(space, len(ROWS)))
         (old,) = yield from backend.lock(UPDATE, key_of(CATALOG, 0))
+        if not self._committing.isdisjoint(old or ()):
+            raise Failed("cancelled")
         backend.write(key_of(CATALOG, 0), space)
         self._committing.add(space)
-        yield from backend.commit(*[(key_of(each), DROPPED) for each in old or ()], (key_of(space), MADE))
-        self._committing.remove(space)
+        try:
+            yield from backend.commit(*[(key_of(each), DROPPED) for each in old or ()], (key_of(space), MADE))
+        finally:
+            self._committing.remove(space)
 
     def read_rebuilt(self, backend: Backend, operation: Operation) -> Script[None]:
         """With an old moment and the newest catalog, as at REPEATABLE READ. The lock stands for the table's."""
