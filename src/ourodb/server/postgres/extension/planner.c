@@ -27,6 +27,9 @@ static const double FETCHED_ROW_COST = 0.25;
 /* A small table may have grown since ANALYZE, so a search by any index wins over reading all of it. */
 static const double WHOLE_TABLE_COST = 8;
 
+/* A plan that needs no order should show that it reads the whole table. */
+static const double WHOLE_INDEX_FACTOR = 1.05;
+
 /* What PostgreSQL assumes of a table that it has never analyzed. */
 enum { UNKNOWN_TABLE_BYTES = 10 * BLCKSZ, ROW_OVERHEAD_BYTES = 28 };
 
@@ -116,7 +119,7 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     double requests = (reach.is_of_points ? 1 : Max(reach.spans, 1)) * (shape->has_entries ? 2 : 1);
     double cost =
         (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (shape->has_entries ? FETCHED_ROW_COST : 0));
-    if (conditions == NIL) cost += WHOLE_TABLE_COST + 1;
+    if (conditions == NIL) cost = (cost + WHOLE_TABLE_COST) * WHOLE_INDEX_FACTOR;
     *startup = index_other_operands_eval_cost(root, get_quals_from_indexclauses(path->indexclauses));
     *total = *startup + cost * seq_page_cost + rows * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
     *selectivity = 0;
