@@ -8,8 +8,10 @@ from functools import partial
 from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
+from ourodb.replication.ranges.open_transactions.rows import value_of
 from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifier import Drift
@@ -56,6 +58,9 @@ def _stored(node: Member, range_: Range) -> dict[bytes, bytes]:
         keys = TableKeys(table)
         end = keys.end if range_.end is None else keys.incarnation + range_.end
         stored.update(_rejoined(keys, node.ports.store.scan(DATA, keys.incarnation + range_.start, end)))
+    if range_.keyspace == CLOSED_KEYSPACE:
+        # Its workload outlasts the history, after which each replica purges tombstones at its own pace.
+        return {key: record for key, record in stored.items() if value_of(record)}
     return stored
 
 
