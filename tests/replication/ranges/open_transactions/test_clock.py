@@ -17,6 +17,8 @@ from tests.replication.ranges.open_transactions.locking import (
 )
 
 from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.ranges.open_transactions import steps
+from ourodb.replication.ranges.open_transactions.leaders import Ticket
 from ourodb.replication.ranges.open_transactions.protocol import IF_ABSENT, MADE, MOMENT
 
 pytestmark = pytest.mark.slow
@@ -49,6 +51,12 @@ def test_a_commit_is_later_than_its_loads(ring: Seated) -> None:
     client.load({row: NEW})
     at_us = client.commit({}, {space(2): MADE})
     assert client.get(row, moment=at_us) == [NEW]
+
+
+def test_a_node_whose_view_lags_calls_no_seat_deposed(ring: Seated) -> None:
+    request, outcomes = Ticket(steps.id_of(ring.gateway.seat + 1, 1)).request(steps.LOCK, [A]), []
+    ring.node(1).open_transactions.lock_server.serve(ring.replica(1, A), request, outcomes.append)
+    assert [steps.decode_reply(outcome).status for outcome in outcomes] == [steps.AGAIN]
 
 
 def test_a_deposed_seat_gives_no_moment(ring: Seated) -> None:

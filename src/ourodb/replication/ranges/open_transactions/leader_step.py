@@ -44,7 +44,7 @@ class LeaderStep:
         self._answer: OnAnswer | None = answer
 
     def is_deposed(self) -> bool:
-        """Whether this node knows that the request's seat has ended."""
+        """Whether this node's view has another seat than the request. An earlier one only means that it lags."""
         return self.store.view.seat.number != self._seat
 
     def may_go_on(self) -> bool:
@@ -76,7 +76,7 @@ class LeaderStep:
     def refuse(self, error: Exception | None = None) -> None:
         """Say why the step can't go on here."""
         answer = self._answer
-        if self.is_deposed():
+        if self.store.view.seat.number > self._seat:
             self.reply(Reply(steps.DEPOSED))
         elif isinstance(error, StoreReadOnly):
             self.reply(Reply(steps.FULL, str(error).encode()))
