@@ -285,6 +285,12 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             "tests/connectors/following/test_postgresql.py::test_every_type_returns_with_its_value",
         ),
     },
+    "docs/applications/postgresql.md": {
+        "create_engine": NotTyped(
+            "it takes SQLAlchemy",
+            "tests/postgres/clients/test_libraries.py::test_sqlalchemy_locks_changes_and_deletes_objects",
+        ),
+    },
     "docs/operations/running.md": {
         "ouro up": Does(has_ring=False, after=(up(3, 3),)),
         "ouro up --nodes 6": Does(has_ring=False, after=(up(6, 6),)),
