@@ -58,7 +58,9 @@ static void advise_scan(ScanState *node, Descent descent) {
     if (descent.locks && !IsA(node, BitmapHeapScanState)) advice.locker = node;
     if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual) advice.limit = NULL;
-    open_scan(node)->advice = advice;
+    Cursor *cursor = open_scan(node);
+    cursor->advice = advice;
+    cursor->display->table = RelationGetRelid(node->ss_currentRelation);
     *descent.has_scans = true;
 }
 

@@ -16,6 +16,7 @@
 #include "catalog/index.h"
 #include "catalog/namespace.h"
 #include "commands/defrem.h"
+#include "commands/trigger.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "storage/lmgr.h"
@@ -137,8 +138,20 @@ static void rebuild(Relation table, Oid index) {
     index_close(opened, NoLock);
 }
 
+/* Scans and deferred checks know rows by their old keys. PostgreSQL rules both out only for the altered table itself,
+ * and not for a partition.
+ */
+static void check_unused(Relation table) {
+    if (!AfterTriggerPendingOnRel(RelationGetRelid(table)) && !display_exists_for(RelationGetRelid(table))) return;
+    ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE),
+            errmsg("cannot add a primary key to \"%s\" while it has pending trigger events or active queries",
+                   RelationGetRelationName(table)),
+            errhint("Run SET CONSTRAINTS ALL IMMEDIATE and close the table's cursors first."));
+}
+
 static void rekey(Build *build) {
     Relation table = build->table;
+    check_unused(table);
     LockRelation(table, AccessExclusiveLock);
     sort_rows(build);
     load_sorted(build, build_new_space(table));

@@ -86,6 +86,14 @@ ItemPointerData display_ctid(const Display *display, int position) {
     return ctid_of(ON_DISPLAY, display->first_number + position);
 }
 
+bool display_exists_for(Oid table) {
+    dlist_iter each;
+    dlist_foreach(each, &displays) {
+        if (dlist_container(Display, link, each.cur)->table == table) return true;
+    }
+    return false;
+}
+
 static ItemPointerData keep_in_memory(Record record, Bytes key, Bytes value) {
     Size size = sizeof record + key.length + value.length;
     char *copy = memcpy(palloc(size), &record, sizeof record);

@@ -31,6 +31,9 @@ void display_show(Display *display, Oid table, const Row *rows, int count);
 
 ItemPointerData display_ctid(const Display *display, int position);
 
+/* Each scan of an open plan has a display for its table, also before its first row. */
+bool display_exists_for(Oid table);
+
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping);
 
 /* The row has no value if it is another table's. An unknown ctid raises an error. */
