@@ -16,7 +16,7 @@ from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifier import Drift
 from ourodb.storage.records.keys import TableKeys
-from ourodb.storage.records.record import RANGE_FORMAT, decode_range
+from ourodb.storage.records.record import RANGE_FORMAT, decode_range, greatest_timestamp
 
 SCAN_SECONDS = 5
 """Time that the nodes get to compare their indexes with their rows."""
@@ -59,8 +59,13 @@ def _stored(node: Member, range_: Range) -> dict[bytes, bytes]:
         end = keys.end if range_.end is None else keys.incarnation + range_.end
         stored.update(_rejoined(keys, node.ports.store.scan(DATA, keys.incarnation + range_.start, end)))
     if range_.keyspace == CLOSED_KEYSPACE:
-        # Its workload outlasts the history, after which each replica purges tombstones at its own pace.
-        return {key: record for key, record in stored.items() if value_of(record)}
+        # Its workload outlasts the history, after which each replica purges tombstones at its own pace, also
+        # those under a newer value.
+        return {
+            key: b"%d %b" % (greatest_timestamp(record), value)
+            for key, record in stored.items()
+            if (value := value_of(record))
+        }
     return stored
 
 
