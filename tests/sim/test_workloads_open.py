@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ourodb.sim.__main__ import judged, told
+from ourodb.sim.__main__ import judged, main, told
 from ourodb.sim.checkers.transcripts import Hold, Look, Transcript, check_transcripts
 from ourodb.sim.history import Outcome
 from ourodb.sim.profiles import drawn
@@ -63,3 +63,9 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest
 def test_seeds(seed: int) -> None:
     verdict = judged(drawn(seed, workloads=["open"]))
     assert verdict.is_ok, "\n".join(told(verdict))
+
+
+@pytest.mark.thorough
+def test_a_replica_that_fetches_its_rows_keeps_no_old_ones_when_its_store_stalls() -> None:
+    """In this run the store loses the batch that deletes them."""
+    assert main(["--seed", "835435182211", "--workload", "open", "--consistency", "global"]) == 0

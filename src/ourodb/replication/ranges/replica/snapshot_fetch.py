@@ -164,6 +164,8 @@ class SnapshotFetch:
         """Incarnations of the tables still to fetch; the first is being fetched."""
         self._emptied_at = 0
         """The epoch at which the rows were deleted."""
+        self._batches_lost = 0
+        """The store's count at that time."""
         self._start = range_.start
         self._slices: tuple[Slice, ...] | None = None
 
@@ -226,6 +228,7 @@ class SnapshotFetch:
             if table.keyspace == range_.keyspace:
                 bulk.rows.clear(clearing, table, range_.start, range_.end)
         clearing.carry_out()
+        self._batches_lost = bulk.rows.batches_lost
         self._after, self._seen, self._emptied_at = None, 0, self._shared.epoch()
 
     def _later(self, step: Callable[[], None]) -> None:
@@ -292,7 +295,10 @@ class SnapshotFetch:
             return
         self._seen = max(self._seen, given.applied)
         self.bytes += len(body)
-        if wanted.after is None:
+        if wanted.after is None and rows.batches_lost != self._batches_lost:
+            # The lost batch may have had the deletion of the old rows.
+            self._later(self.begin)
+        elif wanted.after is None:
             assert given.snapshot is not None
             self._after = given.snapshot.index
             # A table that is created later gets all its rows from log entries, and a restored one has the others here.
