@@ -10,9 +10,10 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from cassandra import InvalidRequest, ReadFailure
-from cassandra.cluster import Session
+from cassandra import InvalidRequest, ReadFailure, Unavailable, WriteTimeout
+from cassandra.cluster import NoHostAvailable, Session
 from cassandra.concurrent import execute_concurrent_with_args
+from tests.harness.ring import eventually
 from tests.harness.variants import variants
 
 from ourodb.cli.repair import verify
@@ -41,6 +42,15 @@ def fill(session: Session, first: int, last: int) -> None:
     assert all(success for success, _ in execute_concurrent_with_args(session, write, rows))
 
 
+def has_filled(session: Session, first: int, last: int) -> bool:
+    """While a range changes its leader, a write may be refused, or end with an unknown outcome."""
+    try:
+        fill(session, first, last)
+    except (WriteTimeout, Unavailable, NoHostAvailable):
+        return False
+    return True
+
+
 def found(session: Session, query: str) -> list[int]:
     return sorted(row.id for row in session.execute(query))
 
@@ -61,7 +71,7 @@ def test_made_while_rows_are_written_and_a_node_dies(ring: Ring, place: str) -> 
     )
     writer.join()
     ring.nodes[2].kill()
-    fill(session, 2 * ROWS, 3 * ROWS)
+    eventually(lambda: has_filled(session, 2 * ROWS, 3 * ROWS), "two nodes take the rows")
     session.execute("UPDATE things SET colour = 77, weight = 77777 WHERE id = 5")
     session.execute("DELETE FROM things WHERE id = 15")
     ring.nodes[2].start()
