@@ -2,6 +2,7 @@
 
 #include "gateway.h"
 
+#include <poll.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 
@@ -21,7 +22,7 @@ typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD } V
 typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL } Status;
 
 enum { BACKWARD = 1, MORE = 1 };
-enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, CHUNK_BYTES = 64 << 10, PATIENCE_US = 200 * 1000 };
+enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, CHUNK_BYTES = 64 << 10, PATIENCE_MS = 200 };
 
 typedef struct {
     pgsocket socket;
@@ -129,14 +130,15 @@ static Bytes take_cell(Answer *answer) {
 
 static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
 
-/* Returns whether bytes came. */
-static bool fill_inbox(Line *line, int flags) {
+/* Returns whether bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
+static bool fill_inbox(Line *line, int patience_ms) {
     StringInfo inbox = &line->inbox;
     if (line->is_broken) report_loss(line);
     enlargeStringInfo(inbox, CHUNK_BYTES);
     pgstat_report_wait_start(PG_WAIT_EXTENSION);
-    ssize_t count = recv(line->socket, inbox->data + inbox->len, inbox->maxlen - inbox->len - 1, flags);
+    poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, patience_ms);
     pgstat_report_wait_end();
+    ssize_t count = recv(line->socket, inbox->data + inbox->len, inbox->maxlen - inbox->len - 1, MSG_DONTWAIT);
     if (count > 0) {
         inbox->len += count;
         return true;
@@ -149,9 +151,9 @@ static bool fill_inbox(Line *line, int flags) {
 
 static Answer receive(Line *line) {
     StringInfo inbox = &line->inbox;
-    while (inbox->len < ANSWER_HEAD_BYTES) fill_inbox(line, 0);
+    while (inbox->len < ANSWER_HEAD_BYTES) fill_inbox(line, PATIENCE_MS);
     int size = pg_ntoh32(*(uint32 *)inbox->data);
-    while (inbox->len < size) fill_inbox(line, 0);
+    while (inbox->len < size) fill_inbox(line, PATIENCE_MS);
     Answer answer;
     initReadOnlyStringInfo(&answer.cells, memcpy(palloc(size), inbox->data, size), size);
     inbox->len -= size;
@@ -197,12 +199,9 @@ static Line *line_of(Connection connection) {
     MemoryContextSwitchTo(caller);
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     strlcpy(address.sun_path, socket_path, sizeof address.sun_path);
-    /* With a timeout a signal ends recv(), and a wait costs one system call. */
-    struct timeval patience = {.tv_usec = PATIENCE_US};
     ReserveExternalFD();
     line->socket = socket(AF_UNIX, SOCK_STREAM, 0);
     if (line->socket < 0 || fcntl(line->socket, F_SETFD, FD_CLOEXEC) < 0 ||
-        setsockopt(line->socket, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience) < 0 ||
         connect(line->socket, (struct sockaddr *)&address, sizeof address) < 0)
         ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server cannot reach its OuroDB node: %m"));
     line->is_open = true;
@@ -254,7 +253,7 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
 static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
-    if (line->inbox.len > 0 || fill_inbox(line, MSG_DONTWAIT)) return;
+    if (line->inbox.len > 0 || fill_inbox(line, 0)) return;
     if (LockTimeout > 0 && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LockTimeout))
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("canceling statement due to lock timeout"));
     if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder))
