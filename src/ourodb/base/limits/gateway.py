@@ -37,11 +37,17 @@ GATEWAY_READ_MS_MAX: Final = 30_000
 GATEWAY_PATIENCE_MS: Final = 1_000
 """After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
 
+SEAT_HISTORY_S_MIN: Final = 60
+"""The least history of the closed keyspace. Every statement reads as of a moment."""
+
 CLEANER_TICK_MS: Final = 1_000
 """How often the cleaner looks for work while spaces await their clearing."""
 
 CLEANER_ABANDONED_MS: Final = 10_000
 """An abandoned space is cleared after this time, when the grants of its last pieces have ended."""
+
+CLEANER_FULL_DISK_S: Final = 10
+"""While a disk is full, a dead space stays only so long. Its clearing ends all moments from before its drop."""
 
 CLEARED_SPACES_MAX: int = 32
 """Spaces that one entry of a range's log clears."""

@@ -13,10 +13,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from ourodb.base import limits
 from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspace, CreateKeyspaceWithLeaders
 from ourodb.cql.schema.keyspaces import LOCAL, NETWORK_TOPOLOGY, SIMPLE
 from ourodb.cql.schema.model import GLOBAL, HISTORY_SECONDS, Replication, Schema, Sharding
-from ourodb.cql.schema.names import check_keyspace_name, is_local_keyspace, is_system_keyspace
+from ourodb.cql.schema.names import (
+    CLOSED_KEYSPACE,
+    check_keyspace_name,
+    is_local_keyspace,
+    is_system_keyspace,
+)
 from ourodb.cql.schema.properties import Properties, boolean_of, check_known, map_of, parse_integer
 from ourodb.cql.syntax import ast
 from ourodb.errors import AlreadyExists, ConfigurationException, InvalidRequest
@@ -119,6 +125,11 @@ def alter_keyspace(
     check_unchanged(statement, keyspace)
     durable_writes = boolean_of(statement.properties, "durable_writes")
     history_s = history_of(statement.properties)
+    if keyspace.name == CLOSED_KEYSPACE and history_s is not None and history_s < limits.SEAT_HISTORY_S_MIN:
+        raise InvalidRequest(
+            f"Keyspace {CLOSED_KEYSPACE} needs {HISTORY} of {limits.SEAT_HISTORY_S_MIN} or more, since no statement of"
+            " PostgreSQL can read for longer than the history"
+        )
     if not keyspace.has_leaders:
         _refuse_options_of_leaders(statement)
     replication = keyspace.replication

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from cassandra import Unauthorized
+from cassandra.auth import PlainTextAuthProvider
 from tests.backup.restores import Backup
 from tests.harness.candidates import Candidates
+from tests.harness.seated import Seated, key
 
 from ourodb.backup.load.requests import begin
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
@@ -14,6 +17,7 @@ from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.names import CLOSED, CLOSED_KEYSPACE
 from ourodb.replication.ranges.open_transactions.rows import position_of
 from ourodb.server.admin.ranges import space_text
+from ourodb.testing import cluster
 
 NAME = f'"{CLOSED_KEYSPACE}"'
 ROWS = f"{NAME}.rows"
@@ -86,6 +90,48 @@ def test_an_operator_sets_its_history_and_its_copies(ring):
     ring.run_for(1)
     keyspace = ring.node(ring.holder()).view.schema.keyspaces[CLOSED_KEYSPACE]
     assert (keyspace.history_seconds, keyspace.replication.options["replication_factor"]) == (7200, "1")
+
+
+@pytest.mark.parametrize(
+    ("options", "refusal"),
+    [
+        ("replication = {'class': 'SimpleStrategy', 'replication_factor': 0}", "No node"),
+        ("replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 0}", "at least one"),
+        ("replication = {'class': 'NetworkTopologyStrategy', 'nowhere': 3}", "Unrecognized"),
+        ("replication = {'class': 'LocalStrategy'}", "reserved"),
+        ("consistency = 'eventual'", "fixed"),
+        ("sharding = {'by': 'key', 'key': 'int'}", "fixed"),
+        ("history_seconds = 59", "60 or more"),
+    ],
+)
+def test_options_that_would_break_it_are_refused(ring, options, refusal):
+    assert refusal in str(ring.reply(ring.ask(0, f"ALTER KEYSPACE {NAME} WITH {options}")).error)
+
+
+@pytest.mark.slow
+def test_its_rows_and_its_seat_outlast_the_other_options():
+    ring = Seated()
+    client = ring.connect()
+    for options, copies in [
+        (ONE_COPY, 1),
+        ("replication = {'class': 'NetworkTopologyStrategy', 'replication_factor': 5}", 3),
+        ("durable_writes = false AND timestamps = 'batch_order' AND history_seconds = 60", 3),
+    ]:
+        client.commit({key(1): options.encode()})
+        ring.done(0, f"ALTER KEYSPACE {NAME} WITH {options}")
+        ring.run_for(10)
+        assert (len(ring.range_of(key(1)).nodes), client.get(key(1))) == (copies, [options.encode()])
+
+
+@pytest.mark.slow
+def test_only_a_superuser_alters_it():
+    statement = f"ALTER KEYSPACE IF EXISTS {NAME} WITH {ONE_COPY}"
+    with cluster(nodes=1, login=True) as ring:
+        ring.session.execute("CREATE ROLE ann WITH LOGIN = true AND PASSWORD = 'secret'")
+        ring.session.execute("GRANT ALL ON ALL KEYSPACES TO ann")
+        with pytest.raises(Unauthorized, match="Only superusers"):
+            ring.connect(auth_provider=PlainTextAuthProvider("ann", "secret")).execute(statement)
+        ring.session.execute(statement)
 
 
 def test_reports_show_only_the_space_of_a_key():
