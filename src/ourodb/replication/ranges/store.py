@@ -149,7 +149,7 @@ class RangeStore:
             self.replicas, lambda: self._view, peers, self.loads, self.sampled, submit
         )
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
-        self._full_disks = FullDisks(ports.store, peers)
+        self.full_disks = FullDisks(ports.store, peers)
         self._is_leaving = False
         self._next_step = Alarm(ports.scheduler, MOVING_TICK_MS, self._move_on)
         self._starting: dict[int, RangeReplica] = {}
@@ -165,7 +165,7 @@ class RangeStore:
             bulk,
             epoch,
             logs,
-            self._full_disks,
+            self.full_disks,
             self.contention,
             pipelines,
             self.memory,
@@ -469,7 +469,7 @@ class RangeStore:
             if (
                 is_full
                 and replica.leads
-                and (to := self._full_disks.successor(replica.voters, replica.group.lag))
+                and (to := self.full_disks.successor(replica.voters, replica.group.lag))
             ):
                 log.warning("the leader hands over, since its disk is full", range=replica.range.id, node=to)
                 replica.hand_over(to)

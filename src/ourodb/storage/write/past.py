@@ -233,6 +233,12 @@ class Past:
             prefix = _PERIOD.pack(self._keyspace, *period)
             self._delete(prefix + _prefix(incarnation), prefix + _prefix(incarnation + 1))
 
+    def drop_span(self, start: bytes, end: bytes) -> None:
+        """Delete the old values of the keys in [start, end), whose rows are deleted."""
+        for period in self._periods:
+            prefix = _PERIOD.pack(self._keyspace, *period)
+            self._delete(prefix + start + _time(0), prefix + end + _time(0))
+
     def _delete(self, start: bytes, end: bytes) -> None:
         self._store.delete_range(PAST, start, end)
 

@@ -5,23 +5,30 @@ from __future__ import annotations
 import pytest
 from tests.harness.seated import Seated, cells_of, key, space
 from tests.harness.virtual_ring import HOLD, PASS, everything_passes
+from tests.replication.ranges.open_transactions.locking import always
 
 from ourodb.base import limits
+from ourodb.base.ports import Space
 from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.protocol import (
     ABORTED,
     COMMIT,
+    DISK_FULL,
     DROPPED,
     FAILED,
     GET,
     HISTORY_GONE,
     LOAD,
     MADE,
+    OK,
     SCAN,
     TOO_LARGE,
     UNLOCK,
 )
+from ourodb.sim.disk import Conditions
+from ourodb.storage.engine.families import PAST
 
 HISTORY_S = 3_600
 
@@ -164,3 +171,40 @@ def test_a_replica_that_is_fetching_its_rows_clears_too(monkeypatch: pytest.Monk
     ring.let_in()
     ring.until(lambda: ring.replica(3, key(0)).can_give)
     assert ring.stored(3, space(1)[:4]) == sorted(rows(9, 2))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stage", [Space.LOW, Space.CRITICAL])
+def test_full_disks_take_a_drop_and_clear_it_with_its_history(stage: Space) -> None:
+    ring = Seated(splits=[space(0), key(6)])
+    ring.connect().commit(rows(13) | rows(2, 2))
+    for machine in ring.machines:
+        machine.disk.conditions = Conditions(space=stage)
+    ring.run_for(3)
+    ring.gateway.close()
+    ring.take_seat(1)
+    client, catalog = ring.connect(), rows(9, 0)
+    assert client.ask(COMMIT, cells_of(catalog | rows(1, 2))).status == DISK_FULL
+    assert client.ask(COMMIT, [key(1, 2), None]).status == (OK if stage is Space.LOW else DISK_FULL)
+    dead_us = client.commit(catalog, {space(1): DROPPED})
+    clean(ring, limits.CLEANER_FULL_DISK_S)
+    for index in range(3):
+        old = b"".join(name for name, _ in ring.node(index).ports.store.scan(PAST, b"", b"\xff"))
+        assert (ring.stored(index, space(1)), key(12) in old, key(0, 2) in old) == ([], False, True)
+    assert client.ask(GET, [key(0)], moment=dead_us - 1).status == HISTORY_GONE
+    assert (client.get(key(0, 2)), states(ring)) == ([b"value 0"], [])
+
+
+@pytest.mark.slow
+def test_a_clearing_waits_for_the_intents_in_its_space() -> None:
+    ring = Seated()
+    ring.lead(key(0), 1)
+    client = ring.connect()
+    always(ring, steps.RESOLVE, HOLD)
+    client.commit(rows(13))
+    client.commit({}, {space(1): DROPPED})
+    clean(ring, HISTORY_S)
+    ring.fate = everything_passes
+    ring.let_in()
+    ring.run_for(3)
+    assert (ring.stored(0, space(1)), states(ring)) == ([], [])

@@ -1,8 +1,8 @@
 """Gives back the disk space of abandoned and dead spaces.
 
 A dead space stays for as long as the keyspace's history, as a truncated table does, so every moment that a read or a
-backup may name has its rows. One entry in each of its ranges then deletes it (``replica.clearing``), together with
-other spaces. Each step may be repeated, also by the next seat.
+backup may name has its rows. Only a full disk cuts that short. One entry in each of its ranges then deletes it
+(``replica.clearing``), together with other spaces. Each step may be repeated, also by the next seat.
 """
 
 from __future__ import annotations
@@ -73,7 +73,13 @@ class Cleaner:
 
     def _kept_s(self) -> int:
         view = self._ranges.client.range_store.view
+        if view.backups.run is None and self._has_full_disk():
+            return limits.CLEANER_FULL_DISK_S
         return retention_s(view, view.schema.keyspaces[CLOSED_KEYSPACE])
+
+    def _has_full_disk(self) -> bool:
+        full = self._ranges.client.range_store.full_disks.nodes()
+        return any(node in range_.holders for node in full for range_ in self._ranges.all())
 
     def _clear(self) -> None:
         """Clear what lies in the first range that has any of the spans."""

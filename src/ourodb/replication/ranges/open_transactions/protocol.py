@@ -103,6 +103,11 @@ MADE: Final = b"m"
 DROPPED: Final = b"d"
 
 
+def is_catalog_key(key: bytes) -> bool:
+    """Whether a half of its space's prefix is zero. Such keys describe the other spaces, and a full disk takes them."""
+    return key[:4] == b"\0\0\0\0" or key[4:SPACE_BYTES] == b"\0\0\0\0"
+
+
 def encode_cells(cells: Iterable[bytes | None]) -> bytes:
     return b"".join([NULL if cell is None else LENGTH.pack(len(cell)) + cell for cell in cells])
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from ourodb.base.ports import Link, NodeId, Ports
+from ourodb.base.ports import Link, NodeId, Ports, Space
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
@@ -138,13 +138,14 @@ class SeatReadServer:
     def _lead(self, replica: RangeReplica, question: Question, done: OnAnswer) -> None:
         """Confirm the leadership, or commit the entry that the question asks for."""
         item, confirmed = question.item, partial(self._confirmed, replica, question, done)
-        if not replica.leads:
+        if not replica.leads or (isinstance(item, Advance) and _clears_intents(replica, item)):
             self._send_elsewhere(question, done)
         elif isinstance(item, Advance):
             table = self._table().table.incarnation
             mutations = [clearing(table, start, end, dead_us) for start, end, dead_us in item.cleared]
             change = Change(mutations, confirmed, least_us=item.after_us + 1)
             change.clears = bool(mutations)
+            change.space = Space.CRITICAL if mutations else None
             replica.lead(change, 0)
         else:
             replica.read(confirmed, 0)
@@ -212,6 +213,11 @@ class SeatReadServer:
     def _table(self) -> TableRows:
         table = self._store.view.schema.keyspaces[CLOSED_KEYSPACE].tables[CLOSED_TABLE]
         return self._rows.known(table.incarnation)
+
+
+def _clears_intents(replica: RangeReplica, item: Advance) -> bool:
+    """Their rows would come after the clearing, and stay for ever."""
+    return any(replica.intents.hides(start, end, 0) for start, end, _ in item.cleared)
 
 
 def _answer_of(replica: RangeReplica) -> Answer:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.base.ports import Later, Store
+from ourodb.base.ports import Later, Space, Store
 from ourodb.cql.schema.names import CLOSED_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.messages import NotLeading
@@ -23,6 +23,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     NO_KEY_UPDATE,
     NO_WAIT,
     UPDATE,
+    is_catalog_key,
 )
 from ourodb.replication.ranges.open_transactions.rows import mutation_of, value_of
 from ourodb.replication.ranges.open_transactions.steps import Reply
@@ -268,8 +269,19 @@ class Turn:
         step = self._step
         self._grant.is_writing = True
         change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
+        change.space = self._space_needed()
         change.done = step.store.loads.timed(partial(self._written, change))
         step.store.lead(step.replica, change, step.positions[0])
+
+    def _space_needed(self) -> Space:
+        """A full disk takes the catalog's changes, and so drops. Deletions need room for their intents and history."""
+        request, needed = self._step.request, Space.CRITICAL
+        for at, value in enumerate(request.values):
+            if not is_catalog_key(request.keys[at]):
+                if value:
+                    return Space.AMPLE
+                needed = Space.LOW
+        return needed
 
     def _make(self) -> Sequence[Mutation]:
         """The entry's part, if seat and grant stand as the leader makes it."""

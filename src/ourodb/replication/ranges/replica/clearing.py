@@ -19,6 +19,7 @@ from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.record import Row, encode_row
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.past import Past
 
 NO_TABLE: Final = 0xFFFF_FFFE
 _HEAD: Final = struct.Struct(">IQ")
@@ -48,10 +49,10 @@ def clear(rows: Rows, clearings: Sequence[Mutation]) -> None:
             if use.past is not None and use.past.forgotten_us < dead_us:
                 use.past.forget_up_to(dead_us)
             start, end = use.incarnation + mutation.position, use.incarnation + suffix[_HEAD.size :]
-            use.dead_bytes += _delete(rows.store, start, end)
+            use.dead_bytes += _delete(rows.store, use.past, start, end)
 
 
-def _delete(store: Store, start: bytes, end: bytes) -> int:
+def _delete(store: Store, past: Past | None, start: bytes, end: bytes) -> int:
     """Delete the keys in [start, end); return the bytes of which the store doesn't know that they are garbage."""
     writes: list[Write] = []
     size = 0
@@ -60,6 +61,8 @@ def _delete(store: Store, start: bytes, end: bytes) -> int:
         size += len(key) + len(record)
         if len(writes) > limits.CLEARED_SINGLY_KEYS_MAX or size > limits.CLEARED_SINGLY_BYTES_MAX:
             store.delete_range(DATA, start, end)
+            if past is not None:
+                past.drop_span(start, end)
             return 0
     if writes:
         store.apply(writes)

@@ -40,6 +40,11 @@ class FullDisks:
         """Whether this node refuses new rows, and so shouldn't ask to lead."""
         return self._store.read_only is not None
 
+    def nodes(self) -> list[NodeId]:
+        """Return the live nodes that need room, and can still delete."""
+        live = [self._peers.me, *filter(self._peers.up.get, self._peers.full_disks)]
+        return [node for node in live if Space.NONE < self._space(node) < Space.AMPLE]
+
     def admit(self, changes: list[Change], voters: Sequence[NodeId]) -> list[Change]:
         """Return the changes that a leader may propose, and fail the others."""
         if self._store.read_only is None and not self._peers.full_disks:
@@ -49,7 +54,7 @@ class FullDisks:
         for change in changes:
             # A transaction that is decided has to end, or its intents would hold up reads.
             is_decided = change.holder is not None and change.holder.intent is Intent.SETTLE
-            needed = Space.NONE if is_decided else space_needed(change.mutations)
+            needed = Space.NONE if is_decided else change.space or space_needed(change.mutations)
             if needed > own:
                 change.tell(StoreReadOnly(f"node {self._peers.me} is read-only: {self._store.read_only}"))
             elif most is not None and needed > most:

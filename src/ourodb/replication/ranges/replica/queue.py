@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from ourodb.base.ports import NodeId
+from ourodb.base.ports import NodeId, Space
 from ourodb.errors import OuroError, Overloaded
 from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.ranges.replica.entries import BACKDATED, CLEARING, FORMAT, Head, encode_changes
@@ -38,6 +38,7 @@ class Change:
             log.
         holder: the command that it belongs to; None: it commits whatever the rows contain.
         clears: its mutations are clearings (``clearing``).
+        space: the least that it needs on the disks; None: its mutations tell (``space_needed``).
         least_us: its earliest commit timestamp.
         at_us: its commit timestamp; set by the leader.
         waited_for: the partition that it had to wait for, if any, behind a transaction or an entry in flight.
@@ -58,6 +59,7 @@ class Change:
         "least_us",
         "make",
         "mutations",
+        "space",
         "until_ms",
         "waited_for",
     )
@@ -79,6 +81,7 @@ class Change:
         self.make = make
         self.is_bundle = False
         self.clears = False
+        self.space: Space | None = None
         self.at_us = 0
         self.until_ms = 0
         self.waited_for = b""
