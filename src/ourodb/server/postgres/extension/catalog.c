@@ -22,9 +22,11 @@
 #include <unistd.h>
 
 #include "access/htup_details.h"
+#include "access/multixact.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/indexing.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_statistic.h"
@@ -102,12 +104,26 @@ static void remove_relation(Form_pg_class removed) {
     }
 }
 
-static void add_relation(Form_pg_class added) {
+/* A rewrite notes the table's oldest transaction ids. Our rows have none, so no VACUUM would raise them, and PostgreSQL
+ * would at last refuse all writes for fear of a wraparound. This clears them in the local row, and in its copy.
+ */
+static void clear_oldest_ids(Relation catalog, Form_pg_class added) {
+    HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(added->oid));
+    if (!row) elog(ERROR, "cache lookup failed for relation %u", added->oid);
+    Form_pg_class local = (Form_pg_class)GETSTRUCT(row);
+    local->relfrozenxid = added->relfrozenxid = InvalidTransactionId;
+    local->relminmxid = added->relminmxid = InvalidMultiXactId;
+    CatalogTupleUpdate(catalog, &row->t_self, row);
+    CommandCounterIncrement();
+}
+
+static void add_relation(Relation catalog, Form_pg_class added) {
     if (added->oid < FirstNormalObjectId) return;
     if (added->relkind == RELKIND_SEQUENCE) sequence_publish(added->oid);
     if (RELKIND_HAS_TABLE_AM(added->relkind) && added->relam == HEAP_TABLE_AM_OID) {
         refuse("lasting tables with another access method than heap", "Leave the access method as it is.");
     }
+    if (TransactionIdIsValid(added->relfrozenxid)) clear_oldest_ids(catalog, added);
 }
 
 /* Returns whether a lasting row has changed. An added row overwrites the removal of its key. */
@@ -124,7 +140,7 @@ static bool publish_rows(HTAB *answers, Oid oid) {
     }
     foreach_ptr(HeapTupleData, row, changes.added) {
         if (is_local(answers, catalog, row)) continue;
-        if (oid == RelationRelationId) add_relation((Form_pg_class)GETSTRUCT(row));
+        if (oid == RelationRelationId) add_relation(catalog, (Form_pg_class)GETSTRUCT(row));
         if (oid == DependRelationId) temporary_check_dependency(answers, row);
         transaction_put(catalog_row_key(MyDatabaseId, catalog, row), catalog_row_encode(catalog, row));
         has_changed = true;

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "buffer.h"
+#include "embargo.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -75,6 +76,7 @@ int transaction_get_some(View view, Pair *pairs, int count) {
     }
     if (asked_count == 0) return count;
     int filled = gateway_get_some(CONNECTION_MAIN, moment_for(view, buffer_space(asked->key)), asked, asked_count);
+    embargo_wait(asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
     return filled < asked_count ? positions[filled] : count;
 }
@@ -125,6 +127,7 @@ int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pai
         count = gateway_scan(CONNECTION_MAIN, moment_for(view, space), span, is_backward, count_max, pairs);
     else if (is_backward) span->end = span->first;
     else span->first = span->end;
+    embargo_wait(covered.first);
     if (!space || space->written_bytes == 0) return count;
     if (is_backward) covered.first = span->end;
     else covered.end = span->first;
@@ -153,6 +156,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
     }
     if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
     for (int i = 0; i < asked_count; i++) {
+        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0) embargo_wait(asked[i].key);
         Bytes value = asked[i].value;
         if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT))) buffer_grant(asked[i].key, mode, value);
         pairs[positions[i]].value = value;
@@ -215,6 +219,12 @@ static int list_writes(Pair *writes) {
     return count;
 }
 
+static void impose_embargoes(void) {
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (space->written_bytes > 0 && !space_is_private(space)) embargo_impose(space_prefix(space));
+    }
+}
+
 void transaction_commit(void) {
     if (!buffer_spaces() && !transaction.drops && !gateway_has_locks(CONNECTION_MAIN)) return;
     Pair *fates = palloc_array(Pair, list_length(buffer_spaces()) + list_length(transaction.drops));
@@ -224,6 +234,7 @@ void transaction_commit(void) {
         if (space_is_private(space) && (space->last_loaded.data || buffer_written_bytes() > LARGE_COMMIT_BYTES))
             buffer_load(space);
     }
+    if (transaction.changes_catalog) impose_embargoes();
     Pair *writes = palloc_array(Pair, list_writes(NULL));
     gateway_commit(CONNECTION_MAIN, fates, fate_count, writes, list_writes(writes));
     /* An ERROR would now tell the client that nothing was committed. */
