@@ -61,6 +61,7 @@ def metrics_of(node: RingNode) -> list[str]:
         ("backend", signal.SIGKILL),
         ("postmaster", signal.SIGKILL),
         ("postmaster", signal.SIGSTOP),
+        ("postmaster", signal.SIGTERM),
         ("warden", signal.SIGKILL),
     ],
 )
@@ -88,6 +89,7 @@ def test_the_server_has_no_rights_of_root(postgres_node: Ring) -> None:
     node = postgres_node.wait_for_postgres()
     user = Path(f"/proc/{node.postgres_pid}").stat().st_uid
     assert user != 0
+    assert "NoNewPrivs:\t1" in Path(f"/proc/{node.postgres_pid}/status").read_text()
     gateway = Path(postgres_node.psql("SHOW ourodb.socket")).stat()
     assert (gateway.st_uid, gateway.st_mode & 0o777) == (user, 0o600)
     assert b"OURO" not in Path(f"/proc/{node.postgres_pid}/environ").read_bytes()

@@ -38,8 +38,14 @@ IMAGE_PIECE_BYTES: Final = 128 << 10
 
 FIRST_USER_OID: Final = 16384
 SHARED_CATALOGS: Final = 0
-INITIAL_DATABASES: Final = (1, 4, 5)
-"""The OIDs of template1, template0 and postgres."""
+INITIAL_DATABASES: Final = {1: b"template1", 4: b"template0", 5: b"postgres"}
+HEADER_LENGTH_AT: Final = 22
+"""In a heap tuple. After the header, a row of pg_database has its OID and its name."""
+
+MISFIT: Final = re.compile(
+    r'(?:incompatible library "[^"]*": |could not load library .*: (?=undefined symbol))(.*)'
+)
+"""How PostgreSQL and the extension refuse each other."""
 
 INITDB_OPTIONS: Final = """
     --username=postgres --auth=reject --no-sync --no-data-checksums --wal-segsize=1
@@ -104,9 +110,12 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
         OuroError: a program or the gateway has failed, or the store has another format.
         OSError: the seat has ended, or the disk has failed.
     """
+    options = settings(library, socket, seat) | {"track_counts": "off"}
     with closing(KeyClient(socket, seat)) as store:
-        image = _image(store, programs, folder)
-        databases = _databases(store)
+        image = _image(store, programs, folder, options)
+        databases = {
+            oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1))) for oid in database_names(store)
+        }
         next_oid = int.from_bytes(store.get(OID_CEILING_KEY) or b"") or FIRST_USER_OID
     folder.mkdir(mode=0o700)
     with zipfile.ZipFile(io.BytesIO(image)) as archive:
@@ -116,7 +125,7 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
     (folder / "pg_ident.conf").touch()
     # With the seat as their epoch, the ids of pg_current_xact_id() rise across a takeover.
     _run(programs / "pg_resetwal", f"--next-oid={next_oid}", f"--epoch={seat}", folder)
-    _adopt(programs, folder, databases, settings(library, socket, seat) | {"track_counts": "off"})
+    _adopt(programs, folder, databases, options)
 
 
 def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> None:
@@ -129,7 +138,8 @@ def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> Non
     if (stored["major"], stored["layout"]) != (own["major"], own["layout"]):
         raise FolderError(
             f"the data is of PostgreSQL {stored['major']} ({stored['layout']}), and this machine has "
-            f"PostgreSQL {own['major']} ({own['layout']}): run the former, or move to a new cluster with pg_dumpall"
+            f"PostgreSQL {own['major']} ({own['layout']}): serve it with the former, "
+            "and from there move to a new cluster with pg_dumpall"
         )
 
 
@@ -142,12 +152,12 @@ def _own_format(programs: Path) -> dict[str, object]:
     }
 
 
-def _image(store: KeyClient, programs: Path, scratch: Path) -> bytes:
+def _image(store: KeyClient, programs: Path, scratch: Path, options: Mapping[str, str]) -> bytes:
     own = _own_format(programs)
     if stored := store.get(FORMAT_KEY):
         check_format(json.loads(stored), own)
         return b"".join(piece for _, piece in store.scan(IMAGE_PREFIX, IMAGE_PREFIX + b"\xff"))
-    image = _first_image(programs, scratch)
+    image = _first_image(programs, scratch, options)
     pieces = {
         IMAGE_PREFIX + start.to_bytes(4): image[start : start + IMAGE_PIECE_BYTES]
         for start in range(0, len(image), IMAGE_PIECE_BYTES)
@@ -156,7 +166,7 @@ def _image(store: KeyClient, programs: Path, scratch: Path) -> bytes:
     return image
 
 
-def _first_image(programs: Path, scratch: Path) -> bytes:
+def _first_image(programs: Path, scratch: Path, options: Mapping[str, str]) -> bytes:
     _run(programs / "initdb", *INITDB_OPTIONS, scratch)
     _run_alone(programs, scratch, {}, ACCESS_METHODS)
     omitted = re.compile(r"base/[45]|pg_wal/0|pg_stat/|postmaster|.*\.(conf|init)$")
@@ -166,24 +176,30 @@ def _first_image(programs: Path, scratch: Path) -> bytes:
             name = path.relative_to(scratch).as_posix()
             if not omitted.match(name):
                 archive.write(path, name)
+    # The image lasts for good, so it must not come from a PostgreSQL that the extension refuses.
+    _run_alone(programs, scratch, options, "")
     shutil.rmtree(scratch)
     return image.getvalue()
 
 
-def _databases(store: KeyClient) -> dict[int, bool]:
-    """By the OID of each database, whether its catalog differs from the image's."""
-    rows = dict.fromkeys(INITIAL_DATABASES, b"")
+def database_names(store: KeyClient) -> dict[int, bytes]:
+    """By their OIDs."""
+    names = dict(INITIAL_DATABASES)
     for key, row in store.scan(DATABASES_PREFIX, DATABASES_PREFIX + b"\xff" * 5):
-        rows[int.from_bytes(key.removeprefix(DATABASES_PREFIX))] = row
-    return {
-        oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1)))
-        for oid, row in rows.items()
-        if row != ROW_DELETED
-    }
+        oid = int.from_bytes(key.removeprefix(DATABASES_PREFIX))
+        if row == ROW_DELETED:
+            del names[oid]
+        else:
+            names[oid] = row[row[HEADER_LENGTH_AT] + 4 :].partition(b"\0")[0]
+    return names
 
 
 def _adopt(programs: Path, folder: Path, databases: Mapping[int, bool], options: Mapping[str, str]) -> None:
-    """Each database is built in the place of the image's template1, which opens until the shared catalogs change."""
+    """Each database is built in the place of the image's template1, which opens until the shared catalogs change.
+
+    Args:
+        databases: by the OID of each, whether its catalog differs from the image's.
+    """
     base, finished = folder / "base", folder / "finished"
     template = base / "1"
     empty = template.rename(base / "empty")
@@ -216,6 +232,11 @@ def _run(program: Path, *arguments: str | Path, typed: str = "") -> str:
     done = subprocess.run(
         [program, *arguments], input=typed, capture_output=True, errors="replace", check=False
     )
+    if misfit := MISFIT.search(done.stderr):
+        raise FolderError(
+            "OuroDB's extension was not built for this PostgreSQL, and `ouro install-postgres` fetches one that"
+            f" fits: {misfit[1]}"
+        )
     if done.returncode:
         raise FolderError(f"{program.name} has ended with status {done.returncode}: {done.stderr.strip()}")
     return done.stdout

@@ -23,6 +23,11 @@ from ourodb.server.postgres.settings import as_arguments
 PASSWORD_KEY: Final = data_folder.SPACE.pack(0, 1) + b"password"
 """Holds a salt and the scrypt hash of the ``--postgres-password`` that was set last."""
 SALT_BYTES: Final = 16
+NEW_PASSWORD: Final = (
+    "UPDATE pg_authid SET rolvaliduntil = NULL WHERE rolname = CURRENT_USER;"
+    " ALTER ROLE CURRENT_USER LOGIN PASSWORD E'{}'\n"
+)
+"""For the first superuser, under any name. Operators have no single-user mode, so this is their way back in."""
 
 
 class Launch(msgspec.Struct, frozen=True):
@@ -64,14 +69,17 @@ def _set_password(client: KeyClient, single_user: list[str], password: str) -> N
     settings = {
         "exit_on_error": "on",
         "default_transaction_read_only": "off",
+        "search_path": "pg_catalog",
         # The statement stays out of the log.
         "log_min_messages": "fatal",
         "log_min_error_statement": "panic",
     }
     escaped = "".join(f"\\x{byte:02x}" for byte in password.encode())
+    # Users may have renamed or dropped any database.
+    database = next(iter(data_folder.database_names(client).values()))
     done = subprocess.run(
-        [*single_user, *as_arguments(settings), "template0"],
-        input=f"ALTER ROLE postgres PASSWORD E'{escaped}'\n".encode(),
+        [*single_user, *as_arguments(settings), "--", database],
+        input=NEW_PASSWORD.format(escaped).encode(),
         stdout=subprocess.DEVNULL,
         check=False,
     )

@@ -41,6 +41,7 @@ READY: Final = "ready "
 FATAL: Final = "FATAL:  "
 
 PR_SET_CHILD_SUBREAPER: Final = 36
+PR_SET_NO_NEW_PRIVS: Final = 38
 IPC_RMID: Final = 0
 SSL_REQUEST: Final = struct.pack(">II", 8, 80877103)
 """A new backend answers it with one byte, and logs nothing if the client then leaves."""
@@ -74,6 +75,8 @@ class Warden:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             os.dup2(2, 1)
             self._launch.account.assume()
+            # The node's user may be allowed sudo; the programs that a superuser runs are not.
+            self._libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
             # Should the warden be killed, the postmaster ends its backends. A change of user would clear this.
             signal.signal(signal.SIGQUIT, signal.SIG_DFL)
             self._libc.prctl(PR_SET_PDEATHSIG, int(signal.SIGQUIT), 0, 0, 0)
@@ -112,14 +115,22 @@ class Warden:
             os.kill(self._postmaster, signal.SIGHUP)
         return bool(said)
 
-    def _check_ready(self) -> None:
+    def _status(self) -> bytes:
         with suppress(OSError, IndexError):
             lines = (self._folder.data / "postmaster.pid").read_bytes().splitlines()
-            if lines[0] == b"%d" % self._postmaster and lines[STATUS_LINE].strip() == b"ready":
-                self._is_ready = True
-                _tell(f"{READY}{self._postmaster}")
+            if lines[0] == b"%d" % self._postmaster:
+                return lines[STATUS_LINE].strip()
+        return b""
+
+    def _check_ready(self) -> None:
+        if self._status() == b"ready":
+            self._is_ready = True
+            _tell(f"{READY}{self._postmaster}")
 
     def _beat(self) -> str:
+        # After SIGTERM the postmaster would refuse logins for as long as one client stays.
+        if self._status() == b"stopping":
+            return "the postmaster was told to stop"
         self._node_silence += 1
         if self._is_ready:
             self._postmaster_silence = 0 if self._has_answered() else self._postmaster_silence + 1

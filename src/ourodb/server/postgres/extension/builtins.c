@@ -21,13 +21,10 @@
 
 Datum ourodb_table_handler(PG_FUNCTION_ARGS);
 
+/* folder.py knows this message, and adds what to do. */
 pg_noreturn static void refuse_server(const char *difference) {
-    ereport(FATAL, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-            errmsg("OuroDB's extension was not built for this PostgreSQL: %s", difference),
-            errhint("Use an unchanged PostgreSQL %s.", PG_MAJORVERSION));
+    ereport(FATAL, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("incompatible library \"ourodb\": %s", difference));
 }
-
-static int number_setting(const char *name) { return atoi(GetConfigOption(name, false, false)); }
 
 static void protect(void *address, int access) {
     size_t page_bytes = sysconf(_SC_PAGESIZE);
@@ -53,8 +50,8 @@ static Datum either_table_handler(PG_FUNCTION_ARGS) {
 }
 
 void builtins_init(void) {
-    if (number_setting("server_version_num") / 10000 != PG_MAJORVERSION_NUM) refuse_server("its major version differs");
-    if (number_setting("block_size") != BLCKSZ) refuse_server("its block size differs");
+    /* PostgreSQL has compared the major version when it loaded the library. */
+    if (atoi(GetConfigOption("block_size", false, false)) != BLCKSZ) refuse_server("its block size differs");
     builtin_replace(F_HEAP_TABLEAM_HANDLER, heap_tableam_handler, either_table_handler);
     builtin_replace(F_BTHANDLER, bthandler, index_handler);
     builtin_replace(F_HASHHANDLER, hashhandler, index_handler);
