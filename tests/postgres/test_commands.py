@@ -19,6 +19,8 @@ from ourodb.base.children import child_command
 from ourodb.base.trust import Trust
 from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
+from ourodb.config import Config
+from ourodb.server.postgres.installation import Installation
 from ourodb.testing import cluster
 from ourodb.testing.places import free_network, free_postgres_port
 from ourodb.testing.process import RingError, start_node, until
@@ -38,6 +40,12 @@ def ouro(*arguments: object, code: int = 0) -> str:
 
 def free_ports(*options: str) -> list[str]:
     return [f"--{option}={free_port()}" for option in ("cql-port", "peer-port", "admin-port", *options)]
+
+
+def test_install_postgres_keeps_the_programs_and_has_the_extension(postgres_programs: Path) -> None:
+    installed = json.loads(ouro("install-postgres", "--json"))
+    assert installed["programs"] == str(postgres_programs)
+    assert b"_PG_init" in Path(installed["extension"]).read_bytes()
 
 
 def test_up_prints_a_url_that_psql_takes(tmp_path: Path, postgres_programs: Path) -> None:
@@ -78,6 +86,16 @@ def test_postgresql_judges_the_settings_before_the_node_starts(tmp_path: Path) -
     )
     assert said.startswith('ouro serve: --postgres-settings: invalid value for parameter "work_mem"')
     assert not data.exists()
+
+
+def test_a_node_warns_of_what_its_own_user_opens() -> None:
+    def warning(**options: str) -> str:
+        installation = Installation(Config(postgres=free_port(), **options), None)
+        installation.account = installation.account._replace(uid=os.geteuid())
+        return installation.warning()
+
+    assert "every user of this machine can run programs" in warning()
+    assert not warning(postgres_password="p")
 
 
 def test_passwords_and_tls() -> None:

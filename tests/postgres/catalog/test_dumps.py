@@ -1,7 +1,14 @@
 """A database moves from a plain PostgreSQL to OuroDB and back."""
 
+import re
+import subprocess
+
 import pytest
+from tests.backup.commands import answer, home, ouro_here
+from tests.harness.postgres import Postgres
 from tests.postgres.catalog.servers import SCHEMA, dump, load, rows, run, value
+
+from ourodb.testing import cluster
 
 # The options of pg_dump, by the way of restoring.
 WAYS = {
@@ -27,6 +34,35 @@ def test_in_and_out(way, postgres_programs, plain_postgres, plain_url, url, conn
         assert dump(pg_dump, target) == original
     for target in (url, back_url):
         assert value(connect(target), "INSERT INTO shop.customers DEFAULT VALUES RETURNING id") == 51
+
+
+def test_a_whole_cluster_moves_by_dump_and_by_backup(postgres_programs, tmp_path):
+    """The dump is the way to another major version."""
+    pg_dumpall = postgres_programs / "pg_dumpall"
+    with cluster(nodes=1, postgres=True) as old:
+        old.psql(
+            "CREATE USER clerk PASSWORD 'secret' IN ROLE pg_monitor",
+            "CREATE DATABASE shop OWNER clerk",
+            "ALTER ROLE clerk IN DATABASE shop SET work_mem = '7MB'",
+        )
+        load(postgres_programs, old.postgres_url("shop"), SCHEMA)
+        # A restore skips the numbers that are reserved.
+        old.psql(
+            "SELECT setval(seqrelid, pg_sequence_last_value(seqrelid)) FROM pg_sequence",
+            url=old.postgres_url("shop"),
+        )
+        original = dump(pg_dumpall, old.postgres_url())
+        answer(ouro_here("backup", str(tmp_path), *home(old), "--json"))
+    with cluster(nodes=1, postgres=True) as new, Postgres(programs=postgres_programs) as plain:
+        for target in (new.postgres_url(), plain.url()):
+            psql = [postgres_programs / "psql", "-X", target]
+            done = subprocess.run(psql, input="\n".join(original), capture_output=True, text=True, check=True)
+            assert re.findall("ERROR: +(.*)", done.stderr) == ['role "postgres" already exists']
+            assert dump(pg_dumpall, target) == original
+        new.psql("DROP DATABASE shop", "DROP ROLE clerk", "CREATE DATABASE later")
+        answer(ouro_here("restore", str(tmp_path), *home(new), "--replace", "--json"))
+        new.wait_for_postgres()
+        assert dump(pg_dumpall, new.postgres_url()) == original
 
 
 @pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])

@@ -47,7 +47,7 @@ def own_node(postgres_programs):
 
 def catalog_rows(connection):
     """All rows of all catalogs, without what describes the local files."""
-    local = "'{relfrozenxid,relminmxid,datfrozenxid,datminmxid}'::text[]"
+    local = "'{datfrozenxid,datminmxid}'::text[]"
     conditions = {"pg_class": "oid >= 16384", "pg_statistic": "starelid >= 16384"}
     found = set()
     for (name,) in rows(connection, "SELECT relname FROM pg_class WHERE oid < 12000 AND relkind = 'r'"):
@@ -145,6 +145,7 @@ def test_concurrent_ddl_lasts_and_no_number_is_reused(own_node, connect):
     ((next_oid, next_transaction),) = rows(connect(url), numbers)
     assert next_oid > oid
     assert next_transaction > transaction
+    assert value(connect(url), f"SELECT pg_xact_status('{transaction}')") is None
 
 
 def test_tables_are_analyzed_and_catalogs_vacuumed_by_themselves(postgres_programs, connect):

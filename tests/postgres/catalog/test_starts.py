@@ -36,7 +36,7 @@ __attribute__((constructor)) static void change_nextval(void) {
 
 @pytest.fixture
 def other_build(postgres_programs):
-    """The programs of a PostgreSQL 18 with another nextval. Its initdb has checksums, which tell its image from ours."""
+    """A PostgreSQL 18 with another nextval. Its initdb has checksums, which tell its image from ours."""
     with TemporaryDirectory() as name:
         folder = Path(name)
         # conda-forge's headers ask for this one, which newer C libraries lack.

@@ -79,8 +79,13 @@ class Installation:
             )
 
     def warning(self) -> str:
-        """Why the server's superusers may get at the cluster's secret; empty on loopback."""
+        """How the server opens the node's files or the cluster's secret to others; may be empty."""
         secret, account = self.config.secret, self.account
+        if account.is_shared and not self._password:
+            return (
+                "PostgreSQL asks for no password, so every user of this machine can run programs as the node's"
+                " user; --postgres-password @FILE prevents that"
+            )
         if ipaddress.ip_address(self.config.listen).is_loopback:
             return ""
         if account.is_shared:
