@@ -7,6 +7,7 @@
 #include "buffer.h"
 #include "methods.h"
 #include "ourodb.h"
+#include "refusals.h"
 
 #include "access/tableam.h"
 #include "executor/executor.h"
@@ -14,6 +15,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
+#include "utils/fmgroids.h"
 
 enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, LOCK_AHEAD_ROWS_MIN = 4 };
 
@@ -38,11 +40,35 @@ static bool returns_ctid(const Scan *scan) {
     return bms_is_member(CTID_COLUMN, columns);
 }
 
+/* The lowest and the highest bound mean the same in every transaction. */
+static bool is_bounded_ctid(Node *column, Node *bound) {
+    if (!IsA(column, Var) || ((Var *)column)->varattno != SelfItemPointerAttributeNumber) return false;
+    if (IsA(bound, Param)) return ((Param *)bound)->paramkind == PARAM_EXTERN;
+    if (!IsA(bound, Const) || ((Const *)bound)->constisnull) return false;
+    ItemPointer ctid = DatumGetItemPointer(((Const *)bound)->constvalue);
+    BlockNumber block = ItemPointerGetBlockNumberNoCheck(ctid);
+    return block != InvalidBlockNumber && (block > 0 || ctid->ip_posid > 0);
+}
+
+/* A client that reads a table in such pieces would miss rows. */
+static bool refuse_ctid_ranges(Node *node, void *context) {
+    Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
+    if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
+        Node *left = get_leftop(node);
+        Node *right = get_rightop(node);
+        if (is_bounded_ctid(left, right) || is_bounded_ctid(right, left))
+            refuse("ranges of ctid", "Divide the table by its primary key.");
+    }
+    return expression_tree_walker(node, refuse_ctid_ranges, context);
+}
+
 static Cursor *open_scan(ScanState *node) {
     Snapshot snapshot = node->ps.state->es_snapshot;
     Relation table = node->ss_currentRelation;
     if (IsA(node, SeqScanState)) node->ss_currentScanDesc = table_beginscan(table, snapshot, 0, NULL);
     if (IsA(node, BitmapHeapScanState)) node->ss_currentScanDesc = table_beginscan_bm(table, snapshot, 0, NULL);
+    if (IsA(node, SampleScanState))
+        node->ss_currentScanDesc = table_beginscan_sampling(table, snapshot, 0, NULL, false, false, false);
     if (node->ss_currentScanDesc) return ((TableScan *)node->ss_currentScanDesc)->cursor;
     IndexScanState *scan = (IndexScanState *)node;
     scan->iss_ScanDesc =
@@ -54,10 +80,11 @@ static Cursor *open_scan(ScanState *node) {
 
 static void advise_scan(ScanState *node, Descent descent) {
     Advice advice = descent.advice;
+    if (advice.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
     if (advice.keeping == KEEP_NONE && returns_ctid((Scan *)node->ps.plan)) advice.keeping = KEEP_ROW;
-    if (descent.locks && !IsA(node, BitmapHeapScanState)) advice.locker = node;
+    if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) advice.locker = node;
     if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
-    if (node->ps.qual) advice.limit = NULL;
+    if (node->ps.qual || IsA(node, SampleScanState)) advice.limit = NULL;
     Cursor *cursor = open_scan(node);
     cursor->advice = advice;
     cursor->display->table = RelationGetRelid(node->ss_currentRelation);
@@ -108,7 +135,8 @@ static bool advise_child(PlanState *child, Walk *walk) {
 }
 
 static void advise(PlanState *node, Descent descent) {
-    if (IsA(node, SeqScanState) || IsA(node, IndexScanState) || IsA(node, BitmapHeapScanState)) {
+    if (IsA(node, SeqScanState) || IsA(node, IndexScanState) || IsA(node, BitmapHeapScanState) ||
+        IsA(node, SampleScanState)) {
         if (table_is_stored(((ScanState *)node)->ss_currentRelation)) advise_scan((ScanState *)node, descent);
         return;
     }

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "cursor.h"
+#include "samples.h"
 
 #include "access/relscan.h"
 
@@ -11,6 +12,7 @@ typedef struct {
     Cursor *cursor;
     List *branches; /* Of a union, and the position of the one that runs. */
     int branch;
+    Sample *sample;
 } TableScan;
 
 typedef struct {

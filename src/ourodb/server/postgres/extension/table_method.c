@@ -24,19 +24,20 @@ static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsH
 
 static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
                                 ParallelTableScanDesc parallel, uint32 flags) {
-    if (flags & SO_TYPE_SAMPLESCAN) refuse("TABLESAMPLE", "Use WHERE random() < a fraction.");
     if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
     RelationIncrementReferenceCount(table);
     TableScan *scan = palloc_object(TableScan);
     *scan =
         (TableScan){.base = {.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, .cursor = cursor_open(table)};
     scan->cursor->advice.keeping = current_statement->keeping;
+    if (flags & SO_TYPE_SAMPLESCAN) scan->sample = palloc0_object(Sample);
     return &scan->base;
 }
 
 static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
     cursor_reset(((TableScan *)scan)->cursor);
     union_reset((TableScan *)scan);
+    if (scan->rs_flags & SO_TYPE_SAMPLESCAN) *((TableScan *)scan)->sample = (Sample){0};
 }
 
 static void end_scan(TableScanDesc scan) {
@@ -51,22 +52,42 @@ static void show_current(Cursor *cursor, TupleTableSlot *slot) {
     row_show(RelationGetRelid(cursor->table), cursor->current->value, &ctid, slot);
 }
 
+static void start_scan(TableScanDesc scan) {
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
+    cursor_start(cursor, view_of(scan->rs_snapshot), search_under(relation_space(scan->rs_rd)), false);
+    MemoryContextSwitchTo(caller);
+    if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_scan(scan->rs_rd);
+}
+
 static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
     Cursor *cursor = ((TableScan *)scan)->cursor;
-    bool is_counted = scan->rs_flags & SO_TYPE_SEQSCAN;
-    if (!cursor->view.moment) {
-        MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
-        cursor_start(cursor, view_of(scan->rs_snapshot), search_under(relation_space(scan->rs_rd)), false);
-        MemoryContextSwitchTo(caller);
-        if (is_counted) pgstat_count_heap_scan(scan->rs_rd);
-    }
+    if (!cursor->view.moment) start_scan(scan);
     if (!cursor_step(cursor, direction)) {
         ExecClearTuple(slot);
         return false;
     }
     show_current(cursor, slot);
-    if (is_counted) pgstat_count_heap_getnext(scan->rs_rd);
+    if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_getnext(scan->rs_rd);
     return true;
+}
+
+/* To the executor, all rows of a TABLESAMPLE lie in one block. */
+static bool start_tablesample(TableScanDesc scan, SampleScanState *node) {
+    if (((TableScan *)scan)->cursor->view.moment) return false;
+    start_scan(scan);
+    return true;
+}
+
+static bool next_of_tablesample(TableScanDesc scan, SampleScanState *node, TupleTableSlot *slot) {
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    while (cursor_step(cursor, ForwardScanDirection)) {
+        if (!sample_includes(((TableScan *)scan)->sample, node, *cursor->current)) continue;
+        show_current(cursor, slot);
+        pgstat_count_heap_getnext(scan->rs_rd);
+        return true;
+    }
+    return false;
 }
 
 static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs_test, uint64 *lossy, uint64 *exact) {
@@ -216,6 +237,8 @@ static const TableAmRoutine routine = {
     .scan_rescan = rescan,
     .scan_getnextslot = next_row,
     .scan_bitmap_next_tuple = next_of_bitmap,
+    .scan_sample_next_block = start_tablesample,
+    .scan_sample_next_tuple = next_of_tablesample,
     .parallelscan_estimate = refuse_parallel_scan,
     .index_fetch_begin = begin_fetch,
     .index_fetch_reset = reset_fetch,

@@ -1,0 +1,21 @@
+/* TABLESAMPLE. The scan reads all rows, and returns those that PostgreSQL's sampling method chooses. */
+
+#pragma once
+
+#include "rows.h"
+
+#include "access/htup_details.h"
+#include "nodes/execnodes.h"
+
+/* All zero before a scan's first row. */
+typedef struct {
+    BlockNumber page_count; /* The last of these pages is being filled. */
+    int row_count;          /* On that page. */
+    int free_bytes;
+    bool is_chosen[MaxHeapTuplesPerPage];
+    BlockNumber offered_count; /* The method chooses among so many pages. */
+    BlockNumber chosen_page;   /* Its latest choice, or InvalidBlockNumber after the last. */
+} Sample;
+
+/* Takes each row of the scan in turn. */
+bool sample_includes(Sample *sample, SampleScanState *node, Row row);
