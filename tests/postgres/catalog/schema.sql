@@ -58,6 +58,9 @@ ALTER TABLE shop.orders ENABLE ROW LEVEL SECURITY;
 CREATE POLICY cheap ON shop.orders USING (price < 10);
 GRANT SELECT (id) ON shop.customers TO PUBLIC;
 ALTER DEFAULT PRIVILEGES IN SCHEMA shop GRANT SELECT ON TABLES TO pg_monitor;
+CREATE PUBLICATION news FOR TABLE shop.orders (price) WHERE (customer > 1) WITH (publish = 'insert');
+SELECT lo_from_bytea(7, 'small'), lo_from_bytea(4000000000, repeat('large', 2000)::bytea);
+GRANT SELECT ON LARGE OBJECT 7 TO pg_monitor;
 
 -- A value that PostgreSQL toasts.
 SELECT format('COMMENT ON TABLE shop.orders IS %L', string_agg(md5(n::text), '')) FROM generate_series(1, 2000) n \gexec

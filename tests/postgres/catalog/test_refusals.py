@@ -19,8 +19,6 @@ REFUSED = {
     "DO 'BEGIN COMMIT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; END'": "SERIALIZABLE",
     "BEGIN; PREPARE TRANSACTION 'a'": "PREPARE TRANSACTION",
     "CREATE TABLESPACE s LOCATION ''": "tablespaces",
-    "SELECT lo_from_bytea(0, 'a')": "large objects",
-    "CREATE PUBLICATION p": "publications",
     "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false)": "subscriptions",
     "SELECT pg_create_logical_replication_slot('s', 'pgoutput')": "replication slots",
     "SELECT pg_create_physical_replication_slot('s')": "replication slots",
@@ -131,6 +129,12 @@ def test_concurrently_builds_under_the_lock_and_warns(url, connect):
     rows(session, "DROP INDEX CONCURRENTLY i")
     with pytest.raises(psycopg2.errors.ActiveSqlTransaction):
         rows(session, "BEGIN; CREATE INDEX CONCURRENTLY ON t (a)")
+
+
+def test_a_publication_warns_that_it_gets_no_subscriber(url, connect):
+    session = connect(url)
+    rows(session, "CREATE PUBLICATION p FOR ALL TABLES")
+    assert "refuses all subscribers" in session.notices.pop()
 
 
 def test_advisory_locks_and_notifications_reach_other_sessions(url, connect):

@@ -12,6 +12,7 @@
 #include "catalog_changes.h"
 #include "catalog_keys.h"
 #include "databases.h"
+#include "large_objects.h"
 #include "refusals.h"
 #include "sequences.h"
 #include "snapshots.h"
@@ -45,6 +46,7 @@ void catalog_init(void) {
     builtins_init();
     refusals_init();
     databases_init();
+    large_objects_init();
     sequences_init();
     snapshots_init();
     utility_init();
@@ -168,6 +170,7 @@ static void drop_spaces(void) {
 }
 
 static void publish_catalogs(List *catalogs) {
+    large_objects_prepare_commit(catalogs);
     /* Toasted values need a snapshot. */
     PushActiveSnapshot(GetTransactionSnapshot());
     HTAB *answers = temporary_answers();

@@ -3,6 +3,7 @@
  * A database's keys begin with `database | 0`, and those of the shared catalogs with `0 | 2`. Then follow:
  *
  *   'e' | relation                  the planner's estimates in pg_class, which PostgreSQL changes in place
+ *   'l' | 0                         the Signature of large_objects.c
  *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
  *   's' | storage number            a sequence's last_value and is_called
  *
@@ -19,7 +20,7 @@
 #include "nodes/pg_list.h"
 #include "utils/relcache.h"
 
-typedef enum { KEY_ESTIMATES = 'e', KEY_ROW = 'r', KEY_SEQUENCE = 's' } CatalogKeyKind;
+typedef enum { KEY_ESTIMATES = 'e', KEY_LARGE_OBJECTS = 'l', KEY_ROW = 'r', KEY_SEQUENCE = 's' } CatalogKeyKind;
 
 enum {
     ESTIMATES_OFFSET = offsetof(FormData_pg_class, relpages),

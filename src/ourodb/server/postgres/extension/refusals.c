@@ -5,8 +5,6 @@
 #include "builtins.h"
 
 #include "access/xact.h"
-#include "catalog/objectaccess.h"
-#include "catalog/pg_largeobject.h"
 #include "nodes/parsenodes.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
@@ -23,8 +21,6 @@ static const char *const EXTENSIONS[] = {
     "hstore",  "intarray",  "isn",        "ltree",     "pg_stat_statements",
     "pg_trgm", "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
 };
-
-static object_access_hook_type next_access_hook;
 
 void refuse(const char *what, const char *hint) {
     ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg(REFUSAL, what), errhint("%s", hint));
@@ -43,7 +39,6 @@ void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_AlterSystemStmt: refuse("ALTER SYSTEM", "Use ALTER DATABASE ... SET or ALTER ROLE ALL SET.");
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
-    case T_CreatePublicationStmt: refuse("publications", COPIES_HINT);
     case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
     case T_CreateExtensionStmt:
         check_extension(((CreateExtensionStmt *)statement)->extname);
@@ -55,11 +50,6 @@ void refusals_check_statement(Node *statement) {
 /* An error here ends the transaction, as clients expect of a PREPARE TRANSACTION that fails. */
 static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_PREPARE) refuse("PREPARE TRANSACTION", "Use COMMIT, which is atomic over all nodes.");
-}
-
-static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument) {
-    if (next_access_hook) next_access_hook(access, catalog, object, part, argument);
-    if (access == OAT_POST_CREATE && catalog == LargeObjectRelationId) refuse("large objects", "Use bytea columns.");
 }
 
 static Datum refuse_function(PG_FUNCTION_ARGS) {
@@ -112,6 +102,4 @@ void refusals_init(void) {
     builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot, refuse_function);
     builtin_replace(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot, refuse_function);
     RegisterXactCallback(on_transaction, NULL);
-    next_access_hook = object_access_hook;
-    object_access_hook = on_object_access;
 }

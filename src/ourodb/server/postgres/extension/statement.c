@@ -5,6 +5,7 @@
 #include "advice.h"
 #include "builds.h"
 #include "claims.h"
+#include "large_objects.h"
 #include "ourodb.h"
 
 #include "executor/executor.h"
@@ -25,6 +26,7 @@ static void on_start(QueryDesc *query, int flags) {
     transaction_fix_moment();
     next_start(query, flags);
     if (flags & EXEC_FLAG_EXPLAIN_ONLY) return;
+    large_objects_prepare_query(query);
     bool has_scans = advice_give(query);
     /* A cursor shows the rows of the time when it was opened. */
     if (is_opening_cursor() && (has_scans || current_statement->utility)) view_fix(view_of(query->estate->es_snapshot));

@@ -116,6 +116,12 @@ static void finish_statement(Node *statement) {
     if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
         sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
     }
+    if (IsA(statement, CreatePublicationStmt)) {
+        ereport(WARNING,
+                errmsg("OuroDB accepts the publication \"%s\", but refuses all subscribers",
+                       ((CreatePublicationStmt *)statement)->pubname),
+                errhint("No setting changes that. For a copy elsewhere, use ouro backup or pg_dump."));
+    }
     VariableSetStmt *import = as_set(statement, "TRANSACTION SNAPSHOT");
     if (import) snapshot_import_moment(strVal(&linitial_node(A_Const, import->args)->val));
 }

@@ -1,0 +1,15 @@
+/* Large objects are catalog rows, which catalog.c stores. This keeps them in step with the tables, and bounds them. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "executor/execdesc.h"
+
+void large_objects_init(void);
+
+/* Before a plan reads its first row. */
+void large_objects_prepare_query(QueryDesc *query);
+
+/* Before a commit that changes these catalogs. */
+void large_objects_prepare_commit(List *catalogs);
