@@ -24,8 +24,6 @@ NOT_RUN = {
     "subscription": "connects to other servers",
     "tablespace": "moves files between tablespaces",
 }
-OF_REFUSED_FEATURES = ("largeobject", "prepared_xacts", "publication", "tablesample")
-"""These run, and are counted apart."""
 PSQL = (PROGRAMS / "psql", "-Xaq", "-v", "HIDE_TABLEAM=on", "-v", "HIDE_TOAST_COMPRESSION=on")
 STYLES = {
     "PGTZ": "America/Los_Angeles",
@@ -95,16 +93,15 @@ def _described(name: str, statement: Statement) -> str:
 
 def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
     """The report also has the rows that differ in order despite an ORDER BY; only ties may cause that."""
-    counts, apart, differences = Counter(), Counter(), []
+    counts, differences = Counter(), []
     for name, transcript in plain.items():
         for statement in compare(_script(name).read_bytes().decode(errors="replace"), transcript, ours[name]):
-            (apart if name in OF_REFUSED_FEATURES else counts)[statement.kind] += 1
+            counts[statement.kind] += 1
             is_unordered = statement.kind == ORDER and "order by" not in statement.text.lower()
             if statement.kind not in (SAME, PLAN) and not is_unordered:
                 differences.append(_described(name, statement))
-    summary = f"statements are the same but for plan and row order: {_listed(counts)}"
-    if apart:
-        summary += f". Apart from these, in {', '.join(OF_REFUSED_FEATURES)}: {_listed(apart)}"
+    summary = f"statements of {len(plain)} scripts are the same but for plan and row order: {_listed(counts)}"
+    summary += "".join(f"\nNot run: {name}, which {reason}" for name, reason in NOT_RUN.items())
     return Verdict(
         counts[SAME] + counts[PLAN] + counts[ORDER], counts.total(), SHARE_MIN, summary, differences
     )
