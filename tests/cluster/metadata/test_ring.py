@@ -25,6 +25,7 @@ from ourodb.errors import (
     ConfigurationProblem,
     InvalidRequest,
     OuroError,
+    Overloaded,
     StoreError,
     Unavailable,
 )
@@ -82,6 +83,23 @@ def test_a_join_goes_through_though_seeds_are_away_and_answers_get_lost() -> Non
     founder.found()
     world.until(lambda: joined, limits.JOIN_MS_MAX)
     assert not isinstance(joined[0], OuroError)
+    assert len(founder.running.view.members) == 2
+
+
+def test_a_join_outlasts_a_stall_of_the_newcomers_store() -> None:
+    world = World()
+    founder, node = world.node(), world.node()
+    founder.found()
+    joined = node.join(founder)
+
+    def stall() -> None:
+        del node.disk.settle
+        raise Overloaded("the store can't take writes this fast; try again")
+
+    node.disk.settle = stall
+    world.until(lambda: joined)
+    assert not isinstance(joined[0], OuroError), joined
+    assert node.disk.settle is not stall
     assert len(founder.running.view.members) == 2
 
 

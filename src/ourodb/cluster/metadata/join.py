@@ -215,7 +215,11 @@ class Joiner:
         try:
             self._consensus.begin(Stored(snapshot.term, None, snapshot, ()), view)
         except OuroError as error:
-            self._end(error)
+            if type(error) is Overloaded and not self._consensus.me:
+                # The store stalls. The next request gets the log again.
+                attempt.reason = f"a welcome, but on this node {error}"
+            else:
+                self._end(error)
             return
         self._end(self._consensus.view)
 
