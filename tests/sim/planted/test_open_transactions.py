@@ -8,22 +8,29 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from inspect import signature
 from typing import Any, NamedTuple
 
 import msgspec
 import pytest
-from tests.harness.seated import Seated
-from tests.replication.ranges.open_transactions import test_clock, test_commit, test_locks
+from tests.replication.ranges.open_transactions import (
+    test_clock,
+    test_commit,
+    test_locks,
+    test_reads,
+    test_seat,
+)
 from tests.replication.ranges.open_transactions.locking import two_ranges
 from tests.sim.planted.hunt import Mistake, hunt
 
 from ourodb.base import limits
+from ourodb.cluster.metadata import seat_rules
 from ourodb.cql.schema.model import GLOBAL
-from ourodb.replication.ranges.open_transactions import steps, turn
+from ourodb.replication.messages import NotKept
+from ourodb.replication.ranges.open_transactions import commit, errand, steps, turn
 from ourodb.replication.ranges.open_transactions.clock import SeatClock
 from ourodb.replication.ranges.open_transactions.commit import Commit
 from ourodb.replication.ranges.open_transactions.confirmation import SeatConfirmation
-from ourodb.replication.ranges.open_transactions.errand import Errand
 from ourodb.replication.ranges.open_transactions.floors import Floors
 from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
 from ourodb.replication.ranges.open_transactions.leader_step import LeaderStep
@@ -31,8 +38,10 @@ from ourodb.replication.ranges.open_transactions.leaders import Leaders
 from ourodb.replication.ranges.open_transactions.loading import Loader
 from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.open_transactions.protocol import IF_ABSENT, IF_PRESENT
+from ourodb.replication.ranges.open_transactions.read_requests import SeatRequest
 from ourodb.replication.ranges.open_transactions.read_server import SeatReadServer
 from ourodb.replication.ranges.open_transactions.records import Records
+from ourodb.replication.ranges.open_transactions.requests import OWN_SPACE
 from ourodb.replication.ranges.open_transactions.seat import Candidate
 from ourodb.replication.ranges.open_transactions.session import Session
 from ourodb.replication.ranges.open_transactions.spaces import Spaces
@@ -40,6 +49,7 @@ from ourodb.replication.ranges.open_transactions.transaction import Transaction
 from ourodb.replication.ranges.open_transactions.turn import Turn
 from ourodb.replication.ranges.open_transactions.versions import Versions
 from ourodb.replication.ranges.replica import row_locks
+from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
 from ourodb.sim.workloads.open_transactions.workload import Setting
@@ -131,6 +141,31 @@ def claimed_without_a_lock(
     right: Any, self: Transaction, keys: Any, mode: int, flags: int, *given: Any
 ) -> None:
     right(self, keys, mode, IF_ABSENT | IF_PRESENT if flags & IF_ABSENT else flags, *given)
+
+
+def fenced_once(right: Any, self: SeatGateway, done: Any, answer: Any) -> None:
+    self.open = partial(self._read_states, OWN_SPACE)
+    right(self, done, answer)
+
+
+def refused_without_history(right: Any, self: Versions, wall_us: int) -> None:
+    if self._at_us < self._replica.past_since_us:
+        raise NotKept
+
+
+def blocked_by_waiters(right: Any, self: row_locks.RowLocks, grant: Any, position: bytes, modes: int) -> Any:
+    first = next(iter(self._queues.get(position, ())), grant)
+    return right(self, grant, position, modes) if first is grant else (first.transaction, 0)
+
+
+def prepared_after_all_intents(right: Any, self: Turn) -> bool:
+    promised = [position for position in self._step.positions if position in self._ledger.promises]
+    return not any(self._must_wait(position, 0b1111) for position in promised) and right(self)
+
+
+def never_stuck(patch: pytest.MonkeyPatch) -> None:
+    for module in (commit, errand):
+        always(module, "is_stuck", False)(patch)
 
 
 def with_seats_that_linger(patch: pytest.MonkeyPatch) -> None:
@@ -311,7 +346,7 @@ def test_seeds_find_mistakes(name: str) -> None:
     )
 
 
-TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[[Seated], None]]] = {
+TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "the clock doesn't hear locks": (
         unheard(steps.LOCK),
         test_clock.test_a_commit_is_later_than_what_its_locks_have_seen,
@@ -329,9 +364,9 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[[Seated], None]]] = {
         always(Turn, "_is_late", False),
         test_locks.test_a_late_unlock_leaves_later_locks,
     ),
-    "a cancelled lock is undone only once": (
-        setting_first(Errand, "stop", on_answered=None),
-        test_locks.test_a_cancelled_lock_that_reaches_the_next_leader_is_undone_there,
+    "a lock counts in any term": (
+        always(Turn, "_is_astray", False),
+        test_locks.test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term,
     ),
     "only written keys get intents": (
         around(Turn, "_intents", intents_only_for_writes),
@@ -345,13 +380,59 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[[Seated], None]]] = {
         around(LockServer, "serve", loaded_without_a_grant),
         test_commit.test_a_late_piece_of_a_load_is_refused,
     ),
+    "a lock counts in any range": (
+        around(
+            Turn,
+            "_is_astray",
+            lambda right, self: right(self) and self._step.request.term != self._table.term,
+        ),
+        test_locks.test_a_cancelled_lock_holds_nothing_in_a_merged_range,
+    ),
+    "a lock waits for waiters": (
+        around(row_locks.RowLocks, "blocker", blocked_by_waiters),
+        test_locks.test_an_upgrade_passes_the_waiters_and_a_savepoint_undoes_it,
+    ),
+    "no commit yields": (
+        never_stuck,
+        test_commit.test_of_two_commits_that_wait_for_each_other_the_younger_aborts,
+    ),
+    "a commit waits for intents on its own locks": (
+        around(Turn, "_lock_for_writes", prepared_after_all_intents),
+        test_commit.test_a_commit_passes_the_intent_of_another_that_shares_its_lock,
+    ),
+    "the fence misses a merge": (
+        around(SeatGateway, "_fenced", fenced_once),
+        test_clock.test_the_fence_follows_a_range_that_merges_into_a_fenced_one,
+    ),
+    "compaction forgets the fence": (
+        always(RangeReplica, "_keeps_epochs", False),
+        test_clock.test_the_fence_outlasts_a_compaction_and_a_restart_with_an_older_view,
+    ),
+    "only one replica is asked for history": (
+        always(SeatRequest, "_able", []),
+        test_reads.test_replicas_without_the_history_give_only_unchanged_rows,
+    ),
+    "unchanged rows need history": (
+        around(Versions, "check_tombstones", refused_without_history),
+        test_reads.test_replicas_without_the_history_give_only_unchanged_rows,
+    ),
+    "a seat outlasts a forced range": (
+        around(seat_rules, "followed", lambda right, view: view),
+        test_seat.test_the_log_ends_and_refuses_seats,
+    ),
+    "a seat outlasts a restore": (
+        lambda patch: patch.setattr(seat_rules, "ended", lambda view, above=0: view),
+        partial(test_seat.test_no_seat_exists_during_a_restore_and_the_next_is_above_the_backups, False),
+    ),
 }
 
 
 @pytest.mark.parametrize("name", TOO_RARE_FOR_SEEDS)
 def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    (mistake, schedule), ring = TOO_RARE_FOR_SEEDS[name], two_ranges()
+    mistake, schedule = TOO_RARE_FOR_SEEDS[name]
+    if "ring" in signature(schedule).parameters:
+        schedule = partial(schedule, two_ranges())
     mistake(monkeypatch)
     with pytest.raises(AssertionError) as found:
-        schedule(ring)
+        schedule()
     assert found.traceback[-1].name.startswith("test_"), "a step on the way has failed, not a check"

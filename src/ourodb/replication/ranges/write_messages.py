@@ -169,6 +169,7 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
         anchor: the position of the transaction's record.
         at_us: the earliest time of the entry.
+        since, term: of a lock: the ``Range.since`` and the term of the only leader that may give it.
     """
 
     step: int
@@ -182,6 +183,8 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     mode: int = 0
     flags: int = 0
     tag: int = 0
+    since: int = 0
+    term: int = 0
 
 
 class RangeWrite(msgspec.Struct, array_like=True, gc=False):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tests.harness.seated import Client, Seated, cells_of, key
-from tests.harness.virtual_ring import PASS, Message, everything_passes
+from tests.harness.virtual_ring import LOSE, PASS, Message, everything_passes
 
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.ranges.open_transactions.protocol import COMMIT, LOCK, OK, UPDATE
@@ -62,6 +62,13 @@ def has_step(message: Message, step: int) -> bool:
 
 def always(ring: Seated, step: int, fate: str) -> None:
     ring.fate = lambda message: fate if has_step(message, step) else PASS
+
+
+def lose_steps_to(ring: Seated, index: int) -> None:
+    """For the gateway, the ranges that a machine leads are down."""
+    ring.fate = lambda message: (
+        LOSE if (message.verb, message.receiver) == (Verb.RANGE_WRITE, index) else PASS
+    )
 
 
 def once(ring: Seated, step: int, fate: str) -> None:

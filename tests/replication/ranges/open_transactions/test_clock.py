@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from tests.harness.seated import Seated, key, space
-from tests.harness.virtual_ring import HOLD, PASS, everything_passes
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
 from tests.replication.ranges.open_transactions.locking import (
     NEW,
     A,
+    B,
     C,
     ask_commit,
     ask_lock,
@@ -20,6 +23,8 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.leaders import Ticket
 from ourodb.replication.ranges.open_transactions.protocol import IF_ABSENT, MADE, MOMENT
+from ourodb.replication.ranges.open_transactions.read_messages import ELSEWHERE, Get, Question
+from ourodb.replication.ranges.open_transactions.rows import position_of
 
 pytestmark = pytest.mark.slow
 
@@ -79,3 +84,37 @@ def test_a_lock_of_a_deposed_leader_is_asked_for_again(ring: Seated) -> None:
     ring.connect().commit({A: NEW})
     ring.let_in()
     assert client.wait(number).cells == [NEW]
+
+
+def test_the_fence_follows_a_range_that_merges_into_a_fenced_one(ring: Seated) -> None:
+    ring.split(B)
+    ring.lead(B, 1)
+    ring.lead(A, 0)
+    fast = ring.replica(2, C)
+    ring.soon(2, lambda: fast.advance(fast.last_us + 10 * AHEAD_US, lambda error: None))
+    at_us = ring.connect().commit({C: NEW})
+    ring.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.SEAT_READ, 2) else PASS
+    merge = partial(ring.node(0).range_store.auto_merge.merge, ring.range_of(C).id, lambda outcome: None)
+    ring.node(0).ports.scheduler.after(500, merge)
+    ring.take_seat(0)
+    assert ring.connect().moment() >= at_us
+
+
+def test_the_fence_outlasts_a_compaction_and_a_restart_with_an_older_view() -> None:
+    ring = Seated()
+    ring.lead(A, 0)
+    log, range_ = ring.node(2).metadata._consensus.log, ring.range_of(A)
+    item, applied, answers = Get([position_of(A)], 1, True, 1), log.applied, []
+    question = Question(ring.gateway.seat, range_.id, range_.since, 1, 1, item)
+    ring.take_seat(1)
+    ring.connect().commit({A: NEW})
+    ring.run_for(3)
+    ring.soon(2, lambda: ring.replica(2, A).compact(ring.replica(2, A).applied))
+    ring.soon(2, lambda: log.mark_applied(applied))
+    ring.run_for(0.1)
+    ring.lagging.add(2)
+    ring.kill(2)
+    ring.start(2)
+    ring.until(lambda: ring.replica(2, A).can_give and ring.node(2).view.seat.number == question.seat)
+    ring.node(2).open_transactions.read_server.serve(question, answers.append)
+    assert [answer.outcome for answer in answers] == [ELSEWHERE]

@@ -18,6 +18,7 @@ from tests.replication.ranges.open_transactions.locking import (
     holder,
     is_clean,
     lock,
+    lose_steps_to,
     once,
     two_ranges,
     waits,
@@ -26,6 +27,7 @@ from tests.replication.ranges.open_transactions.locking import (
 from ourodb.base import limits
 from ourodb.base.ports import Space
 from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.ranges.client.read_requests import await_intents
 from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.protocol import (
     ABORTED,
@@ -36,6 +38,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     NO_KEY_UPDATE,
     NO_WAIT,
     OK,
+    SCAN,
     SHARE,
     TOO_LARGE,
 )
@@ -100,6 +103,44 @@ def test_a_slow_large_commit_fails_no_read_and_no_write(
         assert waits(ring, reader, read, 11)
         ring.let_in()
     assert (reader.wait(read).cells, client.wait(write).status) == ([NEW] * 8, OK)
+
+
+def test_a_scan_that_waits_for_a_small_commit_passes_a_large_one(
+    ring: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    holder(ring, key(15))
+    ask_commit(ring.connect(), dict.fromkeys(map(key, range(10, 16)), NEW))
+    client = holder(ring, C)
+    once(ring, steps.RESOLVE, HOLD)
+    client.commit({A: NEW, C: NEW})
+    ring.run_for(0.1)
+    number = client.send(SCAN, [A, key(20)])
+    assert waits(ring, client, number)
+    ring.let_in()
+    assert not waits(ring, client, number)
+    assert client.answers[number].cells == [A, NEW]
+
+
+def test_a_read_gives_up_on_a_large_commit_whose_range_is_down(
+    ring: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    client = ring.connect()
+    always(ring, steps.RESOLVE, LOSE)
+    client.commit({A: NEW, B: NEW, C: NEW})
+    assert client.ask(GET, [C]).status == ABORTED
+    assert client.ask(SCAN, [A, C]).status == ABORTED
+    ring.fate = everything_passes
+    assert client.get(A, B, C) == [NEW] * 3
+
+
+def test_an_abort_frees_the_other_ranges_while_one_is_down(ring: Seated) -> None:
+    ring.split(B)
+    client = holder(ring, A)
+    lose_steps_to(ring, 2)
+    assert client.wait(ask_commit(client, {A: NEW, B: NEW, C: NEW})).status == ABORTED
+    assert not waits(ring, client, ask_lock(client, A, B))
 
 
 def test_the_commits_of_a_hot_row_share_the_entries_of_another_range(ring: Seated) -> None:
@@ -222,6 +263,31 @@ def test_a_key_that_is_only_locked_stays_held_in_its_mode_under_the_next_leader(
     assert waits(ring, other, number, 12)
     ring.fate = everything_passes
     assert other.wait(number).moment >= client.wait(committing).moment > 0
+
+
+def test_a_commit_passes_the_intent_of_another_that_shares_its_lock(ring: Seated) -> None:
+    first, second = (holder(ring, C, mode=KEY_SHARE) for _ in range(2))
+    lock(first, A)
+    lock(second, B)
+    once(ring, steps.COMMIT, HOLD)
+    assert waits(ring, first, ask_commit(first, {A: NEW}))
+    assert not waits(ring, second, ask_commit(second, {B: NEW}))
+    assert second.get(B) == [NEW]
+
+
+def test_a_backup_learns_the_time_of_a_large_commit_from_its_first_piece(
+    ring: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    ring.machines[2].jump(10_000_000)
+    always(ring, steps.RESOLVE, HOLD)
+    at_us = holder(ring, C).commit(dict.fromkeys(map(key, range(8)), NEW))
+    leader, times = ring.replica(1, A), []
+    await_intents(leader, [(b"", None)], lambda error: times.append(error or leader.last_us), None)
+    ring.until(lambda: ring.held)
+    ring.let_in()
+    ring.until(lambda: times)
+    assert times[0] >= at_us
 
 
 def test_a_lock_after_a_commit_waits_for_its_intent_in_any_mode(ring: Seated) -> None:

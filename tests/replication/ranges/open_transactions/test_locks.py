@@ -21,6 +21,7 @@ from tests.replication.ranges.open_transactions.locking import (
     holder,
     is_clean,
     lock,
+    lose_steps_to,
     once,
     two_ranges,
     waits,
@@ -97,7 +98,9 @@ def test_an_upgrade_passes_the_waiters_and_a_savepoint_undoes_it(ring: Seated) -
     client, other = holder(ring, A, mode=SHARE), ring.connect()
     number = ask_lock(other, A)
     assert waits(ring, other, number)
-    assert lock(client, C, B, A, savepoint=2) == [OLD, None, OLD]
+    upgrade = ask_lock(client, C, B, A, savepoint=2)
+    assert not waits(ring, client, upgrade)
+    assert client.answers[upgrade].cells == [OLD, None, OLD]
     assert not is_free(ring, A, KEY_SHARE)
     client.send(UNLOCK, count=2)
     assert waits(ring, other, number)
@@ -139,7 +142,7 @@ def test_a_lock_that_arrives_after_its_cancel_holds_nothing(ring: Seated, savepo
     assert is_free(ring, A)
 
 
-def test_a_cancelled_lock_that_reaches_the_next_leader_is_undone_there(ring: Seated) -> None:
+def test_a_cancelled_lock_that_reaches_the_next_leader_holds_nothing(ring: Seated) -> None:
     client = ring.connect()
     once(ring, steps.LOCK, HOLD)
     ask_lock(client, A)
@@ -150,6 +153,59 @@ def test_a_cancelled_lock_that_reaches_the_next_leader_is_undone_there(ring: Sea
     ring.until(lambda: ring.replica(2, A).is_current)
     ring.let_in()
     ring.run_for(0.15)
+    assert is_free(ring, A)
+
+
+def test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term(ring: Seated) -> None:
+    client = ring.connect()
+    once(ring, steps.LOCK, HOLD)
+    lock(client, A)
+    client.send(UNLOCK, count=1)
+    ring.lead(A, 2)
+    ring.lead(A, 1)
+    ring.let_in()
+    assert is_free(ring, A)
+
+
+def test_a_cancelled_lock_holds_nothing_in_a_merged_range() -> None:
+    """Both ranges are in their first term."""
+    ring = Seated()
+    ring.lead(A, 1)
+    for at in (B, BORDER):
+        ring.split(at)
+    assert is_free(ring, C)
+    client = holder(ring, B)
+    once(ring, steps.LOCK, HOLD)
+    ask_lock(client, D, savepoint=2)
+    ring.until(lambda: ring.held)
+    client.send(UNLOCK, count=2)
+    ring.merge(BORDER)
+    ring.let_in()
+    ring.run_for(0.15)
+    assert is_free(ring, D)
+
+
+def test_a_lock_that_was_answered_busy_leaves_the_queue(ring: Seated) -> None:
+    """It waits for an intent, and then the waiter before it gets the row."""
+    first, second = ring.connect(), ring.connect()
+    once(ring, steps.RESOLVE, HOLD)
+    holder(ring, A, C, mode=NO_KEY_UPDATE).commit({A: NEW, C: NEW})
+    ask_lock(first, A)
+    number = ask_lock(second, A, mode=KEY_SHARE, flags=NO_WAIT)
+    assert waits(ring, second, number)
+    ring.let_in()
+    assert second.wait(number).status == BUSY
+    first.close()
+    assert is_free(ring, A)
+
+
+def test_a_transaction_that_a_range_has_failed_does_not_wait_for_it_again(ring: Seated) -> None:
+    client = holder(ring, A)
+    lose_steps_to(ring, 2)
+    assert client.wait(ask_lock(client, C, savepoint=2)).status == ABORTED
+    for number in (ask_lock(client, B, savepoint=3), ask_commit(client, {A: NEW})):
+        assert not waits(ring, client, number)
+        assert client.answers[number].status == ABORTED
     assert is_free(ring, A)
 
 

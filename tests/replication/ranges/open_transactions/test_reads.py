@@ -232,9 +232,9 @@ def test_replicas_without_the_history_give_only_unchanged_rows() -> None:
     moment = client.commit({key(at): b"old" for at in (1, 2, 3)})
     client.commit({key(1): b"new", key(2): None})
     ring.move(key(1), 0, 1, 5)
-    assert client.get(key(1), key(2), moment=moment) == [b"old", b"old"]
+    assert client.ask(GET, [key(1), key(2)], moment=moment).cells == [b"old", b"old"]
     ring.move(key(1), 0, 1, 2)
-    assert client.scan(key(3), key(9), moment=moment) == [(key(3), b"old")]
+    assert client.ask(SCAN, [key(3), key(9)], moment=moment, count=9).cells == [key(3), b"old"]
     assert client.ask(GET, [key(1)], moment=moment).status == HISTORY_GONE
     assert client.ask(SCAN, [key(2), key(9)], moment=moment, count=9).status == HISTORY_GONE
 

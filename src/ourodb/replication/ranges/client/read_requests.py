@@ -32,6 +32,7 @@ from ourodb.replication.ranges.read_messages import (
 from ourodb.replication.ranges.replica.commit_marks import SentMark, received
 from ourodb.replication.ranges.replica.read_gate import OnReadable
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.replica.reads import RangeCommand, ReadCommand, end_of
 from ourodb.replication.replica.writes import as_request_error
@@ -411,6 +412,11 @@ def await_intents(
     Their transactions may have been acknowledged already, at a time that only the range with the record knows.
     """
     at_us = replica.last_us + 1
+    if isinstance(replica.intents, RowIntents):
+        # An open transaction may have a million, and the end of any one brings its time.
+        left = replica.intents.hidden(0, replica.range.start, replica.range.end, at_us)
+        _await_each(replica, left, at_us, done, error)
+        return
     left = [
         position
         for position in replica.intents.promises

@@ -18,7 +18,7 @@ class Flight:
     Attributes:
         keys: those that it writes, ascending.
         after_us: its time will be later.
-        readers: called when it ends.
+        readers: called with True when it ends, or with False when a range has held it up for too long.
     """
 
     __slots__ = ("after_us", "key_set", "keys", "readers")
@@ -27,7 +27,11 @@ class Flight:
         self.keys = keys
         self.key_set = set(keys)
         self.after_us = after_us
-        self.readers: list[Callable[[], None]] = []
+        self.readers: list[Callable[[bool], None]] = []
+
+    def wake(self, has_ended: bool) -> None:
+        while self.readers:
+            self.readers.pop()(has_ended)
 
 
 class SeatClock:
@@ -57,8 +61,7 @@ class SeatClock:
         """Note a commit's final outcome, after the floors have: its time, or 0 if it was aborted."""
         self.hear(at_us)
         del self._flights[flight]
-        while flight.readers:
-            flight.readers.pop()()
+        flight.wake(True)
 
     def flight_on(self, keys: list[bytes], at_us: int) -> Flight | None:
         """Return a commit in flight that may change one of the keys up to a moment."""

@@ -246,28 +246,29 @@ class Commit:
 
     def _undo(self) -> None:
         self._ticket.is_decided = True
-        self._run(steps.UNLOCK, sorted(self._promised + self._keys), partial(self._resolve, 0))
+        self._run(steps.RELEASE, sorted(self._promised + self._keys), self._end)
 
-    def _resolve(self, at_us: int, unlocked: Reply | None = None) -> None:
+    def _resolve(self, at_us: int) -> None:
         if self._promised:
             self._run(steps.RESOLVE, self._promised, partial(self._resolved, at_us), at_us)
         else:
-            self._end(at_us)
+            self._end()
+            self._commits.records.forget(self._anchor, self._ticket.id)
 
     def _resolved(self, at_us: int, reply: Reply) -> None:
         """The record stays until all ranges have answered; meanwhile the others may ask for it by themselves."""
-        if reply.status == steps.DONE or not at_us:
-            self._end(at_us)
+        self._end()
+        if reply.status == steps.DONE:
+            self._commits.records.forget(self._anchor, self._ticket.id)
             if self._flight is not None:
                 self._leaders.floors.forget()
                 self._leaders.clock.end_commit(self._flight, at_us)
         elif reply.status != steps.DEPOSED:
-            self._end(0)
             self._leaders.after(RETRY_MS, partial(self._resolve, at_us))
+            if self._flight is not None:
+                self._flight.wake(False)
 
-    def _end(self, at_us: int) -> None:
+    def _end(self, released: Reply | None = None) -> None:
         self._leaders.end(self._ticket)
         self._commits.large_keys -= self._large_keys
         self._large_keys = 0
-        if at_us:
-            self._commits.records.forget(self._anchor, self._ticket.id)

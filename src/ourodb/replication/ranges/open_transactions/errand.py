@@ -65,8 +65,6 @@ class Errand:
     Attributes:
         mode, flags, tag, at_us: those of its requests.
         on_piece: called with the keys and the reply of each piece that is done or waits.
-        unanswered: how many of its requests have had no final reply.
-        on_answered: called when the last of these comes, also after ``stop``.
     """
 
     def __init__(self, leaders: Leaders, ticket: Ticket, step: int, keys: list[bytes], done: OnReply) -> None:
@@ -77,8 +75,6 @@ class Errand:
         self.keys = keys
         self.mode = self.flags = self.tag = self.at_us = 0
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
-        self.unanswered = 0
-        self.on_answered: Callable[[], None] | None = None
         self._leaders = leaders
         self._ticket = ticket
         self._step = step
@@ -111,7 +107,6 @@ class Errand:
 
     def _send(self, piece: list[bytes], start: int, end: int) -> None:
         heard = partial(self._heard, piece, start, end)
-        self.unanswered += 1
         if self._step == steps.LOAD:
             self._leaders.send(self._ticket.request(steps.HOLD, piece[:1]), partial(self._load, piece, heard))
         else:
@@ -135,10 +130,6 @@ class Errand:
 
     def _heard(self, piece: list[bytes], start: int, end: int, reply: Reply) -> None:
         status, now_ms = reply.status, self._leaders.peers.now_ms()
-        if reply.is_final:
-            self.unanswered -= 1
-            if self.on_answered is not None and not self.unanswered:
-                self.on_answered()
         if self.on_piece is not None and status <= steps.WAITING:
             self.on_piece(piece, reply)
         if self._done is None or not reply.is_final:

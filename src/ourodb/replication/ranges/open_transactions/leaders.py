@@ -20,6 +20,7 @@ from ourodb.replication.ranges.open_transactions.floors import Floors
 from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.open_transactions.rows import position_of
 from ourodb.replication.ranges.open_transactions.steps import Reply, decode_reply
+from ourodb.replication.ranges.replica.row_locks import FIRST_TERM
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.transactions.notices import SeatHeartbeat
 from ourodb.replication.ranges.write_messages import Outcome, RowRequest
@@ -165,13 +166,16 @@ class Leaders:
             size += _INTENT_BYTES + (len(value) if isinstance(value, bytes) else 0)
         kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
         route, heard = self._route(position), partial(self._heard, item.step, done)
+        if item.step == steps.LOCK and route.range is not None:
+            item.since, item.term = route.range.since, max(self.floors.term_of(route.range.id), FIRST_TERM)
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, heard))
 
     def _heard(self, step: int, done: OnReply, outcome: Outcome | RequestError) -> None:
         if self.is_closed:
             return
         reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
-        if reply.status == steps.DONE and steps.PREPARE <= step <= steps.LOAD:
+        has_written = reply.status == steps.DONE and steps.PREPARE <= step <= steps.LOAD
+        if has_written or reply.term > self.floors.term_of(reply.range):
             self.floors.note(reply.range, reply.index, reply.term)
         elif reply.is_final and self._is_stale(reply):
             reply = Reply(steps.AGAIN)
@@ -179,5 +183,5 @@ class Leaders:
         done(reply)
 
     def _is_stale(self, reply: Reply) -> bool:
-        """Whether a later leader has acknowledged something to this seat."""
+        """Whether a later leader has answered this seat."""
         return reply.term < self.floors.term_of(reply.range)

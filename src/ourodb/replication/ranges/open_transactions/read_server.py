@@ -200,11 +200,10 @@ class SeatReadServer:
         """Return positions of the read with an intent from before its moment."""
         intents, seat = ledger_of(replica), self._store.view.seat.number
         if isinstance(item, Scan):
-            return (
-                (item.start, item.end) if intents.hides_from(seat, item.start, item.end, item.at_us) else None
-            )
+            hidden = intents.hidden(seat, item.start, item.end, item.at_us)
+            return (hidden[0], next_position(hidden[0])) if hidden else None
         for position in item.positions:
-            if position in intents.promises and intents.hides_from(
+            if position in intents.promises and intents.hidden(
                 seat, position, next_position(position), item.at_us
             ):
                 return position, next_position(position)

@@ -61,6 +61,13 @@ class Read:
         self.is_newest = is_newest
         self.done = done
 
+    def waited(self, start: Callable[[], None], has_ended: bool) -> None:
+        """Start again after a commit in flight, or fail."""
+        if has_ended:
+            start()
+        else:
+            self.done(ABORTED, encode_cells([NO_MAJORITY.encode()]), 0)
+
     def may_retry(self, range_: Range, answer: Answer) -> bool:
         """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""
         if answer.outcome == ELSEWHERE:
@@ -97,7 +104,7 @@ class KeysRead:
         read, keys = self._read, self._keys
         flight = read.ranges.clock.flight_on(keys, read.at_us)
         if flight is not None:
-            flight.readers.append(self.start)
+            flight.readers.append(partial(read.waited, self.start))
             return
         parts: dict[int, tuple[Range, list[int], list[bytes]]] = {}
         for place, key in enumerate(keys):
@@ -159,7 +166,7 @@ class SpanRead:
     def start(self) -> None:
         flight = self._read.ranges.clock.flight_between(self._first_key, self._end_key, self._read.at_us)
         if flight is not None:
-            flight.readers.append(self.start)
+            flight.readers.append(partial(self._read.waited, self.start))
         elif self._start < self._end:
             self._ask()
         else:

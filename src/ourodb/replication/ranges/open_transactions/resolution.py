@@ -26,8 +26,7 @@ from ourodb.storage.records.mutation import Mutation
 def settle(step: LeaderStep) -> None:
     """Carry out a step that needs no grant."""
     if step.kind == steps.RESOLVE:
-        item = Resolve(step.transaction, step.positions, step.request.at_us)
-        _resolve(step.replica, item, partial(_settled, step))
+        resolve(step)
     elif step.kind == steps.FORGET:
         _delete_records(step, list(step.request.grants), partial(_settled, step))
     else:
@@ -42,6 +41,12 @@ def _settled(step: LeaderStep, error: Exception | None) -> None:
 
 
 # Intents
+
+
+def resolve(step: LeaderStep) -> None:
+    """Apply the intents on a step's keys as of its time; without one, remove them."""
+    item = Resolve(step.transaction, step.positions, step.request.at_us)
+    _resolve(step.replica, item, partial(_settled, step))
 
 
 def _resolve(replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:

@@ -29,16 +29,18 @@ ASK: Final = 7
 """The reply has the time of the record at the only key; 0: no earlier ``COMMIT`` has taken place, or will."""
 LOAD: Final = 8
 """Write the values under the lock of the first key, which ends with the entry."""
+RELEASE: Final = 9
+"""End a wait, and remove the locks and intents of a transaction that writes nothing after all."""
 
 # Steps without one
 
-RESOLVE: Final = 9
-"""Apply the intents as of ``at_us``; for 0, remove them."""
-FORGET: Final = 10
+RESOLVE: Final = 10
+"""Apply the intents as of ``at_us``."""
+FORGET: Final = 11
 """Delete the records of the transactions in ``grants``, which lie between the two keys."""
-SURVEY: Final = 11
+SURVEY: Final = 12
 """``AGAIN`` while the range at ``anchor`` has intents of earlier seats. The reply has the range's end."""
-SWEEP: Final = 12
+SWEEP: Final = 13
 """Delete the records of earlier seats in the range at ``anchor``. The reply has its end, too."""
 
 LOCKED: Final = 0

@@ -101,10 +101,10 @@ class Transaction:
         self, keys: list[bytes], mode: int, flags: int, savepoint: int, tag: int, answer: Answer
     ) -> None:
         """As ``protocol.LOCK``. After ``ABORTED`` the transaction can't commit."""
-        if self._unlocking:
-            self._next = partial(self.lock, keys, mode, flags, savepoint, tag, answer)
-        elif self._doom is not None:
+        if self._doom is not None:
             answer_failure(answer, self._doom)
+        elif self._unlocking:
+            self._next = partial(self.lock, keys, mode, flags, savepoint, tag, answer)
         elif not keys:
             answer(protocol.OK, 0, [])
         else:
@@ -191,11 +191,6 @@ class Transaction:
 
     def _undo(self, turn: int) -> None:
         """Undo the LOCK under way, and all locks from a turn on."""
-        if self._locking is not None and self._locking[1].unanswered:
-            # Its request may still reach another leader than the UNLOCK does.
-            errand = self._locking[1]
-            self._unlocking += 1
-            errand.on_answered = partial(self._unlock_from, turn, errand.keys)
         ticket, keys = self._opened(), dict.fromkeys(self._stop_locking())
         while self._taken and self._taken[-1][1] >= turn:
             _, _, key, before = self._taken.pop()
@@ -205,12 +200,9 @@ class Transaction:
                 self._key_bytes -= len(key)
         if keys:
             self._unlocking += 1
-            self._unlock_from(turn, sorted(keys))
-
-    def _unlock_from(self, turn: int, keys: list[bytes]) -> None:
-        errand = Errand(self._leaders, self._opened(), steps.UNLOCK, keys, self._unlocked)
-        errand.tag = turn
-        errand.go_on()
+            errand = Errand(self._leaders, ticket, steps.UNLOCK, sorted(keys), self._unlocked)
+            errand.tag = turn
+            errand.go_on()
 
     def _unlocked(self, reply: Reply) -> None:
         self._unlocking -= 1
@@ -233,11 +225,11 @@ class Transaction:
     def commit(self, keys: list[bytes], values: list[bytes | None], answer: Answer) -> None:
         """Write the values of ascending keys, all or none, and end the transaction. The answer is final."""
         self._has_ended = True
-        if self._unlocking:
-            self._next = partial(self.commit, keys, values, answer)
-        elif self._doom is not None:
+        if self._doom is not None:
             self._roll_back(self._opened())
             answer_failure(answer, self._doom)
+        elif self._unlocking:
+            self._next = partial(self.commit, keys, values, answer)
         elif keys or self._modes:
             Commit(self._commits, self._opened(), self._anchor(), keys, values, answer).begin()
         else:

@@ -25,6 +25,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     UPDATE,
     is_catalog_key,
 )
+from ourodb.replication.ranges.open_transactions.resolution import resolve
 from ourodb.replication.ranges.open_transactions.rows import mutation_of, value_of
 from ourodb.replication.ranges.open_transactions.steps import Reply
 from ourodb.replication.ranges.replica.intents import noted
@@ -71,7 +72,7 @@ class Turn:
 
     def begin(self) -> None:
         step, grant = self._step, self._grant
-        if grant.is_writing or grant.is_void or self._is_late():
+        if grant.is_writing or grant.is_void or self._is_late() or self._is_astray():
             step.refuse()
             return
         grant.turn = step.request.turn
@@ -85,6 +86,13 @@ class Turn:
 
     def _is_late(self) -> bool:
         return self._step.request.turn < self._grant.turn
+
+    def _is_astray(self) -> bool:
+        """Whether a LOCK was meant for another table, which alone knows if an UNLOCK has overtaken it."""
+        request, replica = self._step.request, self._step.replica
+        return self._step.kind == steps.LOCK and (
+            request.term != replica.term or request.since != replica.range.since
+        )
 
     def _has_lost(self) -> bool:
         """Whether a lock that the request names has had a gap. An intent carries its lock on."""
@@ -133,9 +141,12 @@ class Turn:
         step, kind = self._step, self._step.kind
         if kind <= steps.HOLD:
             self._name_grant()
-        elif kind == steps.UNLOCK:
+        elif kind in (steps.UNLOCK, steps.RELEASE):
             self._release(step.request.tag)
-            step.succeed()
+            if kind == steps.RELEASE and step.transaction in self._ledger.transactions:
+                resolve(step)
+            else:
+                step.succeed()
         elif kind == steps.CONFIRM:
             step.confirm(step.succeed)
         elif kind == steps.ASK:
@@ -212,12 +223,16 @@ class Turn:
         blocker = self._table.blocker(self._grant, position, conflicts)
         if blocker is None:
             return False
-        if self._step.request.flags & NO_WAIT and blocker[0]:
+        if self._is_busy(blocker):
             self._end(_waiting_for(blocker, is_final=True))
         else:
             self._waiting[self._grant] = self
             self._table.wait(self._grant, position, conflicts, self._go_on)
         return True
+
+    def _is_busy(self, blocker: Blocker) -> bool:
+        """Whether the step ends instead of waiting for this blocker."""
+        return bool(self._step.request.flags & NO_WAIT and blocker[0])
 
     def tick(self, now_ms: int) -> None:
         """Tell the gateway of a holder that stays, and have it ask again before its request expires.
@@ -228,7 +243,7 @@ class Turn:
         if not grant.awaited or self._waiting.get(grant) is not self:
             return
         blocker = self._table.blocker(grant, grant.awaited, grant.conflicts)
-        if blocker is None or not self._may_go_on():
+        if blocker is None or self._is_busy(blocker) or not self._may_go_on():
             self._go_on()
         elif waited_ms >= limits.ROW_LOCK_POLL_MS:
             self._step.reply(_waiting_for(blocker, is_final=True))

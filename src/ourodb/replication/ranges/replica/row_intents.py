@@ -74,18 +74,20 @@ class RowIntents(Intents):
                 yield intent
 
     def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
-        return self.hides_from(0, start, end, at_us)
+        return bool(self.hidden(0, start, end, at_us))
 
-    def hides_from(self, seat: int, start: bytes, end: bytes | None, at_us: int) -> bool:
-        """``hides`` for a read of the seat with this number, with which the ids of its transactions begin."""
+    def hidden(self, seat: int, start: bytes, end: bytes | None, at_us: int) -> list[bytes]:
+        """Return one position for each transaction that ``hides`` some, except for the large ones of a seat."""
+        found: list[bytes] = []
         for transaction, promised in self.transactions.items():
             if promised.is_large and transaction.startswith(seat.to_bytes(8, "big")):
                 continue
-            if (not at_us or promised.at_us < at_us) and any(
-                map(writes, self.between(transaction, start, end))
-            ):
-                return True
-        return False
+            if not at_us or promised.at_us < at_us:
+                for intent in self.between(transaction, start, end):
+                    if writes(intent):
+                        found.append(intent.position)
+                        break
+        return found
 
     def load(self, store: Store, range_: Range) -> None:
         self.transactions.clear()
