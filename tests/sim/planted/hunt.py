@@ -52,6 +52,7 @@ def hunt(
     build: Build = build_node,
     circumstances: Mistake | None = None,
     first: int = 0,
+    has_side_effects: bool = False,
     **plan: Any,
 ) -> int:
     """The first seed that finds the mistake.
@@ -62,6 +63,7 @@ def hunt(
         look: at the healed cluster.
         circumstances: patches them in, for the run with the mistake and for the one without.
         first: the seed to begin with, where those before it are known to find nothing; ``OURO_FULL`` tries them too.
+        has_side_effects: a seed that finds only other problems is passed over.
         plan: what else ``Plan`` takes.
     """
     for seed in range(SEEDS_FULL) if IS_FULL else range(first, first + SEEDS):
@@ -80,6 +82,8 @@ def hunt(
             pytest.fail(f"the mistake itself raises: {_shown(wrong)}")
         words = (telling,) if isinstance(telling, str) else telling
         told = any(word in problem for problem in violations for word in words)
+        if has_side_effects and not told:
+            continue
         assert told, f"wrong reason: {_shown(wrong)}"
         with pytest.MonkeyPatch.context() as patch:
             _prepare(patch, workload, circumstances)

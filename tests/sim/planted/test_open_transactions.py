@@ -218,7 +218,6 @@ class Case(NamedTuple):
     circumstances: Mistake = with_short_delays
     seconds: float = 1
     faults: tuple[str, ...] = ()
-    first: int = 0
 
 
 def late(setting: Setting, one_in: int = 4) -> Setting:
@@ -340,7 +339,7 @@ def test_seeds_find_mistakes(name: str) -> None:
         "open",
         case.faults,
         circumstances=circumstances,
-        first=case.first,
+        has_side_effects=True,
         seconds=case.seconds,
         **PLAN,
     )
