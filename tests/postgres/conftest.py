@@ -62,6 +62,12 @@ def plain_url(plain_postgres: Postgres) -> str:
     return plain_postgres.url(plain_postgres.new_database())
 
 
+@pytest.fixture(params=["url", "plain_url"])
+def either_url(request: pytest.FixtureRequest, postgres_programs: Path) -> str:
+    """The test runs on a plain PostgreSQL too, which judges what it expects."""
+    return request.getfixturevalue(request.param)
+
+
 @pytest.fixture
 def connect() -> Iterator[Callable[[str], Any]]:
     """``connect(url)`` returns a connection of psycopg2 that commits each statement outside BEGIN."""

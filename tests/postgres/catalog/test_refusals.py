@@ -111,7 +111,7 @@ def test_only_temporary_tables_are_local(url, connect):
     assert rows(session, methods) == [("local_heap",)] * 4 + [("heap",)] * 4
 
 
-def test_concurrently_builds_under_the_lock_and_warns(url, connect):
+def test_concurrently_works_on_a_materialized_view(url, connect):
     session = connect(url)
     rows(
         session,
@@ -122,7 +122,6 @@ def test_concurrently_builds_under_the_lock_and_warns(url, connect):
         "REINDEX INDEX CONCURRENTLY i",
     ):
         rows(session, statement)
-        assert "without CONCURRENTLY" in session.notices.pop()
     rows(session, "REFRESH MATERIALIZED VIEW CONCURRENTLY v")
     assert not session.notices
     assert value(session, "SET enable_seqscan = off; SELECT a FROM v WHERE a = 2") == 2

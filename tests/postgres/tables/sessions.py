@@ -31,10 +31,14 @@ def outcome(connection: Any, statement: str) -> Any:
 
 def blocked(waiter: Any, statement: str, holder: Any) -> Future[Any]:
     """Start a statement, and return its future outcome once PostgreSQL says that it waits for the holder."""
-    question = f"SELECT 1 WHERE pg_backend_pid() = ANY(pg_blocking_pids({waiter.get_backend_pid()}))"
     pool = ThreadPoolExecutor(1)
     future = pool.submit(outcome, waiter, statement)
     pool.shutdown(wait=False)
-    until(lambda: future.done() or run(holder, question), lambda: f"{statement} doesn't wait", PATIENCE_S)
-    assert not future.done(), future.result()
+    wait_until_blocked(waiter, future, holder)
     return future
+
+
+def wait_until_blocked(waiter: Any, future: Future[Any], holder: Any) -> None:
+    question = f"SELECT 1 WHERE pg_backend_pid() = ANY(pg_blocking_pids({waiter.get_backend_pid()}))"
+    until(lambda: future.done() or run(holder, question), lambda: "the statement doesn't wait", PATIENCE_S)
+    assert not future.done(), future.result()

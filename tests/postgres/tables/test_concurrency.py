@@ -130,3 +130,28 @@ def test_an_error_after_the_commit_in_the_store_closes_the_connection(pair):
         run(one, "COMMIT")
     assert one.closed
     assert run(two, "SELECT * FROM t") == []
+
+
+def test_a_change_of_a_key_holds_no_weaker_lock_while_it_waits(either_url, connect):
+    one, two = connect(either_url), connect(either_url)
+    run(
+        one,
+        "CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE, n int); CREATE TABLE child (id int REFERENCES t)",
+    )
+    run(one, "INSERT INTO t SELECT i, i FROM generate_series(1, 9) i")
+    for where, count in [("id = 1", 1), ("true", 9)]:
+        run(one, "BEGIN; INSERT INTO child VALUES (1)")
+        waiting = blocked(two, f"UPDATE t SET u = -u WHERE {where}", one)
+        run(one, "UPDATE t SET n = 1 WHERE id = 1; COMMIT")
+        assert waiting.result(PATIENCE_S) == count
+
+
+def test_a_rollback_over_a_released_savepoint_causes_no_deadlock(either_url, connect):
+    one, two = connect(either_url), connect(either_url)
+    update = "UPDATE t SET n = n + 1"
+    run(one, "CREATE TABLE t AS SELECT 0 n")
+    run(one, f"BEGIN; SAVEPOINT a; SAVEPOINT b; {update}; RELEASE b")
+    waiting = blocked(two, update, one)
+    run(one, f"ROLLBACK TO a; {update}; COMMIT")
+    assert waiting.result(PATIENCE_S) == 1
+    assert run(one, "TABLE t") == [(2,)]

@@ -32,3 +32,19 @@ def test_a_partition_gets_a_primary_key_only_after_its_checks_and_cursors(url, c
         assert outcome(one, second) == "55006"
         assert run(one, f"ROLLBACK TO s; {end}; {second}; SELECT id FROM whole WHERE id = 1") == [(1,)]
         run(one, "ROLLBACK")
+
+
+def test_a_foreign_key_finds_rows_that_its_own_statement_gives_new_keys(either_url, connect):
+    one = connect(either_url)
+    run(
+        one,
+        "CREATE TABLE t (i int NOT NULL, f int, u varchar(5) UNIQUE, v text); CREATE UNIQUE INDEX x ON t (i)",
+    )
+    run(one, "INSERT INTO t VALUES (1, 1, 'a', 'a'), (2, 1, 'b', 'a'); SET enable_seqscan = off")
+    for change in (
+        "ADD PRIMARY KEY USING INDEX x, ADD FOREIGN KEY (f) REFERENCES t (i)",
+        "ADD PRIMARY KEY (i), ALTER u TYPE varchar(9), ADD FOREIGN KEY (v) REFERENCES t (u)",
+    ):
+        assert run(one, f"BEGIN; ALTER TABLE t {change}; SELECT u FROM t WHERE i = 2") == [("b",)]
+        run(one, "ROLLBACK")
+        assert outcome(one, f"UPDATE t SET f = 3, v = 'c'; ALTER TABLE t {change}") == "23503"

@@ -99,6 +99,13 @@ static void note_row_mark(Descent *descent, const PlanRowMark *mark) {
     if (mark->waitPolicy == LockWaitSkip) descent->advice.limit = NULL;
 }
 
+static bool may_set_keys(ModifyTableState *update) {
+    for (int i = 0; i < update->mt_nrels; i++) {
+        if (ExecUpdateLockMode(update->ps.state, &update->resultRelInfo[i]) == LockTupleExclusive) return true;
+    }
+    return false;
+}
+
 static Descent descend(PlanState *node, Descent descent) {
     if (IsA(node, LimitState)) {
         descent.advice.limit = (LimitState *)node;
@@ -111,6 +118,7 @@ static Descent descend(PlanState *node, Descent descent) {
         CmdType operation = ((ModifyTableState *)node)->operation;
         descent.locks = operation == CMD_UPDATE || operation == CMD_DELETE;
         descent.advice.mode = operation == CMD_DELETE ? LockTupleExclusive : LockTupleNoKeyExclusive;
+        descent.advice.may_set_keys = operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node);
         descent.reads_all = true;
     } else if (IsA(node, AppendState)) {
         descent.advice.is_only_read = false;
@@ -163,7 +171,7 @@ bool advice_give(QueryDesc *query) {
 void advice_read_by_lock(Cursor *cursor) {
     const Advice *advice = &cursor->advice;
     const Search *search = &cursor->search;
-    if (!advice->locker || !advice->is_only_read || advice->locker->ps.qual) return;
+    if (!advice->locker || advice->may_set_keys || !advice->is_only_read || advice->locker->ps.qual) return;
     if (IsolationUsesXactSnapshot() || *cursor->view.moment != MOMENT_NEW) return;
     if (!cursor_seeks_one_row(cursor) || !search->is_exact) return;
     Row row = {.key = search->spans[0].first};
@@ -189,7 +197,7 @@ void advice_lock_ahead(Cursor *cursor, Row *rows, int count) {
     const Advice *advice = &cursor->advice;
     ScanState *node = advice->locker;
     if (!node || advice->expected_rows == 0 || advice->keeping != KEEP_ROW || count < LOCK_AHEAD_ROWS_MIN) return;
-    if (IsA(node, IndexScanState) && !cursor->search.is_exact) return;
+    if (advice->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
     Node *conditions = (Node *)node->ps.plan->qual;
     if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
     Pair *wanted = palloc_array(Pair, count);

@@ -204,6 +204,7 @@ void buffer_load(Space *space) {
         int count = 0;
         for (int size = 0; item && count < PIECE_KEYS_MAX && size < PIECE_BYTES; item = item->next[0]) {
             if (!item->write) continue;
+            space->first_reader = Max(space->first_reader, item->write->seen_from);
             pairs[count++] = (Pair){item->key, item->write->value.length > 0 ? item->write->value : NO_BYTES};
             size += size_in_commit(item);
         }

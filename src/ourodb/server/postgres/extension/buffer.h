@@ -32,6 +32,7 @@ typedef struct {
     SubTransactionId made_in; /* If this transaction made the space: then it is private, and needs no locks. */
     uint64 serial;            /* Rises in the order in which spaces were made. */
     Bytes last_loaded;        /* The highest key that a private space has in the store. */
+    CommandId first_reader;   /* Builds and loads keep no older versions, so earlier commands can't read the space. */
     Size written_bytes;
     MemoryContext memory;
     BufferItem *head;
@@ -73,7 +74,7 @@ Size buffer_written_bytes(void);
 /* Whether a space is private, and every rollback that undoes one of its writes also drops it. */
 bool buffer_can_load(const Space *space);
 
-/* Moves a space's writes to the store, where all commands see them, and frees its items. */
+/* Moves a space's writes to the store, and frees its items. */
 void buffer_load(Space *space);
 
 /* Whether a space can be loaded, and has enough writes for it. */

@@ -1,5 +1,8 @@
 /* A build reads the newest rows, since its lock keeps writers out, sorts the new keys, and loads them in order. The
  * build of a primary key moves the rows themselves to a new space, and then builds the other indexes anew.
+ *
+ * With CONCURRENTLY it reads the rows of one moment. PostgreSQL then marks the index as ready, and waits until all
+ * writers maintain it. The validation compares index and table as of a second moment, and repairs.c mends what differs.
  */
 
 #include "builds.h"
@@ -9,6 +12,7 @@
 #include "keys.h"
 #include "ourodb.h"
 #include "refusals.h"
+#include "repairs.h"
 #include "statement.h"
 
 #include "access/table.h"
@@ -23,6 +27,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 #include "utils/tuplesort.h"
 #include "utils/typcache.h"
 
@@ -33,6 +38,7 @@ typedef struct {
     Relation table;
     Relation index;
     IndexShape *shape;
+    View view;
     Tuplesortstate *sort;
     TupleTableSlot *slot;
     IndexBuildResult *counts;
@@ -48,6 +54,8 @@ void build_put(Bytes key, Bytes value) {
     transaction_put(key, value);
     buffer_relieve(key);
 }
+
+void build_finish(Bytes space) { buffer_space(space)->first_reader = GetCurrentCommandId(false); }
 
 static Datum datum_of(Bytes bytes) { return PointerGetDatum(cstring_to_text_with_len(bytes.data, bytes.length)); }
 
@@ -90,6 +98,7 @@ static void sort_row(Build *build, Row row) {
 static void sort_rows(Build *build) {
     begin_sort(build);
     Cursor *cursor = cursor_over(build->table, relation_space(build->table));
+    cursor->view = build->view;
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
         scratch_begin();
         sort_row(build, *row);
@@ -105,11 +114,12 @@ static void check_duplicate(Build *build, Bytes value) {
     Row row = {.value = value};
     if (shape->has_entries) {
         row.key = bytes_join(relation_space(build->table), value);
-        row.value = transaction_get_one(view_newest(), row.key);
+        row.value = transaction_get_one(build->view, row.key);
     }
     IndexValues own;
     shape_values(shape, row_slot(build->table, row.value), &own);
-    if (shape->is_strict || entry_find_twin(build->table, build->index, own.values, own.nulls, row.key).value.data)
+    if (shape->is_strict ||
+        entry_find_twin(build->table, build->index, build->view, own.values, own.nulls, row.key).value.data)
         report_duplicate(build->table, shape->index, own.values, own.nulls, true);
 }
 
@@ -128,6 +138,7 @@ static void load_sorted(Build *build, Bytes space) {
         scratch_end();
     }
     tuplesort_end(build->sort);
+    build_finish(space);
 }
 
 static void rebuild(Relation table, Oid index) {
@@ -212,6 +223,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     }
     scratch_begin();
     refuse_foreign_locales((Node *)list_make2(info->ii_Expressions, info->ii_Predicate), NULL);
+    build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
     Space *space = buffer_space(relation_space(index));
     /* TRUNCATE empties the indexes of a new table in place. */
     if (space && !is_untouched(space)) build_new_space(index);
@@ -221,6 +233,40 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
     scratch_end();
     return build.counts;
+}
+
+static void compare_sorted(Build *build, Repairs *repairs) {
+    Cursor *cursor = cursor_over(build->table, build->shape->space);
+    cursor->view = build->view;
+    const Pair *stored = cursor_step(cursor, ForwardScanDirection);
+    while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
+        scratch_begin();
+        slot_getallattrs(build->slot);
+        Datum *sorted = build->slot->tts_values;
+        Pair wanted = {bytes_join(build->shape->space, bytes_in(sorted[SORTED_KEY])), bytes_in(sorted[SORTED_VALUE])};
+        for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
+            repairs_add(repairs, *stored);
+        if (stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value))
+            stored = cursor_step(cursor, ForwardScanDirection);
+        else repairs_add(repairs, wanted);
+        scratch_end();
+    }
+    for (; stored; stored = cursor_step(cursor, ForwardScanDirection)) repairs_add(repairs, *stored);
+    cursor_close(cursor);
+    tuplesort_end(build->sort);
+}
+
+void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot snapshot, ValidateIndexState *state) {
+    if (!index_is_searchable(index)) return;
+    scratch_begin();
+    Build build = {table, index, shape_of_index(index), view_of(SnapshotSelf), .counts = &(IndexBuildResult){0}};
+    Repairs *repairs = repairs_create(table, index);
+    sort_rows(&build);
+    compare_sorted(&build, repairs);
+    repairs_carry_out(repairs);
+    scratch_end();
+    /* PostgreSQL drops this snapshot next, and waits for all up to its xmin. Any until now may lack a repair. */
+    snapshot->xmin = ReadNextTransactionId();
 }
 
 double build_copy(Relation from, Relation to) {
@@ -238,34 +284,56 @@ double build_copy(Relation from, Relation to) {
         scratch_end();
     }
     cursor_close(cursor);
+    build_finish(relation_space(to));
     return count;
 }
 
 /* ADD CONSTRAINT ... USING INDEX can make an index primary or deferrable, and gives it the constraint's name. */
-static void rebuild_adopted(RangeVar *name, Constraint *constraint) {
-    if (!constraint->indexname || (constraint->contype != CONSTR_PRIMARY && !constraint->deferrable)) return;
+static List *adopted_names(AlterTableStmt *statement) {
+    List *names = NIL;
+    foreach_node(AlterTableCmd, command, statement->cmds) {
+        if (command->subtype != AT_AddConstraint) continue;
+        Constraint *constraint = castNode(Constraint, command->def);
+        if (constraint->indexname && (constraint->contype == CONSTR_PRIMARY || constraint->deferrable))
+            names = lappend(names, makeString(constraint->conname ? constraint->conname : constraint->indexname));
+    }
+    return names;
+}
+
+static void rebuild_adopted(RangeVar *name, const char *index) {
     CommandCounterIncrement();
     Relation table = table_openrv_extended(name, AccessExclusiveLock, true);
     if (!table) return;
-    char *index = constraint->conname ? constraint->conname : constraint->indexname;
     if (table_is_stored(table)) rebuild(table, get_relname_relid(index, RelationGetNamespace(table)));
     table_close(table, NoLock);
 }
 
 /* ALTER COLUMN TYPE drops indexes and brings them back with their storage, perhaps after the rows got new keys. */
+static bool has_returned(Relation rekeyed, const IndexShape *shape) {
+    Space *space = buffer_space(shape->space);
+    return !space || space->serial < buffer_space(relation_space(rekeyed))->serial;
+}
+
 static void rebuild_returned(Oid oid) {
     Relation table = table_open(oid, NoLock);
     foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
-        Space *space = buffer_space(shape->space);
-        if (!space || space->serial < buffer_space(relation_space(table))->serial) rebuild(table, shape->index);
+        if (has_returned(table, shape)) rebuild(table, shape->index);
     }
     table_close(table, NoLock);
 }
 
-void build_after_alter(AlterTableStmt *statement) {
-    foreach_node(AlterTableCmd, command, statement->cmds) {
-        if (command->subtype == AT_AddConstraint)
-            rebuild_adopted(statement->relation, castNode(Constraint, command->def));
+bool build_is_due(Relation table, Relation index) {
+    for (Statement *statement = current_statement; statement; statement = statement->outer) {
+        if (statement->kind != T_AlterTableStmt) continue;
+        List *adopted = adopted_names((AlterTableStmt *)statement->utility);
+        if (list_member(adopted, makeString(RelationGetRelationName(index)))) return true;
+        if (list_member_oid(statement->rekeyed, RelationGetRelid(table)) && has_returned(table, shape_of_index(index)))
+            return true;
     }
+    return false;
+}
+
+void build_after_alter(AlterTableStmt *statement) {
+    foreach_node(String, index, adopted_names(statement)) rebuild_adopted(statement->relation, strVal(index));
     foreach_oid(table, current_statement->rekeyed) rebuild_returned(table);
 }

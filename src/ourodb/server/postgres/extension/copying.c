@@ -66,6 +66,7 @@ static void move_to_new_space(Relation relation) {
         scratch_end();
     }
     cursor_close(cursor);
+    build_finish(new);
     if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
 }
 

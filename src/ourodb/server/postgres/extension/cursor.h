@@ -15,6 +15,7 @@ typedef struct {
     LimitState *limit;  /* The LIMIT that will end the scan, or NULL. */
     ScanState *locker;  /* The scan's node, if the plan locks each row that the node returns. */
     LockTupleMode mode; /* Of those locks. */
+    bool may_set_keys;  /* Then only the new values tell the mode, and a wait with too weak a lock could deadlock. */
     bool is_only_read;  /* The statement reads nothing else. */
 } Advice;
 

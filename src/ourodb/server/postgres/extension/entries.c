@@ -1,6 +1,9 @@
 /* A strict index has one key for equal values, and claims it (claims.c). In a guarded index, rows that may conflict
  * have entries under one prefix. A transaction locks that prefix, the guard, before it adds or deletes one of them, and
  * then compares the rows themselves.
+ *
+ * In a strict index that is invalid, a key may be another row's, or no row's any more. There a transaction locks each
+ * key at once, and looks at its owner.
  */
 
 #include "entries.h"
@@ -11,6 +14,7 @@
 #include "access/nbtree.h"
 #include "access/xact.h"
 #include "utils/datum.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 /* After an update the executor enters the new version into all indexes, or none. These have its entry already. */
@@ -38,14 +42,42 @@ static void lock_guard(Bytes guard) {
     if (!space_is_private(buffer_space(guard))) transaction_lock(guard, LockTupleExclusive, 0);
 }
 
-static bool has_key(Relation table, IndexShape *shape, Row row, Bytes key) {
+bool entry_is_of_row(Relation table, IndexShape *shape, Bytes key, Row row) {
     IndexValues own;
-    if (!row.value.data || !shape_values(shape, row_slot(table, row.value), &own)) return false;
-    return bytes_equal(key, key_of_values(shape, own.values, own.nulls));
+    if (row.value.length == 0 || !shape_values(shape, row_slot(table, row.value), &own)) return false;
+    return bytes_equal(key, key_of_entry(shape, key_of_values(shape, own.values, own.nulls), own.nulls, row.key));
+}
+
+Row entry_owner(Relation table, IndexShape *shape, Pair entry) {
+    if (!entry.value.data) return (Row){0};
+    Row row = {.key = bytes_join(relation_space(table), entry.value)};
+    row.value = transaction_get_one(view_newest(), row.key);
+    return entry_is_of_row(table, shape, entry.key, row) ? row : (Row){0};
+}
+
+pg_noreturn static void report_outdated(const IndexShape *shape) {
+    ereport(ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
+            errmsg("index \"%s\" has an entry that its row does not give", get_rel_name(shape->index)),
+            errhint("Make sure that the index's functions are immutable, and run REINDEX."));
+}
+
+void entry_check_current(const Cursor *cursor, IndexShape *shape) {
+    if (!shape->may_drift) return;
+    scratch_begin();
+    Bytes key = cursor->page[cursor->position - 1].key;
+    if (!entry_is_of_row(cursor->table, shape, key, *cursor->current)) report_outdated(shape);
+    scratch_end();
+}
+
+/* Earlier claims go first, so that all transactions lock the keys of a row in one order. */
+static Pair lock_entry(Bytes key) {
+    claims_settle();
+    return (Pair){key, transaction_lock(key, LockTupleExclusive, 0)};
 }
 
 /* Returns the row that has a key of a strict index, or else holds the key. */
 static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
+    if (shape->is_invalid) return entry_owner(table, shape, lock_entry(key));
     for (;;) {
         Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
         Bytes value = write ? write->value : transaction_lock(key, LockTupleExclusive, LOCK_IF_ABSENT);
@@ -53,13 +85,9 @@ static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
         View view = view_of(SnapshotSelf);
         Row row = {.key = bytes_join(relation_space(table), value)};
         row.value = transaction_get_one(view, row.key);
-        if (has_key(table, shape, row, key)) return row;
+        if (entry_is_of_row(table, shape, key, row)) return row;
         /* A commit between the two reads has changed the entry too. */
-        if (bytes_equal(transaction_get_one(view, key), value))
-            ereport(
-                ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
-                errmsg("an index of \"%s\" has an entry that its row does not give", RelationGetRelationName(table)),
-                errhint("Make sure that the index's functions are immutable, and run REINDEX."));
+        if (bytes_equal(transaction_get_one(view, key), value)) report_outdated(shape);
     }
 }
 
@@ -77,11 +105,10 @@ static bool has_values(Relation table, Relation index, Row row, const Datum *val
     return true;
 }
 
-Row entry_find_twin(Relation table, Relation index, const Datum *values, const bool *nulls, Bytes row_key) {
+Row entry_find_twin(Relation table, Relation index, View view, const Datum *values, const bool *nulls, Bytes row_key) {
     Bytes guard = key_of_values(shape_of_index(index), values, nulls);
-    lock_guard(guard);
     Cursor *cursor = cursor_open(table);
-    cursor_start(cursor, view_of(SnapshotSelf), search_under(guard), true);
+    cursor_start(cursor, view, search_under(guard), true);
     Row twin = {0};
     for (const Row *row; !twin.value.data && (row = cursor_step(cursor, ForwardScanDirection));) {
         scratch_begin();
@@ -94,6 +121,11 @@ Row entry_find_twin(Relation table, Relation index, const Datum *values, const b
     return twin;
 }
 
+static Row guard_and_find(Relation table, Relation index, const Datum *values, const bool *nulls, Bytes row_key) {
+    lock_guard(key_of_values(shape_of_index(index), values, nulls));
+    return entry_find_twin(table, index, view_of(SnapshotSelf), values, nulls, row_key);
+}
+
 void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls) {
     IndexShape *shape = shape_of_index(index);
     Bytes key = key_of_values(shape, values, nulls);
@@ -102,7 +134,7 @@ void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values,
     cursor_start(cursor, view_of(SnapshotSelf), search, shape->has_entries);
     if (index->rd_index->indisexclusion) lock_guard(key);
     else if (shape->is_strict) cursor_answer(cursor, claim_or_find(cursor->table, shape, key));
-    else cursor_answer(cursor, entry_find_twin(cursor->table, index, values, nulls, NO_BYTES));
+    else cursor_answer(cursor, guard_and_find(cursor->table, index, values, nulls, NO_BYTES));
 }
 
 static void put_entry(Relation table, IndexShape *shape, const Datum *values, const bool *nulls, Row row) {
@@ -112,9 +144,13 @@ static void put_entry(Relation table, IndexShape *shape, const Datum *values, co
     while (!row_is_version(row, write->value)) write = write->older;
     if (shape->has_entries) {
         Bytes key = key_of_entry(shape, key_of_values(shape, values, nulls), nulls, row.key);
+        Row owner = shape->is_strict && shape->is_invalid ? claim_or_find(table, shape, key) : (Row){0};
+        if (owner.value.data && !bytes_equal(owner.key, row.key))
+            report_duplicate(table, shape->index, values, nulls, false);
         item = buffer_put(key, bytes_from(row.key, SPACE_BYTES), write->seen_from);
     }
-    if (shape->is_strict && shape_constrains(shape, nulls)) claim_written(table, shape, item, write);
+    if (shape->is_strict && !shape->is_invalid && shape_constrains(shape, nulls))
+        claim_written(table, shape, item, write);
 }
 
 bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row,
@@ -128,7 +164,7 @@ bool entry_insert(Relation table, Relation index, const Datum *values, const boo
     }
     /* The executor checks an exclusion constraint itself, with a scan. */
     if (!shape->is_guarded || shape->info->ii_ExclusionOps || !shape_constrains(shape, nulls)) return true;
-    if (!entry_find_twin(table, index, values, nulls, row.key).value.data) return true;
+    if (!guard_and_find(table, index, values, nulls, row.key).value.data) return true;
     if (check != UNIQUE_CHECK_PARTIAL) report_duplicate(table, shape->index, values, nulls, false);
     return false;
 }
@@ -137,7 +173,10 @@ static void delete_entry(IndexShape *shape, Row row, TupleTableSlot *slot, Comma
     IndexValues old;
     if (!shape_values(shape, slot, &old)) return;
     Bytes key = key_of_values(shape, old.values, old.nulls);
-    BufferItem *item = buffer_put(key_of_entry(shape, key, old.nulls, row.key), NO_BYTES, command + 1);
+    Bytes entry = key_of_entry(shape, key, old.nulls, row.key);
+    bool may_be_foreign = shape->is_strict && (shape->is_invalid || shape->may_drift);
+    if (may_be_foreign && !bytes_equal(lock_entry(entry).value, bytes_from(row.key, SPACE_BYTES))) return;
+    BufferItem *item = buffer_put(entry, NO_BYTES, command + 1);
     if (!shape_constrains(shape, old.nulls)) return;
     if (shape->is_strict) claim_deleted(item);
     else lock_guard(key);

@@ -17,7 +17,16 @@ void entries_delete(Relation table, Row row, CommandId command);
 bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command);
 
 /* Another row with these values in a guarded unique index; it has no value if there is none. */
-Row entry_find_twin(Relation table, Relation index, const Datum *values, const bool *nulls, Bytes row_key);
+Row entry_find_twin(Relation table, Relation index, View view, const Datum *values, const bool *nulls, Bytes row_key);
+
+/* Whether a row, which may have no value, calls for an entry with this key. */
+bool entry_is_of_row(Relation table, IndexShape *shape, Bytes key, Row row);
+
+/* The newest row that an entry names. It has no value if the entry has none, or is outdated. */
+Row entry_owner(Relation table, IndexShape *shape, Pair entry);
+
+/* Raises an error if an outdated entry has led the cursor to its row. */
+void entry_check_current(const Cursor *cursor, IndexShape *shape);
 
 /* Starts a cursor over the rows that may conflict with these values. Until the transaction ends, no more can come. */
 void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls);

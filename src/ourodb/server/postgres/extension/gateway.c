@@ -6,6 +6,7 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 
+#include "access/subtrans.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -13,6 +14,7 @@
 #include "storage/lmgr.h"
 #include "storage/pmsignal.h"
 #include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
@@ -250,14 +252,26 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
     return cell_count / 2;
 }
 
+/* XactLockTableWait goes from a released savepoint straight to the whole transaction. It would sleep through a rollback
+ * between the two, which hands this backend the row.
+ */
+static void wait_for_end(TransactionId holder) {
+    for (; TransactionIdIsValid(holder); holder = SubTransGetParent(holder)) {
+        LOCKTAG tag;
+        SET_LOCKTAG_TRANSACTION(tag, holder);
+        LockAcquire(&tag, ShareLock, false, false);
+        LockRelease(&tag, ShareLock, false);
+        if (!TransactionIdIsInProgress(holder)) return;
+    }
+}
+
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
 static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
     if (line->inbox.len > 0 || fill_inbox(line, 0)) return;
     if (LockTimeout > 0 && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LockTimeout))
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("canceling statement due to lock timeout"));
-    if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder))
-        XactLockTableWait(holder, NULL, NULL, XLTW_None);
+    if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
 }
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {

@@ -58,6 +58,11 @@ static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid,
     return is_alone;
 }
 
+static IndexBulkDeleteResult *delete_many(IndexVacuumInfo *info, IndexBulkDeleteResult *result,
+                                          IndexBulkDeleteCallback is_dead, void *state) {
+    return index_is_stored(info->index) ? NULL : original(info->index)->ambulkdelete(info, result, is_dead, state);
+}
+
 static IndexBulkDeleteResult *clean_up(IndexVacuumInfo *info, IndexBulkDeleteResult *result) {
     return index_is_stored(info->index) ? NULL : original(info->index)->amvacuumcleanup(info, result);
 }
@@ -128,6 +133,8 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     if (!cursor->view.moment) start_search(scan, direction);
     if (!cursor_step(cursor, direction)) return false;
+    if (cursor->row_space.data && scan->xs_snapshot->snapshot_type != SNAPSHOT_DIRTY)
+        entry_check_current(cursor, shape_of_index(scan->indexRelation));
     ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
     scan->xs_heaptid = cursor_ctid(cursor);
     scan->xs_recheck = !cursor->search.is_exact;
@@ -154,6 +161,7 @@ Datum index_handler(PG_FUNCTION_ARGS) {
     method->original = *routine;
     routine->ambuild = build;
     routine->aminsert = insert;
+    routine->ambulkdelete = delete_many;
     routine->amvacuumcleanup = clean_up;
     routine->ambeginscan = begin_scan;
     routine->amrescan = rescan;

@@ -7,8 +7,10 @@
 #include <math.h>
 
 #include "buffer.h"
+#include "builds.h"
 #include "ourodb.h"
 #include "search.h"
+#include "snapshots.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -136,9 +138,9 @@ static bool is_ahead_of_moment(Relation table, Relation index) {
 static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relation) {
     foreach_node(IndexOptInfo, info, relation->indexlist) {
         Relation index = index_open(info->indexoid, NoLock);
-        bool is_ahead = is_ahead_of_moment(table, index);
+        bool is_ahead = is_ahead_of_moment(table, index) || snapshot_is_imported_before(index);
         root->glob->transientPlan |= is_ahead;
-        if (is_ahead || !index_is_searchable(index))
+        if (is_ahead || !index_is_searchable(index) || build_is_due(table, index))
             relation->indexlist = foreach_delete_current(relation->indexlist, info);
         index_close(index, NoLock);
         info->amcanparallel = false;

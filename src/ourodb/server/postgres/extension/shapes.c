@@ -10,11 +10,14 @@
 #include "ourodb.h"
 
 #include "access/genam.h"
+#include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/pg_collation.h"
+#include "catalog/pg_depend.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_opfamily.h"
+#include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
@@ -128,6 +131,24 @@ static Bitmapset *inputs_of(const IndexInfo *info) {
     return inputs;
 }
 
+/* The index's expressions can't tell, because PostgreSQL has inlined functions there. */
+static bool calls_user_function(Oid index) {
+    ScanKeyData keys[2];
+    ScanKeyInit(&keys[0], Anum_pg_depend_classid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(RelationRelationId));
+    ScanKeyInit(&keys[1], Anum_pg_depend_objid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(index));
+    Relation dependencies = table_open(DependRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(dependencies, DependDependerIndexId, true, NULL, lengthof(keys), keys);
+    bool is_found = false;
+    for (HeapTuple row; !is_found && (row = systable_getnext(scan));) {
+        Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
+        if (dependency->refclassid != ProcedureRelationId && dependency->refclassid != OperatorRelationId) continue;
+        is_found = !OidIsValid(getExtensionOfObject(dependency->refclassid, dependency->refobjid));
+    }
+    systable_endscan(scan);
+    table_close(dependencies, AccessShareLock);
+    return is_found;
+}
+
 static void *describe_index(Relation index) {
     Form_pg_index form = index->rd_index;
     IndexShape *shape = palloc0(offsetof(IndexShape, columns) + form->indnkeyatts * sizeof(KeyColumn));
@@ -145,6 +166,8 @@ static void *describe_index(Relation index) {
     shape->is_guarded = !shape->is_strict && (form->indisunique || form->indisexclusion);
     shape->holds_rows = shape->is_strict && form->indisprimary;
     shape->has_entries = !shape->holds_rows;
+    shape->is_invalid = shape->has_entries && !form->indisvalid;
+    shape->may_drift = calls_user_function(shape->index);
     Relation table = RelationIdGetRelation(form->indrelid);
     shape->space = relation_space(shape->holds_rows ? table : index);
     RelationClose(table);
@@ -157,7 +180,7 @@ static void *describe_table(Relation table) {
         Relation index = index_open(oid, RowExclusiveLock);
         IndexShape *of_index = shape_of_index(index);
         if (of_index->holds_rows) shape->primary = of_index;
-        if (of_index->has_entries) shape->indexes = lappend(shape->indexes, of_index);
+        if (of_index->has_entries && index->rd_index->indisready) shape->indexes = lappend(shape->indexes, of_index);
         shape->has_exclusion |= index->rd_index->indisexclusion;
         index_close(index, RowExclusiveLock);
     }

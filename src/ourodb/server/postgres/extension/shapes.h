@@ -30,6 +30,8 @@ typedef struct {
     bool holds_rows;  /* It is a strict primary key, and its keys are those of the rows. */
     bool is_strict;   /* It is unique, immediate and exact, so the claim of one key checks a row. */
     bool is_guarded;  /* It has another constraint, which needs a lock on the values and a scan. */
+    bool is_invalid;  /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
+    bool may_drift;   /* It calls a user's function, which may come to return something else. */
     bool is_btree;
     Bitmapset *inputs; /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
     IndexInfo *info;
@@ -41,7 +43,7 @@ typedef struct {
 
 typedef struct {
     IndexShape *primary; /* The index that holds the rows, or NULL. */
-    List *indexes;       /* The shapes with entries. */
+    List *indexes;       /* The shapes with entries that writers maintain. */
     bool has_exclusion;
 } TableShape;
 

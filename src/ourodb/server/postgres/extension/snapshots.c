@@ -5,10 +5,16 @@
 #include "builtins.h"
 #include "transaction.h"
 
+#include "access/htup_details.h"
 #include "storage/fd.h"
+#include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/plancache.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
+
+static LocalTransactionId last_to_import;
 
 static FILE *open_snapshot(const char *name, const char *mode) {
     return AllocateFile(psprintf("pg_snapshots/%s", name), mode);
@@ -32,6 +38,13 @@ void snapshot_import_moment(const char *name) {
         ereport(ERROR, errcode_for_file_access(), errmsg("could not read the snapshot \"%s\": %m", name));
     }
     FreeFile(file);
+    last_to_import = MyProc->vxid.lxid;
+    ResetPlanCache();
+}
+
+bool snapshot_is_imported_before(Relation index) {
+    return last_to_import == MyProc->vxid.lxid &&
+           XidInMVCCSnapshot(HeapTupleHeaderGetXmin(index->rd_indextuple->t_data), GetTransactionSnapshot());
 }
 
 void snapshots_init(void) { builtin_replace(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot, export_snapshot); }

@@ -222,11 +222,6 @@ static double refuse_index_method(Relation table, Relation index, IndexInfo *inf
     refuse(psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam)), "Use a btree or hash index.");
 }
 
-static void refuse_validation(Relation table, Relation index, IndexInfo *info, Snapshot snapshot,
-                              struct ValidateIndexState *state) {
-    refuse("building an index concurrently", "Leave out CONCURRENTLY.");
-}
-
 static bool needs_toast_table(Relation table) { return false; }
 
 static const TableAmRoutine routine = {
@@ -263,7 +258,7 @@ static const TableAmRoutine routine = {
     .scan_analyze_next_block = next_sample_block,
     .scan_analyze_next_tuple = next_sample_row,
     .index_build_range_scan = refuse_index_method,
-    .index_validate_scan = refuse_validation,
+    .index_validate_scan = build_validate,
     .relation_size = size_of_fork,
     .relation_needs_toast_table = needs_toast_table,
     .relation_estimate_size = planner_estimate_size,

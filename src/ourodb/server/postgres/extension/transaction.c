@@ -11,6 +11,7 @@
 
 #include "buffer.h"
 #include "embargo.h"
+#include "refusals.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -60,6 +61,12 @@ void transaction_fix_moment(void) {
 
 static Moment *moment_for(View view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
 
+static void check_reader(View view, const Space *space) {
+    if (!space || view.command >= space->first_reader) return;
+    refuse("reading a table as it was before the transaction's own index build, rewrite or large COPY",
+           "Declare the cursor afterwards, or make the function that reads the table VOLATILE.");
+}
+
 static Bytes readable(Bytes value) { return value.length > 0 ? value : NO_BYTES; }
 
 int transaction_get_some(View view, Pair *pairs, int count) {
@@ -68,9 +75,11 @@ int transaction_get_some(View view, Pair *pairs, int count) {
     int *positions = palloc_array(int, count);
     int asked_count = 0;
     for (int i = 0; i < count; i++) {
+        Space *space = buffer_space(pairs[i].key);
+        check_reader(view, space);
         Write *write = item_write_seen(buffer_find(pairs[i].key), view.command);
         pairs[i].value = write ? readable(write->value) : NO_BYTES;
-        if (write || !space_may_store(buffer_space(pairs[i].key), pairs[i].key)) continue;
+        if (write || !space_may_store(space, pairs[i].key)) continue;
         positions[asked_count] = i;
         asked[asked_count++] = pairs[i];
     }
@@ -120,6 +129,7 @@ static int merge(View view, Span span, bool is_backward, const Pair *stored, int
 
 int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs) {
     Space *space = buffer_space(span->first);
+    check_reader(view, space);
     Span covered = *span;
     int count = 0;
     *pairs = NULL;

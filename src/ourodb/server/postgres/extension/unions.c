@@ -6,6 +6,7 @@
 
 #include "unions.h"
 
+#include "entries.h"
 #include "keys.h"
 
 #include "utils/memutils.h"
@@ -75,6 +76,7 @@ bool union_step(TableScan *scan) {
     for (; scan->branch < list_length(scan->branches); scan->branch++) {
         if (!scan->cursor->view.moment) start_branch(scan);
         for (const Row *row; (row = cursor_step(scan->cursor, ForwardScanDirection));) {
+            entry_check_current(scan->cursor, ((Branch *)list_nth(scan->branches, scan->branch))->shape);
             if (!was_found_before(scan, *row)) return true;
         }
         cursor_reset(scan->cursor);

@@ -1,4 +1,4 @@
-/* Before a statement runs, this refuses what OuroDB lacks, chooses a table's access method, and removes CONCURRENTLY. */
+/* Before a statement runs, this refuses what OuroDB lacks, and chooses a table's access method. */
 
 #include "utility.h"
 
@@ -6,6 +6,7 @@
 #include "databases.h"
 #include "ourodb.h"
 #include "refusals.h"
+#include "reindexing.h"
 #include "sequences.h"
 #include "snapshots.h"
 
@@ -76,36 +77,6 @@ static void choose_methods(Node *statement) {
     }
 }
 
-static void warn_of_lock(const char *command, const char *waiters) {
-    ereport(WARNING, errmsg("OuroDB runs %s without CONCURRENTLY", command),
-            errdetail("%s wait until the transaction has ended.", waiters));
-}
-
-/* PostgreSQL has its own rules for temporary tables and catalogs, and its own error for a missing name. */
-static bool may_be_stored(RangeVar *name) {
-    if (!name) return true;
-    Oid relation = RangeVarGetRelid(name, NoLock, true);
-    return relation >= FirstNormalObjectId && get_rel_persistence(relation) != RELPERSISTENCE_TEMP;
-}
-
-static void remove_concurrently(Node *statement, bool is_top_level) {
-    if (IsA(statement, IndexStmt) && ((IndexStmt *)statement)->concurrent) {
-        if (!may_be_stored(((IndexStmt *)statement)->relation)) return;
-        PreventInTransactionBlock(is_top_level, "CREATE INDEX CONCURRENTLY");
-        ((IndexStmt *)statement)->concurrent = false;
-        warn_of_lock("CREATE INDEX", "Writes to the table");
-    } else if (IsA(statement, ReindexStmt)) {
-        ReindexStmt *reindex = (ReindexStmt *)statement;
-        if (reindex->kind == REINDEX_OBJECT_SYSTEM || !may_be_stored(reindex->relation)) return;
-        foreach_node(DefElem, option, reindex->params) {
-            if (strcmp(option->defname, "concurrently") != 0 || !defGetBoolean(option)) continue;
-            PreventInTransactionBlock(is_top_level, "REINDEX CONCURRENTLY");
-            option->arg = (Node *)makeInteger(false);
-            warn_of_lock("REINDEX", "Reads and writes of the table");
-        }
-    }
-}
-
 /* The statement, if it is a SET of this name. */
 static VariableSetStmt *as_set(Node *statement, const char *name) {
     VariableSetStmt *set = IsA(statement, VariableSetStmt) ? (VariableSetStmt *)statement : NULL;
@@ -138,7 +109,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     }
     refusals_check_statement(statement);
     choose_methods(statement);
-    remove_concurrently(statement, context == PROCESS_UTILITY_TOPLEVEL);
+    if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
     statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
     finish_statement(statement);
