@@ -142,6 +142,14 @@ def test_a_client_that_takes_no_answers_is_not_read(ring: Seated, monkeypatch: p
     assert (client.wait(numbers[-1]).status, client.readings) == (OK, [False, True])
 
 
+def test_a_client_that_takes_no_answers_still_unlocks(ring: Seated) -> None:
+    holder, other = ring.connect(), ring.connect()
+    holder.ok(LOCK, [key(1)], mode=UPDATE, count=1, moment=77)
+    holder.session.set_writable(False)
+    holder.send(UNLOCK, [])
+    assert other.wait(other.send(LOCK, [key(1)], mode=UPDATE, count=1)).status == OK
+
+
 def test_an_unlock_ends_a_wait_past_other_requests(ring: Seated) -> None:
     holder, waiter = ring.connect(), ring.connect()
     holder.ok(LOCK, [key(1)], mode=UPDATE, count=1, moment=77)

@@ -1,7 +1,7 @@
 """One client's connection to the gateway: carries out its requests in their order, and answers them (``protocol``).
 
 A request with wrong cells gets an error. Bytes that are no request, and a wrong greeting, close the connection. The
-session stops reading while many requests wait, and begins none while the client doesn't take its answers.
+session stops reading while many requests wait, and only unlocks while the client doesn't take its answers.
 """
 
 from __future__ import annotations
@@ -147,7 +147,8 @@ class Session:
                 return
             if self._verb == LOCK:
                 self._cancel_wait()
-            if self._verb != IDLE or not self._is_writable:
+            # A cancelled client leaves its answer unread, and must not keep its locks for that.
+            if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
                 return
             try:
                 self._begin(self._requests.take())
