@@ -247,6 +247,13 @@ class Config:
         "",
         "Settings of PostgreSQL, as NAME=VALUE with blanks between them: 'max_connections=300 work_mem=16MB'.",
     )
+    postgres_keys: int = _option(
+        0,
+        "Rows and index entries that one of PostgreSQL's transactions may lock and write; give all nodes the same."
+        f" 0 for {limits.OPEN_KEYS_PER_MB} for each MiB of --memory-mb.",
+        least=limits.OPEN_KEYS_MIN,
+        most=limits.OPEN_KEYS_MAX,
+    )
     postgres_bin: str = _option("", "Folder with the programs of PostgreSQL 18, if the node doesn't find it.")
     postgres_user: str = _option(
         "", "User of the system that PostgreSQL runs as if the node is root's; nobody if not given."

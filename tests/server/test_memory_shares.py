@@ -62,6 +62,13 @@ def test_joins_get_what_the_node_leaves_of_a_limit() -> None:
     assert within(4096, memory_mb=400).joins_mb == 100
 
 
+def test_the_bound_of_an_open_transaction_follows_the_memory() -> None:
+    keys = {mb: within(mb).postgres_keys for mb in (0, 256, 2048, 65536)}
+    assert keys == {0: 1_000_000, 256: 50_000, 2048: 256_000, 65536: 1_000_000}
+    assert within(65536, memory_mb=1024, processes=2).postgres_keys == 128_000
+    assert within(256, postgres_keys=700_000).postgres_keys == 700_000
+
+
 def test_local_rings_stay_small_on_a_large_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memory, "memory_bytes", lambda: 1 << 40)
     monkeypatch.setattr(memory, "memory_limit_bytes", lambda: None)

@@ -231,7 +231,7 @@ class Member:
             random,
             lambda command, done: self._evaluator.compile(command, done),
         )
-        self.lock_server = LockServer(participants, notices)
+        self.lock_server = LockServer(participants, notices, self.config.postgres_keys)
         write_server = WriteServer(
             participants, Branches(participants, notices), self.lock_server, self.replica
         )

@@ -692,7 +692,12 @@ async def _serve(config: Config) -> int:
             return 0
         starting.result()
         compiler = daemon.member.processor.compiler
-        garbage = Garbage(daemon.scheduler, lambda: len(daemon.member.slicer) > 0, lambda: compiler.planned)
+        garbage = Garbage(
+            daemon.scheduler,
+            lambda: len(daemon.member.slicer) > 0,
+            lambda: compiler.planned,
+            lambda: sum(replica.lock_count for replica in daemon.member.range_store.replicas.values()),
+        )
         garbage.start()
         daemon.passes.add_flusher(garbage.end_pass)
         sys.stdout.write(

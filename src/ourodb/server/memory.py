@@ -73,8 +73,15 @@ def divided(config: Config, machine_mb: int, limit_mb: int) -> Config:
         sizes["joins_mb"] = min(max(part_mb // 4, limits.JOINS_MB_MIN), small["joins_mb"])
     else:
         sizes = {name: max(sizes.get(name, 0), mb) for name, mb in small.items()}
+    sizes["postgres_keys"] = config.postgres_keys or _open_keys(part_mb or limit_mb // 2)
     options: dict[str, Any] = sizes | given
     return replace(config, **options)
+
+
+def _open_keys(part_mb: int) -> int:
+    """Return the bound of an open transaction for a process with this memory; 0 MiB: it has no limit."""
+    keys = part_mb * limits.OPEN_KEYS_PER_MB or limits.OPEN_KEYS_MAX
+    return min(max(keys, limits.OPEN_KEYS_MIN), limits.OPEN_KEYS_MAX)
 
 
 def _small(limit_mb: int, given: dict[str, int]) -> dict[str, int]:

@@ -11,6 +11,8 @@ import psycopg2
 import pytest
 from tests.postgres.tables.sessions import outcome, run
 
+from ourodb.testing import cluster
+
 NOISE = Random(1).randbytes(4000).hex()
 COLUMNS = "(id int PRIMARY KEY, u int UNIQUE, padding text STORAGE EXTERNAL)"
 COUNTS = "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM t WHERE u BETWEEN -99999 AND 0)"
@@ -33,6 +35,16 @@ def test_a_copy_over_the_limit_of_a_commit_joins_old_rows_and_keeps_its_constrai
     copy(one, range(10, 9000))
     assert run(one, f"COMMIT; {COUNTS}") == [(8999, 8999)]
     assert outcome(one, "UPDATE t SET padding = padding || 'y'") == "54000"
+
+
+def test_little_memory_bounds_a_transaction_but_no_copy(postgres_programs, connect):
+    with cluster(nodes=1, postgres=True, options=["--memory-mb=256"]) as ring:
+        one = connect(ring.postgres_url())
+        run(one, "CREATE TABLE t AS SELECT 0 n; CREATE INDEX ON t (n)")
+        with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="64,000 rows.*--postgres-keys"):
+            run(one, "INSERT INTO t SELECT generate_series(1, 32001)")
+        one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO("1\n" * 33_000))
+        assert run(one, "SELECT count(*) FROM t") == [(33_001,)]
 
 
 def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, connect):

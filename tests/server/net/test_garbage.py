@@ -85,12 +85,17 @@ def test_a_cache_is_not_scanned_while_it_fills_or_turns_over(monkeypatch: pytest
 
 def test_frozen_cycles_go_once_the_heap_has_grown(monkeypatch: pytest.MonkeyPatch) -> None:
     scheduler, knot = Scheduler(), Knot()
-    Garbage(scheduler, lambda: False).start()
+    locks = 0
+    Garbage(scheduler, lambda: False, locks=lambda: locks).start()
     seen = weakref.ref(knot)
     del knot
     scheduler.run()
     assert seen() is not None
+    locks = 1 << 40
     monkeypatch.setattr(sys, "getallocatedblocks", lambda: 1 << 40)
+    scheduler.run()
+    assert seen() is not None, "row locks explain the growth"
+    locks = 0
     scheduler.run()
     assert seen() is None
 

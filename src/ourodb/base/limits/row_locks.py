@@ -9,12 +9,27 @@ from ourodb.base.limits.requests import KIB, MIB, PAXOS_TIMEOUT_MS
 OPEN_KEYS_MAX: int = 1_000_000
 """Keys that one transaction locks or writes. Large commits take turns to keep a seat's intents within it, too."""
 
+OPEN_KEYS_PER_MB: Final = 250
+OPEN_KEYS_MIN: Final = 50_000
+"""A node with little memory lowers that bound to so many keys for each MiB, but no further than this."""
+
+OPEN_KEY_BYTES: Final = 256
+"""When commits take turns, so many bytes of their writes count as one more key."""
+
+UNSAVED_INTENTS_MAX: int = 4_096
+"""A replica saves its intents once so many have changed. All of a large commit at once would cost it the lead."""
+
+MANY_LOCKS_MIN: int = 16_384
+"""A range with so many row locks and intents puts off a split, which would go through them without a pause. It also
+keeps a slow leader, since their load may be the cause.
+"""
+
 OPEN_LOCKED_BYTES_MAX: int = 64 * MIB
 """The keys that one transaction locks, and the values in the answer to one LOCK."""
 
 ROW_LOCKS_BYTES_MAX: int = 512 * MIB
 ROW_LOCK_BYTES: Final = 256
-"""The row locks of one node's leaders, and what each counts beside its position."""
+"""The row locks of one node's leaders, if it allows ``OPEN_KEYS_MAX``, and what each counts beside its position."""
 
 OPEN_PIECE_KEYS_MAX: int = 512
 OPEN_PIECE_BYTES_MAX: int = 512 * KIB

@@ -33,6 +33,8 @@ SCANNED_MAX: Final = 20_000
 """With more old objects a collection is due, and freezes its survivors."""
 CACHED_BLOCKS: Final = 6_000_000
 """Above the blocks of Python's allocator that full caches take."""
+LOCK_BLOCKS: Final = 16
+"""Above those of a row lock or an intent, at its replica and its gateway."""
 
 EVERY_MS: Final = 30_000
 """The interval between collections on a node that doesn't grow."""
@@ -54,17 +56,23 @@ class Garbage:
     """Runs the collections of old objects."""
 
     def __init__(
-        self, scheduler: Scheduler, is_busy: Callable[[], bool], planned: Callable[[], int] = lambda: 0
+        self,
+        scheduler: Scheduler,
+        is_busy: Callable[[], bool],
+        planned: Callable[[], int] = lambda: 0,
+        locks: Callable[[], int] = lambda: 0,
     ) -> None:
         """
         Args:
             is_busy: whether a large request is being carried out.
             planned: counts the statements that were compiled.
+            locks: counts the row locks and intents. They go by themselves, and a scan of a million costs an election.
         """
         self._scheduler = scheduler
         self._is_busy = is_busy
         self._retries = 0
         self._planned = planned
+        self._locks = locks
         self._look_plans = 0
         self._look_s = 0.0
         self._promotions = 0
@@ -100,7 +108,7 @@ class Garbage:
             self._scheduler.after(RETRY_MS, self._collect)
             return
         self._retries = 0
-        if sys.getallocatedblocks() > self._blocks_max:
+        if sys.getallocatedblocks() > self._blocks_max + LOCK_BLOCKS * self._locks():
             gc.unfreeze()
             self._collect_and_freeze()
         else:

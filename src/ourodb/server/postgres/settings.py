@@ -12,6 +12,7 @@ import shlex
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from ourodb.base import limits
 from ourodb.config import Config
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.postgres.run_folder import RunFolder
@@ -45,6 +46,7 @@ def own_settings(config: Config, folder: RunFolder) -> dict[str, str]:
     """The settings that the node depends on."""
     return FIXED | {
         "listen_addresses": "*" if config.listen == "::" else config.listen,
+        "ourodb.keys_max": str(config.postgres_keys or limits.OPEN_KEYS_MAX),
         "port": str(config.postgres),
         "unix_socket_directories": f'"{folder.home}"',
         "hba_file": str(folder.login_rules),

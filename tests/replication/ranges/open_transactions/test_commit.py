@@ -43,6 +43,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     TOO_LARGE,
 )
 from ourodb.sim.disk import Conditions
+from ourodb.storage.engine.families import DATA
 
 pytestmark = pytest.mark.slow
 
@@ -164,6 +165,25 @@ def test_the_longest_keys_fit_into_entries(ring: Seated) -> None:
     client = ring.connect()
     client.commit(rows)
     assert client.get(*rows) == list(rows.values())
+
+
+def test_a_replica_saves_many_intents_as_they_come(ring: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 3)
+    monkeypatch.setattr(limits, "UNSAVED_INTENTS_MAX", 4)
+    client, rows = ring.connect(), dict.fromkeys(map(key, range(10, 40)), NEW)
+    always(ring, steps.RESOLVE, HOLD)
+    client.commit(rows)
+    ring.run_for(0.5)
+    ledger = ring.replica(2, A).intents.incarnation.to_bytes(4, "big")
+    assert len(list(ring.node(2).ports.store.scan(DATA, ledger, ledger + b"\xff"))) >= len(rows) - 3 - 4
+    ring.kill(2)
+    ring.start(2)
+    ring.fate = everything_passes
+    ring.let_in()
+    ring.lead(A, 2)
+    assert lock(client, *rows) == [NEW] * len(rows)
+    client.close()
+    ring.until(lambda: is_clean(ring))
 
 
 def test_large_commits_take_turns_up_to_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:

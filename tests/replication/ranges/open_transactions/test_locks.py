@@ -47,6 +47,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     UPDATE,
 )
 from ourodb.replication.ranges.open_transactions.rows import position_of
+from ourodb.replication.ranges.placement.slow_nodes import DISK, SlowNodes
 from ourodb.sim.disk import SIM_WARM_KEYS_MAX, Conditions
 
 pytestmark = pytest.mark.slow
@@ -365,6 +366,20 @@ def test_a_crowded_node_refuses_the_large_transaction_first(
     large.close()
     ring.run_for(0.1)
     assert lock(small, B) == [None]
+
+
+def test_a_split_and_a_slow_leader_wait_for_many_locks(ring: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MANY_LOCKS_MIN", 2)
+    ring.connect().commit(dict.fromkeys(map(key, range(10, 30)), bytes(1000)))
+    client, node = holder(ring, A, B), ring.node(1)
+    node.range_store.auto_split.bytes_max = 15_000
+    monkeypatch.setattr(SlowNodes, "_find_cause", lambda self: DISK if self._peers is node.peers else "")
+    ring.run_for(15)
+    assert (ring.id(1) in node.peers.slow, len(node.view.ranges)) == (True, 2)
+    monkeypatch.setattr(SlowNodes, "_find_cause", lambda self: "")
+    ring.until(lambda: not node.peers.slow)
+    client.commit({A: NEW})
+    ring.until(lambda: len(node.view.ranges) == 3)
 
 
 def test_locks_read_cold_rows(ring: Seated) -> None:

@@ -39,7 +39,7 @@ class Commits:
 
     Attributes:
         end_seat: called with the reason if an outcome stays unknown.
-        large_keys: the keys of the large commits under way.
+        large_keys: the keys of the large commits under way, and more for their bytes.
     """
 
     def __init__(self, leaders: Leaders, end_seat: Callable[[str], None]) -> None:
@@ -91,6 +91,7 @@ class Commit:
         self._anchor = anchor or keys[0]
         self._written = keys
         self._values = values
+        self._bytes = 0
         self._answer = answer
         self._keys = keys
         """The written and the locked keys that are to have no intents, ascending."""
@@ -107,6 +108,7 @@ class Commit:
         ticket, only_locked = self._ticket, []
         for at, key in enumerate(self._written):
             ticket.writes[key] = self._values[at]
+            self._bytes += len(key) + len(self._values[at] or b"")
             if not (at + 1) % limits.STEP_UNITS:
                 yield 1
         for at, key in enumerate(ticket.grants):
@@ -117,9 +119,9 @@ class Commit:
         if only_locked:
             self._keys = sorted(self._written + only_locked)
         ticket.anchor = position_of(self._anchor)
-        if len(self._keys) > limits.OPEN_KEYS_MAX:
+        if len(self._keys) > self._leaders.server.keys_max:
             self._leaders.end(ticket)
-            answer_too_large(self._answer)
+            answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:
             self._admit()
         else:
@@ -145,10 +147,12 @@ class Commit:
     def _admit(self) -> None:
         """Begin, once the replicas' memory has room for the intents."""
         if len(self._keys) > limits.OPEN_PIECE_KEYS_MAX:
-            if self._commits.large_keys + len(self._keys) > limits.OPEN_KEYS_MAX:
+            most = self._leaders.server.keys_max
+            weight = min(len(self._keys) + self._bytes // limits.OPEN_KEY_BYTES, most)
+            if self._commits.large_keys + weight > most:
                 self._leaders.after(RETRY_MS, self._admit)
                 return
-            self._large_keys = len(self._keys)
+            self._large_keys = weight
             self._commits.large_keys += self._large_keys
         if self._is_blind:
             self._run(steps.HOLD, [self._anchor], self._anchored)

@@ -32,7 +32,7 @@ _FAILURES: Final = {
     steps.DEPOSED: (protocol.ABORTED, "another server has taken over; connect again"),
     steps.CROWDED: (
         protocol.TOO_LARGE,
-        "a node has no room for more row locks; lock fewer rows in a transaction",
+        "a node has no room for more row locks (--postgres-keys); lock fewer rows, or run large transactions in turn",
     ),
     steps.FULL: (protocol.DISK_FULL, ""),
     steps.BROKEN: (protocol.FAILED, ""),
@@ -45,9 +45,9 @@ def answer_failure(answer: Answer, reply: Reply) -> None:
     answer(status, 0, [text.encode() or reply.detail])
 
 
-def answer_too_large(answer: Answer) -> None:
+def answer_too_large(answer: Answer, keys_max: int) -> None:
     text = (
-        f"a transaction may lock and write {limits.OPEN_KEYS_MAX:,} rows and index entries, and lock"
+        f"a transaction may lock and write {keys_max:,} rows and index entries (--postgres-keys), and lock"
         f" {limits.OPEN_LOCKED_BYTES_MAX // limits.MIB} MiB of keys; use smaller transactions"
     )
     answer(protocol.TOO_LARGE, 0, [text.encode()])

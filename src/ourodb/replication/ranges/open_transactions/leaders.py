@@ -80,6 +80,7 @@ class Leaders:
         self.clock = clock
         self.peers = server.shared.client.peers
         self.slicer = server.shared.slicer
+        self.server = server
         self.seat = seat
         self.is_closed = False
         self._client = server.shared.client

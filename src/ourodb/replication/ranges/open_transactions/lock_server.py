@@ -26,7 +26,8 @@ from ourodb.replication.ranges.write_messages import RowRequest
 class LockServer:
     """The leaders' side of one node. It has no timer while no transaction has a grant here."""
 
-    def __init__(self, shared: Participants, notices: Notices) -> None:
+    def __init__(self, shared: Participants, notices: Notices, keys_max: int) -> None:
+        self._keys_max = keys_max
         self.shared = shared
         self.notices = notices
         self._store = shared.client.range_store
@@ -41,6 +42,11 @@ class LockServer:
         self._alarm = Alarm(shared.client.scheduler, limits.ROW_LOCK_TICK_MS, self._tick)
         notices.listeners[SeatHeartbeat] = self._on_heartbeat
         shared.recovery.recover_rows = partial(recover, shared.recovery, self.is_alive)
+
+    @property
+    def keys_max(self) -> int:
+        """The keys of one transaction for which this node has the memory."""
+        return self._keys_max or limits.OPEN_KEYS_MAX
 
     def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
         step = LeaderStep(self._store, replica, request, answer)
@@ -73,7 +79,7 @@ class LockServer:
 
     def _is_crowded(self, replica: RangeReplica, transaction: bytes) -> bool:
         """Whether the node has no room for more of a transaction's locks. The last eighth is for small ones."""
-        most = limits.ROW_LOCKS_BYTES_MAX
+        most = limits.ROW_LOCKS_BYTES_MAX * self.keys_max // limits.OPEN_KEYS_MAX
         if self._size < most - most // 8:
             return False
         grant = self._table_of(replica).grants.get(transaction)

@@ -125,11 +125,11 @@ class Transaction:
             if keeps_lock(wish.flags, value):
                 self._note_lock(wish, keys[at], reply.detail)
         if (
-            len(self._modes) > limits.OPEN_KEYS_MAX
+            len(self._modes) > self._leaders.server.keys_max
             or max(self._key_bytes, wish.size) > limits.OPEN_LOCKED_BYTES_MAX
         ):
             self._undo(wish.turn)
-            answer_too_large(wish.answer)
+            answer_too_large(wish.answer, self._leaders.server.keys_max)
 
     def _note_lock(self, wish: _Wish, key: bytes, grant: bytes) -> None:
         before = self._modes.get(key, -1)

@@ -85,6 +85,10 @@ class AutoSplit:
         replica = self._replicas.get(number)
         return replica is not None and replica.leads and not self._can_split(number)
 
+    def _is_put_off(self, number: int, size: int) -> bool:
+        """A split waits for large transactions, unless the range is far too large."""
+        return self._replicas[number].has_many_locks and size < self.bytes_max + limits.RANGE_BYTES_MAX
+
     def _measured(self, sizes: Mapping[int, tuple[int, int]]) -> None:
         large = [
             number
@@ -93,6 +97,7 @@ class AutoSplit:
         ]
         # Only one is split at a time, so all are measured again, even if they go idle.
         self._written.update(dict.fromkeys(large))
+        large = [number for number in large if not self._is_put_off(number, sizes[number][1])]
         if large:
             number, seemed = large[0], sizes[large[0]][1]
             self._slicer.add(self._cutting(number, seemed), partial(self._failed, number, seemed))
@@ -110,6 +115,9 @@ class AutoSplit:
             self._is_busy = False
             return
         self._again.pop(number, None)
+        if self._is_put_off(number, seemed):
+            self._is_busy = False
+            return
         log.info("a range is split", range=number, keyspace=range_.keyspace, bytes=size)
         self._submit(SplitRange(number, at, is_automatic=True), self._decided)
 

@@ -190,6 +190,11 @@ class Intents:
             apply_with_reserve(store, writes)
         self._saved = rows
 
+    @property
+    def should_save(self) -> bool:
+        """Whether so much has changed that ``save`` shouldn't wait for the log's compaction."""
+        return False
+
     def keep(self, range_: Range) -> None:
         """Drop what lies outside the range, and is saved: after a split the new range's replica has it."""
         for position in [each for each in self.promises if not range_.has(each)]:

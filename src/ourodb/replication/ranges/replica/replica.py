@@ -741,6 +741,16 @@ class RangeReplica:
         """Whether this replica leads, and no move, split or merge of the range is in progress."""
         return self.leads and not (self.range.target_replicas or self.range.sealed or self.lacks_split)
 
+    @property
+    def lock_count(self) -> int:
+        """Of the row locks and intents."""
+        return len(self.intents.promises) + (0 if self.locks.rows is None else self.locks.rows.count)
+
+    @property
+    def has_many_locks(self) -> bool:
+        """Whether large open transactions are under way here."""
+        return self.lock_count >= limits.MANY_LOCKS_MIN
+
     def _refuse(self, concerns: Callable[[Change], bool] = lambda change: True) -> None:
         """Fail all waiting reads, and the matching changes that aren't proposed yet, with ``NotLeading``."""
         self._changes.refuse(self.leader, concerns)
@@ -853,6 +863,8 @@ class RangeReplica:
         has_resolved = len(merged) < len(mutations) and self.intents.follow(mutations)
         if head.epoch > self.epoch_applied or head.epoch < self.range.since:
             # A range that is split off starts from the store.
+            self.save_intents()
+        elif len(merged) < len(mutations) and self.intents.should_save:
             self.save_intents()
         if has_resolved:
             self.read_gate.recheck()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator
 
+from ourodb.base import limits
 from ourodb.base.ports import Store, Write
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
@@ -55,6 +56,7 @@ class RowIntents(Intents):
     def __init__(self, table: Table) -> None:
         super().__init__(table)
         self.transactions: dict[bytes, Promised] = {}
+        self._last_id = b""
         self._changed: dict[tuple[bytes, bytes], None] = {}
         """The position and transaction of the rows that the store lacks, or should lack."""
 
@@ -110,6 +112,10 @@ class RowIntents(Intents):
             else:
                 self._saved[place] = row
 
+    @property
+    def should_save(self) -> bool:
+        return len(self._changed) > limits.UNSAVED_INTENTS_MAX
+
     def keep(self, range_: Range) -> None:
         super().keep(range_)
         for transaction in list(self.transactions):
@@ -122,6 +128,10 @@ class RowIntents(Intents):
         return None if intent is None else intent.row
 
     def _follow(self, position: bytes, transaction: bytes, row: bytes) -> bool:
+        # The intents of a piece share one object as their id.
+        if transaction != self._last_id:
+            self._last_id = transaction
+        transaction = self._last_id
         has_ended = super()._follow(position, transaction, row)
         intent, place = self.find(position, transaction), (position, transaction)
         if intent is not None:

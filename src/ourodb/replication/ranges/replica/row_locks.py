@@ -82,6 +82,8 @@ class RowLocks:
         self._intents = intents
         self._last = 0
         self._locks: dict[bytes, list[RowLock]] = {}
+        """No list here ever changes, so the positions of one request share theirs."""
+        self._newest: list[RowLock] = []
         self._queues: dict[bytes, dict[RowGrant, None]] = {}
 
     def grant_of(self, transaction: bytes) -> RowGrant:
@@ -117,7 +119,11 @@ class RowLocks:
         """Lock a position that has no blocker."""
         if grant.modes.get(position, -1) < mode:
             grant.modes[position] = mode
-            self._locks.setdefault(position, []).append(RowLock(grant, mode, turn, tag))
+            last = self._newest[0] if self._newest else None
+            if last is None or last.grant is not grant or last.turn != turn or last.mode != mode:
+                self._newest = [RowLock(grant, mode, turn, tag)]
+            others = self._locks.get(position)
+            self._locks[position] = self._newest if others is None else others + self._newest
             self.size += limits.ROW_LOCK_BYTES + len(position)
 
     def release(self, grant: RowGrant, position: bytes, turn: int = 0) -> None:
@@ -184,6 +190,7 @@ class RowLocks:
                     left -= 1
                 if not grant.modes:
                     del self.grants[grant.transaction]
+                    self._newest = []
 
     def take_out(self, start: bytes) -> dict[bytes, list[RowLock]]:
         """Remove and return the locks from a position on."""
@@ -205,6 +212,11 @@ class RowLocks:
             for lock in locks:
                 table.take(table.grants[lock.grant.transaction], position, lock.mode, lock.turn, lock.tag)
         return table
+
+    @property
+    def count(self) -> int:
+        """Of the locked positions."""
+        return len(self._locks)
 
     @property
     def held_since_ms(self) -> int | None:

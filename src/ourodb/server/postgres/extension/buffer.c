@@ -16,6 +16,7 @@
 
 enum {
     LEVELS = 10,
+    WRITE_BYTES_MIN = 2 * sizeof(int32) + SPACE_BYTES,
     MEMORY_BYTES_MAX = 176 << 20,
     MEMORY_CHECK_BYTES = 1 << 20,
     BLOCK_BYTES_MAX = 1 << 20,
@@ -41,6 +42,8 @@ static Size unchecked_bytes;
 List *buffer_spaces(void) { return spaces; }
 
 Size buffer_written_bytes(void) { return written_bytes; }
+
+bool buffer_is_full(void) { return written_bytes >= (Size)gateway_keys_max() * WRITE_BYTES_MIN; }
 
 void buffer_charge(Size bytes) {
     unchecked_bytes += bytes;

@@ -71,6 +71,9 @@ void buffer_grant(Bytes key, LockTupleMode mode, Bytes stored);
 
 Size buffer_written_bytes(void);
 
+/* Whether the writes may soon be more than a commit takes. */
+bool buffer_is_full(void);
+
 /* Whether a space is private, and every rollback that undoes one of its writes also drops it. */
 bool buffer_can_load(const Space *space);
 

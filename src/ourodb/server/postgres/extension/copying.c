@@ -18,7 +18,7 @@
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
 
-enum { EMPTY_TABLE_BYTES = 2 << 20, FULL_BUFFER_BYTES = 16 << 20 };
+enum { EMPTY_TABLE_BYTES = 2 << 20 };
 
 /* PostgreSQL passes its state of COPY only to its own callback for errors. */
 static CopyFromState running_copy(void) {
@@ -49,7 +49,7 @@ static bool is_empty_in_store(Relation table) {
 
 /* Takes the table's lock, if it is time for new spaces. */
 static bool lock_for_move(Relation table, const Space *space) {
-    if (buffer_written_bytes() < FULL_BUFFER_BYTES)
+    if (!buffer_is_full())
         return space->written_bytes >= EMPTY_TABLE_BYTES && is_empty_in_store(table) &&
                ConditionalLockRelation(table, AccessExclusiveLock);
     LockRelation(table, AccessExclusiveLock);

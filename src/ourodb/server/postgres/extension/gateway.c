@@ -56,14 +56,19 @@ typedef struct {
 
 static char *socket_path;
 static char *seat;
+static int keys_max;
 static Line lines[2];
 
 void gateway_init(void) {
     DefineCustomStringVariable("ourodb.socket", "The socket of the node's gateway.", NULL, &socket_path, "",
                                PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+    DefineCustomIntVariable("ourodb.keys_max", "The keys that a transaction may lock and write.", NULL, &keys_max,
+                            1000000, 1, INT_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
     DefineCustomStringVariable("ourodb.seat", "The number of this server's seat.", NULL, &seat, "0", PGC_POSTMASTER, 0,
                                NULL, NULL, NULL);
 }
+
+int gateway_keys_max(void) { return keys_max; }
 
 bool gateway_is_configured(void) { return socket_path[0] != '\0'; }
 

@@ -37,6 +37,9 @@ void gateway_init(void);
 /* Whether ourodb.socket is set. */
 bool gateway_is_configured(void);
 
+/* The keys that a transaction may lock and write. */
+int gateway_keys_max(void);
+
 Moment gateway_moment(void);
 
 /* Fills in the values. Like gateway_scan, it replaces MOMENT_NEW by the moment that the gateway took. */

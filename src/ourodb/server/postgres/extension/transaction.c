@@ -241,8 +241,8 @@ void transaction_commit(void) {
     int fate_count = list_fates(fates);
     foreach_ptr(Space, space, buffer_spaces()) {
         /* A load costs the store less than a commit. */
-        if (space_is_private(space) && (space->last_loaded.data || buffer_written_bytes() > LARGE_COMMIT_BYTES))
-            buffer_load(space);
+        bool is_large = buffer_written_bytes() > LARGE_COMMIT_BYTES || buffer_is_full();
+        if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
     }
     if (transaction.changes_catalog) impose_embargoes();
     Pair *writes = palloc_array(Pair, list_writes(NULL));
