@@ -41,7 +41,7 @@ def test_little_memory_bounds_a_transaction_but_no_copy(postgres_programs, conne
     with cluster(nodes=1, postgres=True, options=["--memory-mb=256"]) as ring:
         one = connect(ring.postgres_url())
         run(one, "CREATE TABLE t AS SELECT 0 n; CREATE INDEX ON t (n)")
-        with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="64,000 rows.*--postgres-keys"):
+        with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match=r"64,000 rows.*--postgres-keys"):
             run(one, "INSERT INTO t SELECT generate_series(1, 32001)")
         one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO("1\n" * 33_000))
         assert run(one, "SELECT count(*) FROM t") == [(33_001,)]

@@ -372,7 +372,7 @@ def test_a_split_and_a_slow_leader_wait_for_many_locks(ring: Seated, monkeypatch
     monkeypatch.setattr(limits, "MANY_LOCKS_MIN", 2)
     ring.connect().commit(dict.fromkeys(map(key, range(10, 30)), bytes(1000)))
     client, node = holder(ring, A, B), ring.node(1)
-    node.range_store.auto_split.bytes_max = 15_000
+    node.range_store._auto_split.bytes_max = 15_000
     monkeypatch.setattr(SlowNodes, "_find_cause", lambda self: DISK if self._peers is node.peers else "")
     ring.run_for(15)
     assert (ring.id(1) in node.peers.slow, len(node.view.ranges)) == (True, 2)

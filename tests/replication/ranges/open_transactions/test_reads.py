@@ -9,6 +9,7 @@ from tests.harness.seated import Client, Seated, cells_of, key, space
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
 
 from ourodb.base import limits
+from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.ranges.open_transactions.protocol import (
     ABORTED,
@@ -237,6 +238,25 @@ def test_replicas_without_the_history_give_only_unchanged_rows() -> None:
     assert client.ask(SCAN, [key(3), key(9)], moment=moment, count=9).cells == [key(3), b"old"]
     assert client.ask(GET, [key(1)], moment=moment).status == HISTORY_GONE
     assert client.ask(SCAN, [key(2), key(9)], moment=moment, count=9).status == HISTORY_GONE
+
+
+@pytest.mark.slow
+def test_a_snapshot_during_moves_gives_its_rows_or_lacks_the_history() -> None:
+    ring = Seated(6)
+    ring.move(key(1), 0, 1, 2)
+    client, old = ring.connect(), {key(at): b"old" for at in range(0, 20, 2)}
+    moment, turn = client.commit(old), 0
+    for indexes, may_fail in [((2, 3, 4), False), ((0, 2, 5), False), ((3, 4, 5), True), ((0, 1, 2), True)]:
+        # A replica that comes back sooner still has its history.
+        ring.run_for(10)
+        ring.submit(PlaceRanges(((ring.range_of(key(1)).id, tuple(map(ring.id, indexes))),)))
+        while ring.range_of(key(1)).target_replicas:
+            turn += 1
+            client.commit({key(turn % 20): b"new" if turn % 3 else None})
+            answer = client.ask(SCAN, [key(0), key(20)], moment=moment, count=99)
+            assert answer.cells == cells_of(old) or (may_fail and answer.status == HISTORY_GONE)
+            ring.run_for(0.05)
+    assert answer.status == HISTORY_GONE
 
 
 def test_a_moment_from_before_the_history_is_an_error() -> None:

@@ -17,6 +17,7 @@ from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import InvalidRequest
+from ourodb.replication.ranges.open_transactions.requests import Refused
 
 pytestmark = pytest.mark.slow
 
@@ -122,6 +123,16 @@ def test_the_copies_follow_a_cluster_that_grows():
         lambda: [len(one.nodes) for one in ring.node(0).view.ranges.values()] == [3], 60
     )
     assert ring.events == [("seated", 0)]
+
+
+def test_a_longer_history_brings_no_moment_back():
+    ring = Candidates(1)
+    node = ring.node(ring.holder())
+    ring.done(0, f'ALTER KEYSPACE "{CLOSED_KEYSPACE}" WITH history_seconds = 7200')
+    spaces, now_us = node.seat.gateway.cleaner.spaces, node.ports.clock.wall_us()
+    spaces.check_moment(b"any key", now_us - 3_590_000_000)
+    with pytest.raises(Refused, match="older than the history"):
+        spaces.check_moment(b"any key", now_us - 3_610_000_000)
 
 
 def test_the_log_ends_and_refuses_seats():

@@ -191,7 +191,7 @@ def test_full_disks_take_a_drop_and_clear_it_with_its_history(stage: Space) -> N
     for index in range(3):
         old = b"".join(name for name, _ in ring.node(index).ports.store.scan(PAST, b"", b"\xff"))
         assert (ring.stored(index, space(1)), key(12) in old, key(0, 2) in old) == ([], False, True)
-    assert client.ask(GET, [key(0)], moment=dead_us - 1).status == HISTORY_GONE
+    assert client.ask(GET, [key(0, 2)], moment=dead_us - 1).status == HISTORY_GONE
     assert (client.get(key(0, 2)), states(ring)) == ([b"value 0"], [])
 
 

@@ -32,11 +32,21 @@ class Cleaner:
         self._wall_us = wall_us
         self._alarm = Alarm(ranges.client.scheduler, limits.CLEANER_TICK_MS, self._step)
         self.spaces = Spaces(self._alarm.arm)
+        self._retained_s = self._retention_s()
         self._is_busy = False
         self._chosen: list[bytes] = []
         """The spaces that are being cleared, ascending."""
         self._spans: list[tuple[bytes, bytes, int]] = []
         """What is left of them, as ``Advance`` takes it."""
+
+    def view_changed(self) -> None:
+        """A retention that is raised brings no moment back."""
+        before_s, self._retained_s = self._retained_s, self._retention_s()
+        if before_s < self._retained_s:
+            self._forget_before(self._ranges.clock.now_us() - before_s * MICROS)
+
+    def _forget_before(self, at_us: int) -> None:
+        self.spaces.forgotten_us = max(self.spaces.forgotten_us, at_us)
 
     def _step(self) -> None:
         if self._is_busy or self._ranges.is_closed:
@@ -66,19 +76,24 @@ class Cleaner:
         now_us, most = self._wall_us(), limits.CLEARED_SPACES_MAX
         abandoned = self.spaces.take_ended(ABANDONED, now_us - limits.CLEANER_ABANDONED_MS * 1000, most)
         dead = self.spaces.take_ended(DEAD, now_us - self._kept_s() * MICROS, most - len(abandoned))
+        if dead and self._needs_space():
+            self._forget_before(max(dead.values()))
         self._chosen = sorted({**abandoned, **dead})
         self._spans = [
             (position_of(each), position_of(end_of(each)), dead.get(each, 0)) for each in self._chosen
         ]
 
     def _kept_s(self) -> int:
+        return limits.CLEANER_FULL_DISK_S if self._needs_space() else self._retention_s()
+
+    def _retention_s(self) -> int:
         view = self._ranges.client.range_store.view
-        if view.backups.run is None and self._has_full_disk():
-            return limits.CLEANER_FULL_DISK_S
         return retention_s(view, view.schema.keyspaces[CLOSED_KEYSPACE])
 
-    def _has_full_disk(self) -> bool:
-        full = self._ranges.client.range_store.full_disks.nodes()
+    def _needs_space(self) -> bool:
+        """Whether a replica's disk is full, and no backup under way needs the dead spaces."""
+        store = self._ranges.client.range_store
+        full = store.full_disks.nodes() if store.view.backups.run is None else []
         return any(node in range_.holders for node in full for range_ in self._ranges.all())
 
     def _clear(self) -> None:

@@ -45,7 +45,8 @@ class SeatGateway:
         clock = SeatClock(node.clock.wall_us)
         self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
         transactions = Transactions(node.lock_server, CLOSED_KEYSPACE, seat, clock, ranges.floors, self._end)
-        spaces = Cleaner(ranges, transactions, node.clock.wall_us).spaces
+        self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
+        spaces = self.cleaner.spaces
         self._context = SessionContext(ranges, SeatConfirmation(ranges), transactions, spaces, self.counters)
 
     def open(self, done: Callable[[], None]) -> None:

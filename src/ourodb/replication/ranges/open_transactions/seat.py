@@ -105,6 +105,8 @@ class Candidate:
         if seat.number != self._number:
             self.resign(f"node {seat.node} has taken it" if seat.node else "the metadata log has ended it")
             self._number, self._silent_ms = seat.number, 0
+        if self._held is not None:
+            self._held.cleaner.view_changed()
         if self._listener is not None or seat.node == self._peers.me:
             self._soon.arm()
 

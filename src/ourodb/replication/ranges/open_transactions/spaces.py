@@ -19,7 +19,7 @@ from heapq import heappop, heappush
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.replication.ranges.open_transactions.protocol import ABORTED, SPACE_BYTES
+from ourodb.replication.ranges.open_transactions.protocol import ABORTED, HISTORY_GONE, SPACE_BYTES
 from ourodb.replication.ranges.open_transactions.requests import OWN_SPACE, Refused
 
 BUILDING: Final = b"b"
@@ -43,6 +43,8 @@ class Spaces:
     Attributes:
         states: of those that aren't live.
         orphans: those that the store has as building, and whose makers have ended.
+        forgotten_us: earlier moments lack their history, though the retention covers them. A replica that has fetched
+            its rows since can't tell, and would miss the rows whose tombstones were purged.
     """
 
     def __init__(self, on_garbage: Callable[[], None]) -> None:
@@ -52,6 +54,7 @@ class Spaces:
         """
         self.states: dict[bytes, bytes] = {}
         self.orphans: list[bytes] = []
+        self.forgotten_us = 0
         self._on_garbage = on_garbage
         self._made_us: dict[bytes, int] = {}
         """When this seat committed its live spaces. Those of earlier seats are older than all its moments."""
@@ -64,6 +67,9 @@ class Spaces:
 
     def check_moment(self, key: bytes, at_us: int) -> None:
         """Refuse a read of a space as of a moment before its commit, which would miss rows of its table."""
+        if at_us < self.forgotten_us:
+            text = "the snapshot is older than the history, which a full disk may cut short; run the transaction again"
+            raise Refused(text, HISTORY_GONE)
         if self._made_us.get(key[:SPACE_BYTES], 0) > at_us:
             text = "a table or index was created or rewritten after the snapshot was taken; run the transaction again"
             raise Refused(text, ABORTED)
