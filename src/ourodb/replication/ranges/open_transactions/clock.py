@@ -11,6 +11,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 
+from ourodb.base import limits
+
 
 class Flight:
     """A commit without a final outcome.
@@ -25,9 +27,15 @@ class Flight:
 
     def __init__(self, keys: list[bytes], after_us: int) -> None:
         self.keys = keys
-        self.key_set = set(keys)
+        self.key_set = set(keys) if len(keys) <= limits.OPEN_PIECE_KEYS_MAX else None
         self.after_us = after_us
         self.readers: list[Callable[[bool], None]] = []
+
+    def has(self, key: bytes) -> bool:
+        """A large commit has no set, which would take long to build."""
+        if self.key_set is not None:
+            return key in self.key_set
+        return self.keys[bisect_left(self.keys, key, 0, len(self.keys) - 1)] == key
 
     def wake(self, has_ended: bool) -> None:
         while self.readers:
@@ -69,7 +77,7 @@ class SeatClock:
             if flight.after_us >= at_us:
                 break
             for key in keys:
-                if key in flight.key_set:
+                if flight.has(key):
                     return flight
         return None
 
