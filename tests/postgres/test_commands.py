@@ -73,7 +73,7 @@ def test_the_cores_of_a_machine_have_one_server(tmp_path: Path, postgres_program
         url = f"postgresql://postgres@{address}:{port}/postgres?connect_timeout=3"
         assert url in log.read_text().partition(" ready: 2 cores")[2], log.read_text()
         assert run_psql(postgres_programs, url, ["SELECT 1"]) == "1"
-        assert os.geteuid() or not (tmp_path / "data").stat().st_mode & 0o007
+        assert not (tmp_path / "data").stat().st_mode & 0o007
     finally:
         process.terminate()
         assert process.wait() == 0
@@ -88,14 +88,17 @@ def test_postgresql_judges_the_settings_before_the_node_starts(tmp_path: Path) -
     assert not data.exists()
 
 
-def test_a_node_warns_of_what_its_own_user_opens() -> None:
-    def warning(**options: str) -> str:
-        installation = Installation(Config(postgres=free_port(), **options), None)
+def test_a_node_that_shares_its_user_warns_and_closes_its_folder(tmp_path: Path) -> None:
+    def shared(**options: str) -> Installation:
+        installation = Installation(Config(postgres=free_port(), data=str(tmp_path), **options), None)
         installation.account = installation.account._replace(uid=os.geteuid())
-        return installation.warning()
+        return installation
 
-    assert "every user of this machine can run programs" in warning()
-    assert not warning(postgres_password="p")
+    assert "every user of this machine can run programs" in shared().warning()
+    assert not shared(postgres_password="p").warning()
+    tmp_path.chmod(0o755)
+    shared().close_data_folder()
+    assert tmp_path.stat().st_mode & 0o777 == 0o750
 
 
 def test_passwords_and_tls() -> None:

@@ -206,6 +206,16 @@ def _with_postgres(plan: RingPlan, asked: Asked, former_port: int = 0) -> RingPl
     return plan if port == present else replace(plan, options=(*plan.options, f"--postgres={port}"))
 
 
+def _check_postgres_password(plan: RingPlan) -> None:
+    """Raises LayoutError if other options would open a PostgreSQL that has asked for passwords."""
+    config, given = _serve_config(plan), parser().parse_args(plan.options)
+    if config.postgres and not config.postgres_password and given.postgres_password is None:
+        raise LayoutError(
+            "after --: these options replace the ring's, so its PostgreSQL would ask for no password;"
+            " repeat --postgres-password, or turn it off with --postgres-password ''"
+        )
+
+
 def _prepare_postgres(plan: RingPlan) -> None:
     """Find PostgreSQL and build the extension, once for all nodes. Raises LayoutError."""
     config = _serve_config(plan)
@@ -310,13 +320,15 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
             raise LayoutError(
                 f"the ring in {shown(folder)} was made with {name} {present}, which can't be changed"
             )
-    former_port = _postgres_port(plan)
+    former = _serve_config(plan)
     if asked.options:
         # Other options don't take a ring's TLS away, unless they bring a certificate of their own.
         keeps_tls = (folder / CA).exists() and _has_own_tls(folder, plan) and not config.tls_cert
         plan = replace(plan, options=asked.options)
         plan = _secured(folder, plan) if keeps_tls else plan
-    plan = _with_postgres(plan, asked, former_port)
+    plan = _with_postgres(plan, asked, former.postgres)
+    if former.postgres_password:
+        _check_postgres_password(plan)
     if asked.tls:
         plan = _secured(folder, plan)
     count = len(plan.members)

@@ -97,11 +97,12 @@ class Installation:
         return ""
 
     def close_data_folder(self) -> None:
-        """Keep the server's user away from the store's files, also from those of the other cores."""
-        if not self.account.is_shared:
-            data = self.config.data_path
-            if CORES_VARIABLE in os.environ:
-                data = ring_around(data) or data
+        """Keep other users, such as the server's, away from the store's files, also from those of the other cores."""
+        data = self.config.data_path
+        if CORES_VARIABLE in os.environ:
+            data = ring_around(data) or data
+        # A container's volume may belong to another user.
+        if not self.account.is_shared or data.stat().st_uid == os.geteuid():
             data.chmod(stat.S_IMODE(data.stat().st_mode) & ~stat.S_IRWXO)
 
     def new_folder(self) -> RunFolder:
