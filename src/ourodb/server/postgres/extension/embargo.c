@@ -4,8 +4,29 @@
 
 #include "embargo.h"
 
+#include <sys/mman.h>
+
 #include "catalog/pg_class.h"
+#include "port/atomics.h"
 #include "storage/lock.h"
+#include "utils/resowner.h"
+
+/* Of all backends. While it is 0, readers spare themselves the lock. */
+static pg_atomic_uint32 *embargo_count;
+static int own_count;
+
+static void on_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level, void *argument) {
+    if (own_count == 0 || phase != RESOURCE_RELEASE_AFTER_LOCKS || !is_top_level) return;
+    pg_atomic_fetch_sub_u32(embargo_count, own_count);
+    own_count = 0;
+}
+
+void embargo_init(void) {
+    embargo_count = mmap(NULL, sizeof *embargo_count, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (embargo_count == MAP_FAILED) ereport(FATAL, errmsg("OuroDB's extension cannot map shared memory: %m"));
+    pg_atomic_init_u32(embargo_count, 0);
+    RegisterResourceReleaseCallback(on_release, NULL);
+}
 
 /* PostgreSQL locks relations by another kind of tag. */
 static LOCKTAG tag_of(Bytes key) {
@@ -19,9 +40,12 @@ static LOCKTAG tag_of(Bytes key) {
 void embargo_impose(Bytes prefix) {
     LOCKTAG tag = tag_of(prefix);
     LockAcquire(&tag, RowExclusiveLock, false, false);
+    pg_atomic_fetch_add_u32(embargo_count, 1);
+    own_count++;
 }
 
 void embargo_wait(Bytes key) {
+    if (pg_atomic_read_membarrier_u32(embargo_count) == 0) return;
     LOCKTAG tag = tag_of(key);
     LockAcquire(&tag, ShareLock, false, false);
     LockRelease(&tag, ShareLock, false);

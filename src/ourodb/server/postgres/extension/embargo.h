@@ -4,6 +4,8 @@
 
 #include "bytes.h"
 
+void embargo_init(void);
+
 /* For each space that a transaction with DDL writes, before the store's commit. It ends with the transaction. */
 void embargo_impose(Bytes prefix);
 

@@ -8,6 +8,7 @@
 #include "ourodb.h"
 
 #include "catalog.h"
+#include "embargo.h"
 #include "planner.h"
 #include "shapes.h"
 #include "statement.h"
@@ -41,6 +42,7 @@ void _PG_init(void) {
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
     gateway_init();
+    embargo_init();
     shapes_init();
     statement_init();
     planner_init();
