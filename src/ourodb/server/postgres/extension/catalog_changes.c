@@ -12,6 +12,7 @@
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/catalog.h"
+#include "catalog/pg_largeobject.h"
 #include "storage/bufmgr.h"
 #include "storage/sinval.h"
 #include "utils/lsyscache.h"
@@ -40,13 +41,15 @@ static bool is_removed_here(HeapTupleHeader row) {
     return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetUpdateXid(row));
 }
 
-static void search_page(Page page, CatalogChanges *changes) {
+static void search_page(Relation catalog, Page page, CatalogChanges *changes) {
     for (OffsetNumber offset = FirstOffsetNumber; offset <= PageGetMaxOffsetNumber(page); offset++) {
         ItemId item = PageGetItemId(page, offset);
         if (!ItemIdIsNormal(item)) continue;
         HeapTupleData row = {.t_len = ItemIdGetLength(item), .t_data = (HeapTupleHeader)PageGetItem(page, item)};
         bool is_added = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row.t_data));
         if (is_added == is_removed_here(row.t_data)) continue;
+        if (!is_added && RelationGetRelid(catalog) == LargeObjectRelationId)
+            row.t_len = row.t_data->t_hoff + offsetof(FormData_pg_largeobject, data);
         List **rows = is_added ? &changes->added : &changes->removed;
         *rows = lappend(*rows, heap_copytuple(&row));
     }
@@ -60,7 +63,7 @@ CatalogChanges changed_rows(Relation catalog) {
         if (VM_ALL_VISIBLE(catalog, block, &map)) continue;
         Buffer buffer = ReadBuffer(catalog, block);
         LockBuffer(buffer, BUFFER_LOCK_SHARE);
-        if (BufferGetLSNAtomic(buffer) > XactLastCommitEnd) search_page(BufferGetPage(buffer), &changes);
+        if (BufferGetLSNAtomic(buffer) > XactLastCommitEnd) search_page(catalog, BufferGetPage(buffer), &changes);
         UnlockReleaseBuffer(buffer);
     }
     if (BufferIsValid(map)) ReleaseBuffer(map);

@@ -7,7 +7,7 @@
 #include "nodes/pg_list.h"
 #include "utils/relcache.h"
 
-/* Copies of heap tuples. An updated row is in both lists. */
+/* Copies of heap tuples. An updated row is in both lists. A removed page of a large object has only its key. */
 typedef struct {
     List *removed;
     List *added;
