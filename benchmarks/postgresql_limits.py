@@ -57,7 +57,14 @@ def steps_of(keys: int) -> list[tuple[str, list[str], str, int]]:
 
 def outcome_of(ring: Ring, statement: str) -> str:
     """The statement's answer, if any. Unlike ``ring.psql``, this waits for any time."""
-    command = [str(find_programs() / "psql"), "-XqAt", "-vVERBOSITY=verbose", "-c", statement, ring.postgres_url()]
+    command = [
+        str(find_programs() / "psql"),
+        "-XqAt",
+        "-vVERBOSITY=verbose",
+        "-c",
+        statement,
+        ring.postgres_url(),
+    ]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     return REFUSED if REFUSED in done.stderr else done.stderr or done.stdout.strip() or DONE
 
@@ -101,6 +108,7 @@ def main() -> None:
     parser.add_argument(
         "--keys", type=int, default=100_000, help="the nodes' --postgres-keys; 66,000 or more"
     )
+    parser.add_argument("--skip", type=int, choices=(0, 1, 4), default=0, help="leave out the first steps")
     parser.add_argument("--steps", type=int, help="end after so many")
     arguments = parser.parse_args()
     options = ["--durability=group", "--memory-mb=512", f"--postgres-keys={arguments.keys}"]
@@ -113,7 +121,7 @@ def main() -> None:
         print(
             "| step | outcome | the nodes' processor seconds | their peaks, MiB |\n| --- | --- | ---: | ---: |"
         )
-        for name, statements, expected, rows in steps_of(arguments.keys)[: arguments.steps]:
+        for name, statements, expected, rows in steps_of(arguments.keys)[arguments.skip : arguments.steps]:
             before = processor_s(pids)
             outcomes = set(pool.map(partial(outcome_of, ring), statements))
             found = outcome_of(ring, READ)

@@ -16,10 +16,13 @@ OPEN_KEYS_MIN: Final = 50_000
 OPEN_KEY_BYTES: Final = 256
 """When commits take turns, so many bytes of their writes count as one more key."""
 
+RESERVE_CATALOG_BYTES_MAX: Final = KIB
+"""A larger value of the catalog may use only the first half of a disk's reserve."""
+
 UNSAVED_INTENTS_MAX: int = 4_096
 """A replica saves its intents once so many have changed. All of a large commit at once would cost it the lead."""
 
-MANY_LOCKS_MIN: int = 16_384
+MANY_LOCKS_MIN: int = 4_096
 """A range with so many row locks and intents puts off a split, which would go through them without a pause. It also
 keeps a slow leader, since their load may be the cause.
 """

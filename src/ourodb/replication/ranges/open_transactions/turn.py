@@ -296,6 +296,8 @@ class Turn:
                 if value:
                     return Space.AMPLE
                 needed = Space.LOW
+            elif isinstance(value, bytes) and len(value) > limits.RESERVE_CATALOG_BYTES_MAX:
+                needed = Space.LOW
         return needed
 
     def _make(self) -> Sequence[Mutation]:
