@@ -72,6 +72,7 @@ def test_a_duplicate_of_a_row_that_the_index_lacks_fails_the_build(either_url, c
     build.open_gate(2)
     run(build.writer, "COMMIT")
     assert build.future.result(PATIENCE_S) == "23505"
+    run(build.writer, "VACUUM FULL t")
     assert run(build.writer, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass") == [(False,)]
     run(build.writer, "DELETE FROM t WHERE id = 201")
     run(build.writer, "REINDEX INDEX CONCURRENTLY i")

@@ -42,6 +42,7 @@ typedef struct {
     Tuplesortstate *sort;
     TupleTableSlot *slot;
     IndexBuildResult *counts;
+    bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
 } Build;
 
 Bytes build_new_space(Relation relation) {
@@ -85,7 +86,7 @@ static void sort_row(Build *build, Row row) {
     IndexValues own;
     if (!shape_values(shape, row_slot(build->table, row.value), &own)) return;
     Bytes key = key_of_values(shape, own.values, own.nulls);
-    bool is_unique = shape_constrains(shape, own.nulls) && !shape->info->ii_ExclusionOps;
+    bool is_unique = shape_constrains(shape, own.nulls) && !shape->info->ii_ExclusionOps && !build->allows_duplicates;
     Datum *sorted = ExecClearTuple(build->slot)->tts_values;
     sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(shape, key, own.nulls, row.key), SPACE_BYTES));
     sorted[SORTED_VALUE] = datum_of(shape->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));
@@ -223,6 +224,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     }
     scratch_begin();
     refuse_foreign_locales((Node *)list_make2(info->ii_Expressions, info->ii_Predicate), NULL);
+    build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
     Space *space = buffer_space(relation_space(index));
     /* TRUNCATE empties the indexes of a new table in place. */
