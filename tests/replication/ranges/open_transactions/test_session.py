@@ -150,6 +150,14 @@ def test_a_client_that_takes_no_answers_still_unlocks(ring: Seated) -> None:
     assert other.wait(other.send(LOCK, [key(1)], mode=UPDATE, count=1)).status == OK
 
 
+def test_a_lock_that_overtakes_a_rollback_to_a_savepoint_is_not_busy(ring: Seated) -> None:
+    holder, other = ring.connect(), ring.connect()
+    holder.ok(LOCK, [key(1)], mode=UPDATE, count=2, moment=77)
+    number = other.send(LOCK, [key(1)], mode=UPDATE, count=1, flags=NO_WAIT)
+    holder.send(UNLOCK, count=2)
+    assert other.wait(number).status == OK
+
+
 def test_an_unlock_ends_a_wait_past_other_requests(ring: Seated) -> None:
     holder, waiter = ring.connect(), ring.connect()
     holder.ok(LOCK, [key(1)], mode=UPDATE, count=1, moment=77)

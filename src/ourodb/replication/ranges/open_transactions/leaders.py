@@ -39,6 +39,7 @@ class Ticket:
         grants: the name of the grant of each key that it holds.
         writes, anchor: of a commit or a load: the values by key, and the position of the record.
         is_decided: its client has the outcome, and only its cleanup is left.
+        unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
     """
 
     def __init__(self, id: bytes) -> None:
@@ -48,6 +49,7 @@ class Ticket:
         self.writes: dict[bytes, bytes | None] = {}
         self.anchor = b""
         self.is_decided = False
+        self.unlocking = 0
 
     def request(self, step: int, keys: list[bytes]) -> RowRequest:
         """Its next request, with the grants and values that the step needs."""
@@ -116,6 +118,10 @@ class Leaders:
     def is_undecided(self, transaction: bytes) -> bool:
         """If not, a wait for this transaction ends without any client's doing."""
         return transaction in self._listed and not self._listed[transaction].is_decided
+
+    def is_unlocking(self, transaction: bytes) -> bool:
+        """Whether an undecided transaction may still hold locks that its client has given up."""
+        return self._listed[transaction].unlocking > 0
 
     def is_ending(self, reply: Reply) -> bool:
         """Whether a step waits for a transaction whose cleanup makes progress, however long that takes."""

@@ -84,7 +84,6 @@ class Transaction:
         self._taken: list[tuple[int, int, bytes, int]] = []
         """The savepoint, the turn, the key and the earlier mode, or -1, of each lock and upgrade."""
         self._locking: tuple[_Wish, Errand] | None = None
-        self._unlocking = 0
         self._next: Callable[[], None] | None = None
         """What waits until the leaders have unlocked."""
         self._doom: Reply | None = None
@@ -103,7 +102,7 @@ class Transaction:
         """As ``protocol.LOCK``. After ``ABORTED`` the transaction can't commit."""
         if self._doom is not None:
             answer_failure(answer, self._doom)
-        elif self._unlocking:
+        elif self._ticket is not None and self._ticket.unlocking:
             self._next = partial(self.lock, keys, mode, flags, savepoint, tag, answer)
         elif not keys:
             answer(protocol.OK, 0, [])
@@ -145,6 +144,8 @@ class Transaction:
         if not self._leaders.is_undecided(reply.detail):
             return
         if wish.flags & protocol.NO_WAIT:
+            if self._leaders.is_unlocking(reply.detail):
+                return
             if len(wish.keys) == 1:
                 self._stop_locking()
             else:
@@ -199,13 +200,13 @@ class Transaction:
                 del self._modes[key], ticket.grants[key]
                 self._key_bytes -= len(key)
         if keys:
-            self._unlocking += 1
+            self._opened().unlocking += 1
             errand = Errand(self._leaders, ticket, steps.UNLOCK, sorted(keys), self._unlocked)
             errand.tag = turn
             errand.go_on()
 
     def _unlocked(self, reply: Reply) -> None:
-        self._unlocking -= 1
+        self._opened().unlocking -= 1
         if reply.status != steps.DONE:
             self._doom = reply
         waiting, self._next = self._next, None
@@ -228,7 +229,7 @@ class Transaction:
         if self._doom is not None:
             self._roll_back(self._opened())
             answer_failure(answer, self._doom)
-        elif self._unlocking:
+        elif self._ticket is not None and self._ticket.unlocking:
             self._next = partial(self.commit, keys, values, answer)
         elif keys or self._modes:
             Commit(self._commits, self._opened(), self._anchor(), keys, values, answer).begin()
