@@ -419,6 +419,10 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         around(seat_rules, "followed", lambda right, view: view),
         test_seat.test_the_log_ends_and_refuses_seats,
     ),
+    "a seat outlasts a range's snapshots": (
+        always(SeatRequest, "_has_gone_back", False),
+        test_clock.test_a_seat_ends_when_all_replicas_of_a_range_go_back,
+    ),
     "a seat outlasts a restore": (
         lambda patch: patch.setattr(seat_rules, "ended", lambda view, above=0: view),
         partial(test_seat.test_no_seat_exists_during_a_restore_and_the_next_is_above_the_backups, False),

@@ -22,7 +22,7 @@ from tests.replication.ranges.open_transactions.locking import (
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.ranges.open_transactions import steps
 from ourodb.replication.ranges.open_transactions.leaders import Ticket
-from ourodb.replication.ranges.open_transactions.protocol import IF_ABSENT, MADE, MOMENT
+from ourodb.replication.ranges.open_transactions.protocol import GET, IF_ABSENT, MADE, MOMENT
 from ourodb.replication.ranges.open_transactions.read_messages import ELSEWHERE, Get, Question
 from ourodb.replication.ranges.open_transactions.rows import position_of
 
@@ -118,3 +118,21 @@ def test_the_fence_outlasts_a_compaction_and_a_restart_with_an_older_view() -> N
     ring.until(lambda: ring.replica(2, A).can_give and ring.node(2).view.seat.number == question.seat)
     ring.node(2).open_transactions.read_server.serve(question, answers.append)
     assert [answer.outcome for answer in answers] == [ELSEWHERE]
+
+
+def test_a_seat_ends_when_all_replicas_of_a_range_go_back() -> None:
+    ring = Seated(4)
+    ring.move(A, 1, 2, 3)
+    ring.run_for(3)
+    client, marks = ring.connect(), {machine: machine.disk.settled for machine in ring.machines[1:]}
+    for machine in marks:
+        machine.disk.synced = lambda settled: None
+    for _ in range(10):
+        client.commit({A: NEW})
+    for machine, mark in marks.items():
+        machine.kill()
+        machine.disk._take_back_to(mark)
+        machine.start()
+    number = client.send(GET, [A])
+    ring.until(lambda: client.is_closed or number in client.answers)
+    assert ring.ended == ["all replicas of range 1 have lost committed entries"]

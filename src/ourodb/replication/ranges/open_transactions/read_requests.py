@@ -121,6 +121,7 @@ class SeatRequest:
         """Counts those that have ended."""
         self._asked = NodeId(0)
         self._request = 0
+        self._floor_index = 0
         self._generation = -1
         """Of the floors, if this try is for the confirmed leader."""
         self._unable: list[NodeId] = []
@@ -156,6 +157,7 @@ class SeatRequest:
         ranges, peers, tries = self._ranges, self._client.peers, self._tries
         floor = ranges.floors.of(self._range) if self._is_read else None
         index, term = (0, 0) if floor is None else (floor.index, floor.term)
+        self._floor_index = index
         question = Question(ranges.seat, self._range.id, self._range.since, index, term, self._item)
         self._asked, self._generation = node, ranges.floors.generation if floor is None else -1
         if node == peers.me:
@@ -178,7 +180,9 @@ class SeatRequest:
             return
         if answer.index:
             self._note(answer)
-        if answer.outcome == DONE:
+        if self._has_gone_back(answer):
+            self._ranges.end_seat(f"all replicas of range {self._range.id} have lost committed entries")
+        elif answer.outcome == DONE:
             self._done(answer)
         elif answer.outcome == DEPOSED:
             self._ranges.end_seat("a replica knows a later seat")
@@ -190,6 +194,10 @@ class SeatRequest:
                 self._client.scheduler.soon(self._retry)
             else:
                 self._done(answer)
+
+    def _has_gone_back(self, answer: Answer) -> bool:
+        """Whether a confirmed leader is below the floor, as after a restore of the range's nodes from snapshots."""
+        return 0 < answer.index < self._floor_index
 
     def _note(self, answer: Answer) -> None:
         self._ranges.clock.hear(answer.last_us)
