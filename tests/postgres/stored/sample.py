@@ -57,6 +57,7 @@ INSERT INTO visits VALUES ('home'), ('home');
 CREATE TABLE dropped AS TABLE orders;
 CREATE VIEW revenue AS SELECT sum(cents) FROM orders;
 GRANT SELECT ON revenue TO clerk;
+SELECT lo_from_bytea(7, repeat('logo', 1000)::bytea);
 """
 LATER = """
 DELETE FROM customers WHERE email = 'left';

@@ -67,6 +67,10 @@ def test_new_numbers_and_hidden_keys_meet_no_old_ones(psql):
     assert psql("CREATE TABLE fresh AS TABLE orders", "SELECT count(*) FROM fresh") == "3"
 
 
+def test_a_large_object_is_whole_and_can_be_deleted(psql):
+    assert psql("SELECT lo_get(7) = repeat('logo', 1000)::bytea", "SELECT lo_unlink(7)") == "t\n1"
+
+
 def test_the_role_keeps_its_password_and_its_rights(psql):
     assert psql("SELECT rolpassword FROM pg_authid WHERE rolname = 'clerk'").startswith("SCRAM-SHA-256$")
     assert psql("SET ROLE clerk", "TABLE revenue") == "570"
