@@ -29,7 +29,7 @@ GATEWAY_OLD_VALUE_KEYS: Final = 8
 """An old value counts as so many further keys of a scan, since it costs a seek."""
 
 GATEWAY_ANSWER_BYTES_MAX: int = 256 * KIB
-"""An answer ends with the row that reaches this size."""
+"""An answer ends with the row that reaches this size. It also bounds the keys that one GET asks of the ranges."""
 
 GATEWAY_READ_MS_MAX: Final = 30_000
 """How long a read, or the confirmation of the seat, looks for a replica that answers."""

@@ -277,3 +277,13 @@ def test_a_scan_takes_its_turn_once_seeks_have_held_the_loop_up() -> None:
     ring.soon(0, lambda: setattr(node.ports.store, "is_held_up", True))
     assert client.scan(key(0), key(2), moment=moment) == [(key(1), b"value")]
     assert node.slicer.slices > slices
+
+
+@pytest.mark.slow
+def test_long_keys_together_may_exceed_a_message_to_another_node() -> None:
+    ring = Seated(4)
+    keys = [key(number).ljust(8 * limits.KIB, b"\0") for number in range(limits.GATEWAY_GET_KEYS_MAX)]
+    ring.move(keys[0], 1, 2, 3)
+    client = ring.connect()
+    client.commit({keys[-1]: b"last"})
+    assert client.get(*keys) == [None] * (len(keys) - 1) + [b"last"]

@@ -253,9 +253,10 @@ class Session:
                 self._finish(OK, cell, 0)
                 return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
-        is_own = self._is_own(keys[0])
+        is_own, room = self._is_own(keys[0]), limits.GATEWAY_ANSWER_BYTES_MAX
         for place, key in enumerate(keys):
-            if place and self._is_own(key) != is_own:
+            room -= len(key)
+            if place and (room < 0 or self._is_own(key) != is_own):
                 keys = keys[:place]
                 break
             self._context.spaces.check_moment(key, at_us)
