@@ -42,14 +42,29 @@ class GatewaySocket:
         self.is_used = False
         self.connections: dict[asyncio.Transport, None] = {}
         self._server: asyncio.Server | None = None
+        self._loop = asyncio.get_running_loop()
+        self._answers: list[tuple[asyncio.Transport, bytes]] = []
 
     async def listen(self, path: Path) -> None:
-        self._server = await asyncio.get_running_loop().create_unix_server(
+        self._server = await self._loop.create_unix_server(
             lambda: BackendConnection(self), str(path), backlog=limits.BACKLOG
         )
         self.account.give(path, 0o600)
 
+    def send(self, transport: asyncio.Transport, answer: bytes) -> None:
+        """Send after this loop pass: a backend that wakes may take the node's processor, and empty its caches."""
+        if not self._answers:
+            self._loop.call_soon(self.flush)
+        self._answers.append((transport, answer))
+
+    def flush(self) -> None:
+        answers, self._answers = self._answers, []
+        for transport, answer in answers:
+            if not transport.is_closing():
+                transport.write(answer)
+
     def close(self) -> None:
+        self.flush()
         if self._server is not None:
             self._server.close()
         for transport in list(self.connections):
@@ -77,7 +92,7 @@ class BackendConnection(asyncio.Protocol):
             return
         transport.set_write_buffer_limits(limits.POSTGRES_UNSENT_BYTES_MAX)
         listener.connections[transport] = None
-        self._session = listener.gateway.connect(self._send, transport.close, self._set_reading)
+        self._session = listener.gateway.connect(self._send, self._close, self._set_reading)
 
     def data_received(self, data: bytes) -> None:
         if self._session is not None:
@@ -86,8 +101,11 @@ class BackendConnection(asyncio.Protocol):
             self._session.receive(data)
 
     def _send(self, data: bytes) -> None:
-        if not self._transport.is_closing():
-            self._transport.write(data)
+        self._listener.send(self._transport, data)
+
+    def _close(self) -> None:
+        self._listener.flush()
+        self._transport.close()
 
     def _set_reading(self, is_reading: bool) -> None:
         transport = self._transport
