@@ -27,7 +27,8 @@ def postgres_programs() -> Path:
 
 @pytest.fixture(scope="session")
 def postgres_node(postgres_programs: Path) -> Iterator[Ring]:
-    with cluster(nodes=1, postgres=True) as ring:
+    options = ["--postgres-settings=shared_preload_libraries=pg_stat_statements"]
+    with cluster(nodes=1, postgres=True, options=options) as ring:
         yield ring
 
 

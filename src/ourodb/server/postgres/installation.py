@@ -22,7 +22,7 @@ from ourodb.server.postgres.launch import Launch
 from ourodb.server.postgres.library import find_library, sanitizer_environment
 from ourodb.server.postgres.programs import find_programs
 from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.settings import DEFAULTS, as_arguments, chosen_settings, login_rules, own_settings
+from ourodb.server.postgres.settings import as_arguments, chosen_settings, login_rules, merged, own_settings
 from ourodb.server.postgres.warden import FATAL
 
 INHERITED: Final = ("PATH", "LD_LIBRARY_PATH")
@@ -120,7 +120,7 @@ class Installation:
             str(self.programs),
             self.account,
             self._environment,
-            DEFAULTS | self._chosen | self._fixed_settings(folder, seat),
+            merged(self._chosen, self._fixed_settings(folder, seat)),
             self._password,
         )
 

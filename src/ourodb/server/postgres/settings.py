@@ -38,6 +38,9 @@ FIXED: Final = {
     "lc_messages": "C",
     "password_encryption": "scram-sha-256",
 }
+PRELOADED: Final = "shared_preload_libraries"
+STATEMENTS: Final = "pg_stat_statements"
+"""The one library that an operator may preload."""
 RESERVED: Final = re.compile(r"ourodb\..*|unix_socket_.*|data_directory|config_file")
 ASSIGNMENT: Final = re.compile(r"([a-z_][\w.]*)=(.*)", re.IGNORECASE | re.DOTALL)
 
@@ -74,10 +77,19 @@ def chosen_settings(text: str, reserved: Collection[str]) -> dict[str, str]:
                 f"--postgres-settings: '{word}' isn't NAME=VALUE; blanks separate settings"
             )
         name = found[1].lower()
-        if name in reserved or RESERVED.fullmatch(name):
+        if name == PRELOADED:
+            if found[2] != STATEMENTS:
+                raise ConfigurationProblem(f"--postgres-settings: {name} can only be {STATEMENTS}")
+        elif name in reserved or RESERVED.fullmatch(name):
             raise ConfigurationProblem(f"--postgres-settings: OuroDB sets {name} itself; leave it out")
         chosen[name] = found[2]
     return chosen
+
+
+def merged(chosen: dict[str, str], fixed: dict[str, str]) -> dict[str, str]:
+    """Return all settings of a server. The operator's library loads after ours, so that its hooks call ours."""
+    libraries = ",".join(each[PRELOADED] for each in (fixed, chosen) if PRELOADED in each)
+    return DEFAULTS | chosen | fixed | {PRELOADED: libraries}
 
 
 def as_arguments(settings: Mapping[str, str]) -> list[str]:

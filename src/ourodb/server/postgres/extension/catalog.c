@@ -20,8 +20,6 @@
 #include "transaction.h"
 #include "utility.h"
 
-#include <unistd.h>
-
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
@@ -50,9 +48,6 @@ void catalog_init(void) {
     sequences_init();
     snapshots_init();
     utility_init();
-    /* It must load at the start, and after us, so that its hooks call ours. Some systems package it apart. */
-    char *statements = psprintf("%s/pg_stat_statements%s", pkglib_path, DLSUFFIX);
-    if (IsPostmasterEnvironment && access(statements, R_OK) == 0) load_file(statements, false);
 }
 
 static Oid next_oid(void) {
