@@ -132,3 +132,27 @@ def test_builds_keep_up_with_busy_writers(url, connect):
         assert set().union(*writers) <= {0, 1, "23505", "40P01"}
         for key in ("u", "-u"):
             check_index(one, key, "true")
+
+
+def test_a_duplicate_that_leaves_its_entry_as_it_was_fails_the_build(either_url, connect):
+    """The entries of such a collation have nothing of the text."""
+    collation = (
+        "CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)"
+    )
+    run(connect(either_url), collation)
+    build = Build(either_url, connect, "UNIQUE", "(u::text) COLLATE caseless")
+    run(build.writer, "UPDATE t SET u = 50 WHERE id = 1")
+    run(build.writer, "SELECT pg_advisory_unlock_all()")
+    assert build.future.result(PATIENCE_S) == "23505"
+    run(build.writer, "DELETE FROM t WHERE id > 9")
+    assert outcome(build.writer, "REINDEX INDEX CONCURRENTLY i") == -1
+
+
+@pytest.mark.parametrize(("scope", "expected"), [("TABLE t", -1), ("INDEX t_u_key", "0A000")])
+def test_reindex_leaves_a_deferrable_index_to_its_readers(url, connect, scope, expected):
+    one = connect(url)
+    run(one, "CREATE TABLE t (u int UNIQUE DEFERRABLE)")
+    before = run(one, "SELECT 't_u_key'::regclass::oid")
+    assert outcome(one, f"REINDEX (CONCURRENTLY) {scope}") == expected
+    assert ("deferrable" in "".join(one.notices)) == (expected == -1)
+    assert run(one, "SELECT 't_u_key'::regclass::oid") == before

@@ -41,6 +41,7 @@ typedef struct {
     View view;
     Tuplesortstate *sort;
     TupleTableSlot *slot;
+    StringInfoData last; /* The unique bytes of the last sorted row. */
     IndexBuildResult *counts;
     bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
 } Build;
@@ -73,6 +74,7 @@ static void begin_sort(Build *build) {
     build->sort = tuplesort_begin_heap(columns, 1, &(AttrNumber){SORTED_KEY + 1}, &less, &(Oid){InvalidOid},
                                        &(bool){false}, maintenance_work_mem, NULL, TUPLESORT_NONE);
     build->slot = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
+    initStringInfo(&build->last);
 }
 
 /* A version stands for one key, so a row with another key is another version. */
@@ -109,32 +111,39 @@ static void sort_rows(Build *build) {
     tuplesort_performsort(build->sort);
 }
 
-/* For a sorted value whose columns have the same bytes as those of the one before. */
-static void check_duplicate(Build *build, Bytes value) {
+/* Whether the unique columns of the sorted row have the same bytes as those of the one before. */
+static bool repeats_last(Build *build) {
+    Datum *sorted = build->slot->tts_values;
+    Bytes unique = {bytes_in(sorted[SORTED_KEY]).data, DatumGetInt32(sorted[SORTED_UNIQUE_BYTES])};
+    bool repeats = unique.length > 0 && bytes_equal(unique, (Bytes){build->last.data, build->last.len});
+    resetStringInfo(&build->last);
+    appendBinaryStringInfo(&build->last, unique.data, unique.length);
+    return repeats;
+}
+
+/* Takes each sorted row in turn. `own` gets the values of a duplicate. */
+static bool is_duplicate(Build *build, Bytes value, IndexValues *own) {
+    if (!repeats_last(build)) return false;
     IndexShape *shape = build->shape;
     Row row = {.value = value};
     if (shape->has_entries) {
         row.key = bytes_join(relation_space(build->table), value);
         row.value = transaction_get_one(build->view, row.key);
     }
-    IndexValues own;
-    shape_values(shape, row_slot(build->table, row.value), &own);
-    if (shape->is_strict ||
-        entry_find_twin(build->table, build->index, build->view, own.values, own.nulls, row.key).value.data)
-        report_duplicate(build->table, shape->index, own.values, own.nulls, true);
+    shape_values(shape, row_slot(build->table, row.value), own);
+    return shape->is_strict ||
+           entry_find_twin(build->table, build->index, build->view, own->values, own->nulls, row.key).value.data;
 }
 
 static void load_sorted(Build *build, Bytes space) {
-    StringInfo last = makeStringInfo();
     while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
         scratch_begin();
         slot_getallattrs(build->slot);
         Bytes key = bytes_in(build->slot->tts_values[SORTED_KEY]);
         Bytes value = bytes_in(build->slot->tts_values[SORTED_VALUE]);
-        Bytes unique = {key.data, DatumGetInt32(build->slot->tts_values[SORTED_UNIQUE_BYTES])};
-        if (unique.length > 0 && bytes_equal(unique, (Bytes){last->data, last->len})) check_duplicate(build, value);
-        resetStringInfo(last);
-        appendBinaryStringInfo(last, unique.data, unique.length);
+        IndexValues own;
+        if (is_duplicate(build, value, &own))
+            report_duplicate(build->table, build->shape->index, own.values, own.nulls, true);
         build_put(bytes_join(space, key), value);
         scratch_end();
     }
@@ -248,9 +257,12 @@ static void compare_sorted(Build *build, Repairs *repairs) {
         Pair wanted = {bytes_join(build->shape->space, bytes_in(sorted[SORTED_KEY])), bytes_in(sorted[SORTED_VALUE])};
         for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
             repairs_add(repairs, *stored);
-        if (stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value))
-            stored = cursor_step(cursor, ForwardScanDirection);
-        else repairs_add(repairs, wanted);
+        bool is_stored = stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value);
+        if (is_stored) stored = cursor_step(cursor, ForwardScanDirection);
+        IndexValues own;
+        /* Different values can give the same entry, so a row may have become a duplicate under its old one. */
+        bool has_twin = build->shape->is_guarded && is_duplicate(build, wanted.value, &own);
+        if (!is_stored || has_twin) repairs_add(repairs, wanted);
         scratch_end();
     }
     for (; stored; stored = cursor_step(cursor, ForwardScanDirection)) repairs_add(repairs, *stored);

@@ -1,10 +1,13 @@
 /* PostgreSQL builds a copy of each index, and swaps the two while others use them. A primary key that holds the rows has
  * nothing to build, and its readers would lose the rows by the swap. So PostgreSQL gets a statement for each other index.
+ *
+ * The swap also marks an old deferrable index as immediate, and its readers would then search for other keys.
  */
 
 #include "reindexing.h"
 
 #include "ourodb.h"
+#include "refusals.h"
 #include "shapes.h"
 
 #include "access/genam.h"
@@ -45,19 +48,31 @@ static void lock_table_of_index(const RangeVar *name, Oid index, Oid earlier, vo
     LockRelationOid(table, ShareUpdateExclusiveLock);
 }
 
-static bool holds_rows(Relation relation) {
-    if (relation->rd_index) return index_is_stored(relation) && shape_of_index(relation)->holds_rows;
-    return table_is_stored(relation) && shape_of_table(relation)->primary;
+static bool holds_rows(Relation index) { return index_is_stored(index) && shape_of_index(index)->holds_rows; }
+
+static bool is_deferrable(Relation index) {
+    return index_is_stored(index) && !index->rd_index->indimmediate && !index->rd_index->indisexclusion;
 }
 
-/* The named table or index with its partitions, or NIL if it has neither these nor rows under a primary key. */
+static bool is_unfit_for_swap(Relation relation) {
+    if (relation->rd_index) return holds_rows(relation) || is_deferrable(relation);
+    bool is_unfit = false;
+    foreach_oid(oid, RelationGetIndexList(relation)) {
+        Relation index = index_open(oid, AccessShareLock);
+        is_unfit |= is_unfit_for_swap(index);
+        index_close(index, AccessShareLock);
+    }
+    return is_unfit;
+}
+
+/* The named table or index with its partitions, or NIL if it has neither these nor an index unfit for a swap. */
 static List *named_relations(const ReindexStmt *statement) {
     RangeVarGetRelidCallback check =
         statement->kind == REINDEX_OBJECT_INDEX ? lock_table_of_index : RangeVarCallbackMaintainsTable;
     Oid oid = RangeVarGetRelidExtended(statement->relation, ShareUpdateExclusiveLock, 0, check, NULL);
     if (RELKIND_HAS_PARTITIONS(get_rel_relkind(oid))) return find_all_inheritors(oid, NoLock, NULL);
     Relation relation = relation_open(oid, NoLock);
-    List *named = holds_rows(relation) ? list_make1_oid(oid) : NIL;
+    List *named = is_unfit_for_swap(relation) ? list_make1_oid(oid) : NIL;
     relation_close(relation, NoLock);
     return named;
 }
@@ -101,6 +116,13 @@ static bool is_skipped(Relation index, const ReindexStmt *statement) {
     return true;
 }
 
+static void pass_over_deferrable(Relation index, const ReindexStmt *statement) {
+    char *what = psprintf("REINDEX CONCURRENTLY of the deferrable index \"%s\"", RelationGetRelationName(index));
+    const char *hint = "Run REINDEX INDEX without CONCURRENTLY.";
+    if (statement->kind == REINDEX_OBJECT_INDEX) refuse(what, hint);
+    ereport(WARNING, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("OuroDB skips %s", what), errhint("%s", hint));
+}
+
 /* The locks keep the index from being renamed, or made primary. */
 static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     ReindexStmt statement = *castNode(ReindexStmt, planned.utilityStmt);
@@ -109,7 +131,8 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     LockRelationOid(table, ShareUpdateExclusiveLock);
     Relation index = try_relation_open(oid, ShareUpdateExclusiveLock);
     if (!index) return;
-    bool has_work = !holds_rows(index) && !is_skipped(index, &statement);
+    if (is_deferrable(index)) pass_over_deferrable(index, &statement);
+    bool has_work = !is_unfit_for_swap(index) && !is_skipped(index, &statement);
     relation_close(index, NoLock);
     if (!has_work) return;
     /* The statement spans transactions, and so must its memory. */

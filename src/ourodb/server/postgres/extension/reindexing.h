@@ -1,4 +1,4 @@
-/* REINDEX ... CONCURRENTLY, where it may meet a primary key. */
+/* REINDEX ... CONCURRENTLY, where it may meet a primary key or a deferrable index. */
 
 #pragma once
 
