@@ -8,6 +8,7 @@ import socket
 from pathlib import Path
 
 import pytest
+import uvloop
 
 from ourodb.base import limits
 from ourodb.replication.ranges.open_transactions import protocol
@@ -49,3 +50,27 @@ def test_a_backend_that_reads_late_gets_all_its_answers(postgres_node: Ring) -> 
             size, number, status, *_ = protocol.ANSWER.unpack(answers.read(protocol.ANSWER.size))
             (piece,) = protocol.decode_cells(answers.read(size - protocol.ANSWER.size))
             assert (number, status, len(piece)) == (expected, protocol.OK, IMAGE_PIECE_BYTES)
+
+
+@pytest.mark.parametrize("ends_seat", [False, True])
+def test_answers_arrive_before_a_close(tmp_path, monkeypatch, ends_seat) -> None:
+    """Broken, a backend never hears of its commit when the seat ends in the same pass."""
+    monkeypatch.chdir(tmp_path)
+
+    class Gateway:
+        def connect(self, send, close, set_reading):
+            send(b"one ")
+            send(b"two")
+            (listener.close if ends_seat else close)()
+
+    async def received() -> bytes:
+        await listener.listen(Path("gateway"))
+        reader, writer = await asyncio.open_unix_connection("gateway")
+        try:
+            return await reader.read()
+        finally:
+            writer.close()
+            listener.close()
+
+    listener = GatewaySocket(Gateway(), Account("own", os.geteuid(), os.getegid()), lambda: None)
+    assert uvloop.run(received()) == b"one two"

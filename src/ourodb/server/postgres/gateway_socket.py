@@ -42,11 +42,10 @@ class GatewaySocket:
         self.is_used = False
         self.connections: dict[asyncio.Transport, None] = {}
         self._server: asyncio.Server | None = None
-        self._loop = asyncio.get_running_loop()
         self._answers: list[tuple[asyncio.Transport, bytes]] = []
 
     async def listen(self, path: Path) -> None:
-        self._server = await self._loop.create_unix_server(
+        self._server = await asyncio.get_running_loop().create_unix_server(
             lambda: BackendConnection(self), str(path), backlog=limits.BACKLOG
         )
         self.account.give(path, 0o600)
@@ -54,7 +53,7 @@ class GatewaySocket:
     def send(self, transport: asyncio.Transport, answer: bytes) -> None:
         """Send after this loop pass: a backend that wakes may take the node's processor, and empty its caches."""
         if not self._answers:
-            self._loop.call_soon(self.flush)
+            asyncio.get_running_loop().call_soon(self.flush)
         self._answers.append((transport, answer))
 
     def flush(self) -> None:
