@@ -155,7 +155,7 @@ static void rebuild(Relation table, Oid index) {
     Relation opened = index_open(index, AccessExclusiveLock);
     build_new_space(opened);
     /* PostgreSQL calls the index's functions as the table's owner. */
-    index_build(table, opened, BuildIndexInfo(opened), true, false);
+    index_build(table, opened, index_info_of(opened), true, false);
     index_close(opened, NoLock);
 }
 

@@ -19,10 +19,12 @@
 #include "catalog/pg_opfamily.h"
 #include "catalog/pg_proc.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "storage/proc.h"
 #include "utils/fmgroids.h"
+#include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/pg_locale.h"
@@ -149,13 +151,27 @@ static bool calls_user_function(Oid index) {
     return is_found;
 }
 
+/* After an error, the abort restores the user and the settings. */
+IndexInfo *index_info_of(Relation index) {
+    Oid caller;
+    int restrictions;
+    GetUserIdAndSecContext(&caller, &restrictions);
+    SetUserIdAndSecContext(index->rd_rel->relowner, restrictions | SECURITY_RESTRICTED_OPERATION);
+    int level = NewGUCNestLevel();
+    RestrictSearchPath();
+    IndexInfo *info = BuildIndexInfo(index);
+    AtEOXact_GUC(false, level);
+    SetUserIdAndSecContext(caller, restrictions);
+    return info;
+}
+
 static void *describe_index(Relation index) {
     Form_pg_index form = index->rd_index;
     IndexShape *shape = palloc0(offsetof(IndexShape, columns) + form->indnkeyatts * sizeof(KeyColumn));
     shape->index = RelationGetRelid(index);
     if (!index_is_searchable(index) && !form->indisexclusion) return shape;
     shape->is_btree = index->rd_amhandler == F_BTHANDLER;
-    shape->info = BuildIndexInfo(index);
+    shape->info = index_info_of(index);
     shape->inputs = inputs_of(shape->info);
     shape->column_count = form->indnkeyatts;
     shape->is_strict = form->indisunique && form->indimmediate;

@@ -66,6 +66,9 @@ bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values);
 /* Whether the index's constraint applies to a row with these nulls. */
 bool shape_constrains(const IndexShape *shape, const bool *nulls);
 
+/* BuildIndexInfo() as the index's owner, since it runs the owner's functions whose arguments are constants. */
+IndexInfo *index_info_of(Relation index);
+
 bool index_is_stored(Relation index);
 
 /* Whether queries can use an index of this method. */
