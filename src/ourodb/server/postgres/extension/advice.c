@@ -17,7 +17,7 @@
 #include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
 
-enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, LOCK_AHEAD_ROWS_MIN = 4 };
+enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber };
 
 /* What a node hands down to its children. */
 typedef struct {

@@ -18,13 +18,6 @@ enum {
     LEVELS = 10,
     WRITE_BYTES_MIN = 2 * sizeof(int32) + SPACE_BYTES,
     MEMORY_BYTES_MAX = 176 << 20,
-    MEMORY_CHECK_BYTES = 1 << 20,
-    BLOCK_BYTES_MAX = 1 << 20,
-    PIECE_BYTES = 256 << 10,
-    PIECE_KEYS_MAX = 4096,
-    LOAD_BYTES = 1 << 20,
-    CROWDED_BYTES = 8 << 20,
-    CROWDED_LOAD_BYTES = 32 << 10,
 };
 
 typedef struct Undo {
@@ -43,7 +36,7 @@ List *buffer_spaces(void) { return spaces; }
 
 Size buffer_written_bytes(void) { return written_bytes; }
 
-bool buffer_is_full(void) { return written_bytes >= (Size)gateway_keys_max() * WRITE_BYTES_MIN; }
+bool buffer_is_full(void) { return written_bytes >= Min((Size)gateway_keys_max() * WRITE_BYTES_MIN, FULL_BYTES_MAX); }
 
 void buffer_charge(Size bytes) {
     unchecked_bytes += bytes;

@@ -4,6 +4,8 @@
 
 #include "postgres.h"
 
+#include "bounds.h"
+
 #include "port/pg_bswap.h"
 
 typedef struct {

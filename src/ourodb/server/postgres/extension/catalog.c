@@ -38,8 +38,6 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-enum { OIDS_RESERVED = 8192 };
-
 void catalog_init(void) {
     builtins_init();
     refusals_init();

@@ -13,7 +13,7 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-enum { SHARED_CATALOGS_SPACE = 2, SCAN_PAIRS_MAX = 2000 };
+enum { SHARED_CATALOGS_SPACE = 2 };
 
 Bytes catalog_space(Oid database) { return space_of(database, OidIsValid(database) ? 0 : SHARED_CATALOGS_SPACE); }
 

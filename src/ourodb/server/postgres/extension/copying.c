@@ -18,8 +18,6 @@
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
 
-enum { EMPTY_TABLE_BYTES = 2 << 20 };
-
 /* PostgreSQL passes its state of COPY only to its own callback for errors. */
 static CopyFromState running_copy(void) {
     if (!statement_is(T_CopyStmt) || !error_context_stack) return NULL;

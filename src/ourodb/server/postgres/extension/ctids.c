@@ -15,7 +15,7 @@
 
 typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY } Place;
 
-enum { OFFSET_BITS = 15, NUMBER_BITS = 44, MEMORY_BYTES_MAX = 16 << 20 };
+enum { OFFSET_BITS = 15, NUMBER_BITS = 44 };
 
 #define NUMBER_MASK ((UINT64CONST(1) << NUMBER_BITS) - 1)
 
@@ -137,7 +137,7 @@ ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     if (known) return known->ctid;
     Bytes key = bytes_from(row.key, SPACE_BYTES);
     Record record = {0, RelationGetRelid(table), key.length, row.value.length};
-    bool has_room = kept.memory_bytes < MEMORY_BYTES_MAX;
+    bool has_room = kept.memory_bytes < KEPT_BYTES_MAX;
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     ItemPointerData ctid = has_room ? keep_in_memory(record, key, row.value) : keep_in_file(record, key, row.value);
     MemoryContextSwitchTo(caller);

@@ -10,8 +10,6 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-enum { FIRST_PAGE_ROWS = 64, PAGE_ROWS_MAX = 2048, PAGE_GROWTH = 4 };
-
 Cursor *cursor_open(Relation table) {
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB cursor", ALLOCSET_SMALL_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);

@@ -24,7 +24,7 @@ typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD } V
 typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL } Status;
 
 enum { BACKWARD = 1, MORE = 1 };
-enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, CHUNK_BYTES = 64 << 10, PATIENCE_MS = 200 };
+enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, PATIENCE_MS = 200 };
 
 typedef struct {
     pgsocket socket;

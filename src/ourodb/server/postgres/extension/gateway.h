@@ -21,7 +21,7 @@ typedef uint64 Moment;
 #define FATE_DROPPED ((Bytes){"d", 1})
 
 /* The gateway's bounds, as in limits.py. */
-enum { KEY_BYTES_MAX = 16 << 10, VALUE_BYTES_MAX = 3 << 20, COMMIT_BYTES_MAX = 64 << 20, BATCH_KEYS_MAX = 1000 };
+enum { KEY_BYTES_MAX = 16 << 10, VALUE_BYTES_MAX = 3 << 20, COMMIT_BYTES_MAX = 64 << 20 };
 
 enum { LOCK_NO_WAIT = 2, LOCK_IF_PRESENT = 4, LOCK_IF_ABSENT = 8 };
 

@@ -12,16 +12,14 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-enum { BATCH_ENTRIES = 32 };
-
 struct Repairs {
     Relation table;
     Relation index;
     IndexShape *shape;
     MemoryContext memory; /* Of the batch's entries. */
-    Pair entries[BATCH_ENTRIES];
+    Pair entries[REPAIR_ENTRIES_MAX];
     int entry_count;
-    Pair writes[BATCH_ENTRIES];
+    Pair writes[REPAIR_ENTRIES_MAX];
     int write_count;
 };
 
@@ -106,5 +104,5 @@ void repairs_carry_out(Repairs *repairs) {
 void repairs_add(Repairs *repairs, Pair entry) {
     Pair copy = {bytes_copy(repairs->memory, entry.key), bytes_copy(repairs->memory, entry.value)};
     repairs->entries[repairs->entry_count++] = copy;
-    if (repairs->entry_count == BATCH_ENTRIES) repairs_carry_out(repairs);
+    if (repairs->entry_count == REPAIR_ENTRIES_MAX) repairs_carry_out(repairs);
 }

@@ -14,7 +14,7 @@
 #include "utils/timestamp.h"
 
 /* No time zone is further from UTC than a week. */
-enum { COMBINATIONS_MAX = 100 * 1000, ZONE_DAYS_MAX = 8 };
+enum { ZONE_DAYS_MAX = 8 };
 
 #define EMPTY_KEY ((Bytes){"", 0})
 

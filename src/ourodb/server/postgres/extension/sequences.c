@@ -34,7 +34,7 @@
 #include "utils/timestamp.h"
 
 /* A reservation is twice the last if that lasted less than BUSY_MS, and else half. */
-enum { NUMBERS_MIN = 32, NUMBERS_MAX = 32768, BUSY_MS = 1000 };
+enum { BUSY_MS = 1000 };
 
 enum { SEQUENCE_MAGIC = 0x1717, RESERVATION_OFFSET = BLCKSZ / 2 };
 

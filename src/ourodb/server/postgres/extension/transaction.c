@@ -18,7 +18,7 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-enum { MARK_OF_LATEST = 1, LARGE_COMMIT_BYTES = 4 << 20 };
+enum { MARK_OF_LATEST = 1 };
 
 typedef struct {
     Bytes prefix;

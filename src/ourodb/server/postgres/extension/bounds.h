@@ -1,0 +1,56 @@
+/* The inner bounds: sizes at which the extension changes its way of working, but not its answers.
+ *
+ * Each has a tiny twin, which -DOURODB_TINY_BOUNDS chooses, so that tests cross it with a few rows. A limit that users
+ * see as an error, or that belongs to a stored format, stands beside the code that keeps it.
+ */
+
+#pragma once
+
+#ifdef OURODB_TINY_BOUNDS
+#define BOUND(usual, tiny) (tiny)
+#else
+#define BOUND(usual, tiny) (usual)
+#endif
+
+/* Requests to the gateway. */
+enum {
+    BATCH_KEYS_MAX = BOUND(1000, 3),   /* Of one read, or one round of locks or claims. The gateway takes no more. */
+    CHUNK_BYTES = BOUND(64 << 10, 96), /* A long request goes to the socket in such parts. */
+};
+
+/* Scans. */
+enum {
+    FIRST_PAGE_ROWS = BOUND(64, 2),
+    PAGE_GROWTH = BOUND(4, 2),
+    PAGE_ROWS_MAX = BOUND(2048, 7),
+    COMBINATIONS_MAX = BOUND(100 * 1000, 4), /* Of the values that a search lists for several columns. */
+    LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
+    KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
+};
+
+/* The transaction's buffer. */
+enum {
+    MEMORY_CHECK_BYTES = BOUND(1 << 20, 1 << 10),
+    BLOCK_BYTES_MAX = BOUND(1 << 20, 8 << 10),
+    LARGE_COMMIT_BYTES = BOUND(4 << 20, 512), /* A larger commit first loads the spaces that it made. */
+};
+
+/* COPY, index builds and rewrites, which load new spaces into the store before the commit. */
+enum {
+    LOAD_BYTES = BOUND(1 << 20, 256), /* A space that has this much in the buffer is loaded. */
+    CROWDED_BYTES = BOUND(8 << 20, 1 << 10),
+    CROWDED_LOAD_BYTES = BOUND(32 << 10, 64), /* The same, once all spaces together exceed CROWDED_BYTES. */
+    PIECE_BYTES = BOUND(256 << 10, 200),
+    PIECE_KEYS_MAX = BOUND(4096, 5),
+    EMPTY_TABLE_BYTES = BOUND(2 << 20, 300),   /* COPY moves an empty table to new spaces after this much. */
+    FULL_BYTES_MAX = BOUND(1 << 30, 2 << 10),  /* And any table after this much, unless --postgres-keys says less. */
+    REPAIR_ENTRIES_MAX = BOUND(32, 2),         /* Of one commit that repairs a concurrently built index. */
+};
+
+/* The catalog and sequences. */
+enum {
+    SCAN_PAIRS_MAX = BOUND(2000, 11),
+    OIDS_RESERVED = BOUND(8192, 16),
+    NUMBERS_MIN = BOUND(32, 2), /* Of a sequence's reservation. */
+    NUMBERS_MAX = BOUND(32768, 8),
+};
