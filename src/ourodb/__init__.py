@@ -3,7 +3,7 @@
 import sys
 from importlib.util import find_spec
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 HOW_TO_COMPILE = "`OURO_COMPILE=1 pip install .` in OuroDB's folder"
 NOT_COMPILED = (

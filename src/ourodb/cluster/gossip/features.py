@@ -18,10 +18,14 @@ RELEASE_2: Final = 12
 RELEASE_3: Final = 13
 """Commit c15e8f42: backups, restores, the change feed, and the history of schemas."""
 RELEASE_4: Final = 14
-"""This release, 0.3.0; docs/internals/formats.md lists what it adds."""
-NEWEST: Final = RELEASE_4
-PREVIOUS: Final = RELEASE_3
-"""The release to which a held upgrade can return."""
+"""Commit d9f7fa16, 0.3.0: PostgreSQL, merges of ranges, and their placement by data centres."""
+RELEASE_5: Final = 15
+"""This release, 0.4.0; docs/internals/formats.md lists what it adds."""
+NEWEST: Final = RELEASE_5
+PREVIOUS: Final = RELEASE_4
+"""The level of a cluster whose founder holds the upgrade."""
+OLDEST_HELD: Final = RELEASE_3
+"""The oldest release to which a held upgrade can return."""
 FIRST_ROLE: Final = 6
 """The view's level after a change of roles that precedes ``AllKnow``. Release 2 applies the log so, and therefore
 every release that shares a log with it has to. At this level ranges move, but nothing else of RELEASE_2 is on.

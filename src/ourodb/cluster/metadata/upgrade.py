@@ -1,6 +1,6 @@
 """One node's part in an upgrade: the level that it announces, and what it does once the upgrade is finished.
 
-A node that *holds* the upgrade announces the previous release's level, so the cluster behaves as if that node were
+A node that *holds* the upgrade announces the level that the cluster has, which so behaves as if that node were
 still to be upgraded. The upgrade is finished once the log records the newest level: the leader does that when no
 member holds, and ``ouro upgrade --finish`` does it at once. Then every node marks its store, so that an older release
 doesn't open it, and refuses older peers (``replication.peer_admission``).
@@ -11,12 +11,12 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ourodb.base.ports import NodeId, Store
-from ourodb.cluster.gossip.features import NEWEST, PREVIOUS
+from ourodb.cluster.gossip.features import NEWEST, OLDEST_HELD, RELEASE_4
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FEATURE_LEVEL, HELD_LEVEL
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
-from ourodb.storage.engine.families import FORMAT, FORMAT_KEY, METADATA
+from ourodb.storage.engine.families import FORMAT, FORMAT_KEY, METADATA, RELEASE_4_FORMAT
 
 
 class Upgrade:
@@ -25,8 +25,9 @@ class Upgrade:
     def __init__(self, view: ClusterView, gossip: Gossip, store: Store, *, holds: bool) -> None:
         self._gossip = gossip
         self._store = store
-        self._is_marked = False
-        gossip.update(**({FEATURE_LEVEL: PREVIOUS, HELD_LEVEL: NEWEST} if holds else {FEATURE_LEVEL: NEWEST}))
+        self._format = int(store.get(METADATA, FORMAT_KEY) or 0)
+        self._announced = OLDEST_HELD if holds else NEWEST
+        gossip.update(**{FEATURE_LEVEL: self._announced}, **({HELD_LEVEL: NEWEST} if holds else {}))
         self.view_changed(view)
 
     @property
@@ -35,12 +36,15 @@ class Upgrade:
 
     def view_changed(self, view: ClusterView) -> None:
         self._view = view
-        if self.is_finished and not self._is_marked:
-            self._gossip.update(**{FEATURE_LEVEL: NEWEST})
+        if self._announced < min(view.feature_level, NEWEST):
+            self._announced = min(view.feature_level, NEWEST)
+            self._gossip.update(**{FEATURE_LEVEL: self._announced})
+        needed = FORMAT if self.is_finished else RELEASE_4_FORMAT
+        if view.feature_level >= RELEASE_4 and self._format < needed:
             # On a full disk the next view or the next start marks the store.
             with suppress(OuroError):
-                self._store.apply(((METADATA, FORMAT_KEY, b"%d" % FORMAT),))
-                self._is_marked = True
+                self._store.apply(((METADATA, FORMAT_KEY, b"%d" % needed),))
+                self._format = needed
 
     def members_without(self, level: int) -> list[str]:
         """The addresses of the members that aren't known to have a level, or that hold it back."""
@@ -54,7 +58,9 @@ class Upgrade:
 
     def holders(self) -> list[NodeId]:
         """The members that run this release, and hold the upgrade."""
-        return [] if self.is_finished else [id for id in self._view.members if self._says(id, HELD_LEVEL)]
+        if self.is_finished:
+            return []
+        return [id for id in self._view.members if self._says(id, HELD_LEVEL) >= NEWEST]
 
     def older(self) -> list[NodeId]:
         """The members that aren't known to run this release."""

@@ -22,10 +22,13 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.client.keys import KeyClient
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.errors import OuroError
+from ourodb.replication.ranges.open_transactions.protocol import LEVEL
 
-FORMAT: Final = 1
-"""Of all that the keyspace holds: image, catalog, rows and indexes."""
+FIRST_FORMAT: Final = 1
+FORMAT: Final = 2
+"""Of all that the keyspace holds: image, catalog, rows and indexes. Each format includes the earlier ones."""
 
 SPACE: Final = struct.Struct(">II")
 FORMAT_KEY: Final = SPACE.pack(0, 1) + b"format"
@@ -113,6 +116,7 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
     options = settings(library, socket, seat) | {"track_counts": "off"}
     with closing(KeyClient(socket, seat)) as store:
         image = _image(store, programs, folder, options)
+        has_release_5(store)
         databases = {
             oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1))) for oid in database_names(store)
         }
@@ -128,11 +132,26 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
     _adopt(programs, folder, databases, options)
 
 
+def has_release_5(store: KeyClient) -> bool:
+    """Whether a server may store what 0.3.0 would misread; ``extension/release.h`` has the same function.
+
+    If so, this gives the data a format that 0.3.0 refuses, also in a backup.
+    """
+    stored = json.loads(store.get(FORMAT_KEY) or "{}")
+    if stored and stored["format"] > FIRST_FORMAT:
+        return True
+    if store.ask(LEVEL).moment < RELEASE_5:
+        return False
+    if stored:
+        store.commit({FORMAT_KEY: json.dumps(stored | {"format": FORMAT}).encode()})
+    return True
+
+
 def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> None:
     """Raises ``FolderError`` unless this machine can read what the first seat's has stored."""
-    if stored["format"] != own["format"]:
+    if stored["format"] not in range(FIRST_FORMAT, FORMAT + 1):
         raise FolderError(
-            f"PostgreSQL's data has format {stored['format']}, and this release reads format {own['format']}: "
+            f"PostgreSQL's data has format {stored['format']}, and this release reads up to {FORMAT}: "
             "run the release of OuroDB that stored it, or a later one"
         )
     if (stored["major"], stored["layout"]) != (own["major"], own["layout"]):
@@ -146,7 +165,7 @@ def check_format(stored: Mapping[str, object], own: Mapping[str, object]) -> Non
 def _own_format(programs: Path) -> dict[str, object]:
     major = int(re.findall(r"\d+", _run(programs / "pg_resetwal", "--version"))[0])
     return {
-        "format": FORMAT,
+        "format": FIRST_FORMAT,
         "major": major,
         "layout": f"{8 * struct.calcsize('P')}-bit {sys.byteorder}-endian",
     }

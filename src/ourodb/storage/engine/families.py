@@ -33,8 +33,9 @@ NAMES: Final = ("data", "metadata", "log", "hints", "expiry", "past")
 FORMAT_KEY: Final = b"store/format"
 """METADATA: the store's format, in decimal digits. A release opens no store above its own ``FORMAT``."""
 FIRST_FORMAT: Final = 1
-FORMAT: Final = 2
-"""The keys and rows of format 1, with logs that only RELEASE_4 reads. A finished upgrade gives it to a store."""
+RELEASE_4_FORMAT: Final = 2
+FORMAT: Final = 3
+"""All formats have the same keys and rows. A finished upgrade raises the number, to keep older releases out."""
 
 TABLE_USE: Final = b"table-use/"
 """METADATA: prefix + incarnation -> the table's mark: u8 flags | u64 ``marked_us`` | ``parts``

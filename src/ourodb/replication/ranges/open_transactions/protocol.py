@@ -46,6 +46,8 @@ Ends the transaction whatever the answer, and answers with the commit's time. Lo
 """
 LOAD: Final = 8
 """Cells: pairs of a distinct key and its value or null, all of one new space. Writes them at once, not atomically."""
+LEVEL: Final = 9
+"""Answers with the cluster's feature level in ``moment``."""
 
 # Moments
 

@@ -20,6 +20,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     COMMIT,
     GET,
     HELLO,
+    LEVEL,
     LOAD,
     LOCK,
     MOMENT,
@@ -177,6 +178,8 @@ class Session:
             self._reply(OK, 0, ())
         elif verb == HELLO or not self._is_greeted:
             self.close()
+        elif verb == LEVEL:
+            self._reply(OK, self._ranges.client.range_store.view.feature_level, ())
         elif verb == UNLOCK:
             self._unlock()
         elif verb in (GET, SCAN, MOMENT):

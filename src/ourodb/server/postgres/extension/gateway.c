@@ -20,7 +20,7 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD } Verb;
+typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL } Verb;
 typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL } Status;
 
 enum { BACKWARD = 1, MORE = 1 };
@@ -220,6 +220,12 @@ static Line *line_of(Connection connection) {
 Moment gateway_moment(void) {
     Line *line = line_of(CONNECTION_MAIN);
     add_head(line, (Request){.verb = MOMENT});
+    return accepted(await_answer(line)).moment;
+}
+
+int gateway_level(void) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_head(line, (Request){.verb = LEVEL});
     return accepted(await_answer(line)).moment;
 }
 

@@ -42,6 +42,9 @@ int gateway_keys_max(void);
 
 Moment gateway_moment(void);
 
+/* The cluster's feature level, for release.c. */
+int gateway_level(void);
+
 /* Fills in the values. Like gateway_scan, it replaces MOMENT_NEW by the moment that the gateway took. */
 void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count);
 

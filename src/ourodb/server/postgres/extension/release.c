@@ -1,0 +1,33 @@
+/* The format of the stored data rises when a running server first needs it. */
+
+#include "release.h"
+
+#include "gateway.h"
+
+enum { RELEASE_5 = 15 };
+
+/* FORMAT_KEY of folder.py, and how its JSON begins in the first format. */
+static const char FORMAT_KEY[] = "\0\0\0\0\0\0\0\1format";
+static const char FIRST_FORMAT[] = "{\"format\": 1,";
+
+bool has_release_5(void) {
+    static bool has_it;
+    if (has_it) return true;
+    Pair format = {.key = {FORMAT_KEY, sizeof FORMAT_KEY - 1}};
+    gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &format, 1);
+    char *text = pnstrdup(format.value.data ? format.value.data : "", format.value.length);
+    if (strncmp(text, FIRST_FORMAT, strlen(FIRST_FORMAT)) == 0) {
+        if (gateway_level() < RELEASE_5) return false;
+        *strchr(text, '1') = '2';
+        format.value.data = text;
+        gateway_commit(CONNECTION_SIDE, NULL, 0, &format, 1);
+    }
+    return has_it = true;
+}
+
+void require_release_5(const char *feature) {
+    if (!has_release_5())
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("%s needs OuroDB 0.4.0 on all nodes, and that upgrade is not finished", feature),
+                errhint("`ouro upgrade` shows what it waits for."));
+}

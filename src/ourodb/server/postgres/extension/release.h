@@ -1,0 +1,15 @@
+/* What the server may store while nodes of an older release can still take it over. */
+
+#pragma once
+
+#include "postgres.h"
+
+/* Whether the server may store what 0.3.0 would misread; folder.py has the same function.
+ *
+ * Once true it stays true, and the data has a format that 0.3.0 refuses, also in a backup. Until then each call asks
+ * the node. The side connection must hold no lock.
+ */
+bool has_release_5(void);
+
+/* Refuses a feature, such as "a database in this locale", unless has_release_5(). */
+void require_release_5(const char *feature);
