@@ -2,6 +2,7 @@
 
 ``postgres_node``, ``postgres_cluster`` and ``plain_postgres`` are the servers; ``url``, ``cluster_url`` and
 ``plain_url`` lead to a fresh database on them. ``connect`` opens connections, and closes them after the test.
+``tiny_node`` and ``tiny_url`` have tiny inner bounds.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Any
 import pytest
 from tests.harness import conda
 from tests.harness.postgres import Postgres
+from tests.postgres.tiny import tiny_cluster
 
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
@@ -40,6 +42,12 @@ def postgres_cluster(postgres_programs: Path) -> Iterator[Ring]:
 
 
 @pytest.fixture(scope="session")
+def tiny_node(postgres_programs: Path) -> Iterator[Ring]:
+    with tiny_cluster() as ring:
+        yield ring
+
+
+@pytest.fixture(scope="session")
 def plain_postgres(postgres_programs: Path) -> Iterator[Postgres]:
     with Postgres(programs=postgres_programs) as server:
         yield server
@@ -48,6 +56,12 @@ def plain_postgres(postgres_programs: Path) -> Iterator[Postgres]:
 @pytest.fixture
 def url(postgres_node: Ring) -> Iterator[str]:
     with postgres_node.postgres_database() as url:
+        yield url
+
+
+@pytest.fixture
+def tiny_url(tiny_node: Ring) -> Iterator[str]:
+    with tiny_node.postgres_database() as url:
         yield url
 
 

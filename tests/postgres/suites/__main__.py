@@ -27,7 +27,10 @@ def arguments() -> argparse.Namespace:
     server = parser.add_mutually_exclusive_group()
     server.add_argument("--url", help="a superuser's, of a server for tests: suites drop databases and roles")
     server.add_argument("--sanitizers", action="store_true", help="build the extension with ASan and UBSan")
+    parser.add_argument("--tiny", action="store_true", help="make the inner bounds of the nodes tiny")
     given = parser.parse_args()
+    if given.tiny and given.url:
+        parser.error("--tiny needs nodes of its own, so it can't go with --url")
     if not set(given.suites) <= set(SUITES):
         parser.error(f"the suites are {', '.join(SUITES)}")
     if given.only and len(given.suites) != 1:
@@ -37,11 +40,12 @@ def arguments() -> argparse.Namespace:
 
 def holds(name: str, given: argparse.Namespace) -> bool:
     suite = SUITES[name]
-    folder = REPORTS / (f"{name}-sanitizers" if given.sanitizers else name)
+    folder = REPORTS / (name + "-sanitizers" * given.sanitizers + "-tiny" * given.tiny)
     folder.mkdir(parents=True, exist_ok=True)
     plain = suite.baseline(given.only)
     print(f"{name} on OuroDB", flush=True)
-    with nullcontext(Server(given.url)) if given.url else three_nodes(given.range_mb, folder) as server:
+    nodes = three_nodes(given.range_mb, folder, is_tiny=given.tiny)
+    with nullcontext(Server(given.url)) if given.url else nodes as server:
         ours = suite.run(server, given.only)
         (folder / "outcomes.json").write_text(json.dumps(ours, indent=0))
     verdict = suite.judge(plain, ours)

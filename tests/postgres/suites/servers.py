@@ -19,6 +19,7 @@ from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.packages import cached, digest
 from tests.postgres.suites.verdicts import Outcomes
+from tests.postgres.tiny import tiny_cluster
 
 from ourodb.server.postgres.folder import INITDB_OPTIONS
 from ourodb.testing import cluster
@@ -133,9 +134,10 @@ def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes], **
 
 
 @contextmanager
-def three_nodes(range_mb: int, logs: Path) -> Iterator[Server]:
+def three_nodes(range_mb: int, logs: Path, *, is_tiny: bool) -> Iterator[Server]:
     """At the end the nodes' logs are copied to a folder, and searched for crashes."""
-    with cluster(nodes=3, postgres=True, options=[f"--range-mb={range_mb}"]) as ring:
+    options = [f"--range-mb={range_mb}"]
+    with tiny_cluster(3, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
             server = Server(ring.postgres_url())
             yield server

@@ -54,7 +54,7 @@ def find_library(programs: Path) -> Path:
     """
     if PACKAGED.exists() and not _chosen_compiler():
         return PACKAGED
-    return build(_compiler(), header_folders(programs), cache_folder() / CACHED)
+    return build(_compiler(), header_folders(programs), cache_folder() / CACHED, SOURCES)
 
 
 def sanitizer_environment() -> dict[str, str]:
