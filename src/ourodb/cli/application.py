@@ -26,6 +26,7 @@ from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.exporting import export
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
+from ourodb.cli.handover import handover
 from ourodb.cli.importing import import_
 from ourodb.cli.jobs import JOBS
 from ourodb.cli.metadata import metadata, recover
@@ -234,6 +235,7 @@ def down(
 application.command("start", help="The same as up.")(up)
 application.command("stop", help="The same as down.")(down)
 application.command()(install_postgres)
+application.command()(handover)
 
 
 @application.command()

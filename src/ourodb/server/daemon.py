@@ -52,6 +52,7 @@ from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
 from ourodb.server.admin.backup_routes import BackupRoutes
 from ourodb.server.admin.bodies import Scope
+from ourodb.server.admin.handover import Handovers
 from ourodb.server.admin.metrics import exposition
 from ourodb.server.admin.operations import (
     healing_report,
@@ -156,6 +157,7 @@ class Daemon:
             self.functions = FunctionProcesses(self.scheduler, config.functions_seconds, config.functions_mb)
             self.functions.check()
         self.admin_port = self.admin.take_port(config.listen, config.admin_port)
+        self._handovers: Handovers | None = None
         self._postgres: Supervisor | None = None
         if config.postgres:
             from ourodb.server.postgres.installation import Installation
@@ -274,7 +276,7 @@ class Daemon:
             if not task.cancelled() and (error := task.exception()) and not self.ended.done():
                 self.ended.set_exception(error)
 
-        self._postgres = Supervisor(self.member, self._installation, self.passes.arm)
+        self._postgres = Supervisor(self.member, self._installation, self.calls, self.passes.arm)
         self._postgres.start().add_done_callback(on_done)
 
     def _build_node(self) -> Node:
@@ -320,6 +322,7 @@ class Daemon:
         self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
         node.serve(self.calls)
+        self._handovers = Handovers(node, self.calls)
         self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address(), self._for_jobs())
         self.restores = RestoreRoutes(node, self._admin_address(), self._for_jobs())
         self.routes = route_table(
@@ -331,6 +334,7 @@ class Daemon:
             self.backups,
             self.restores,
             self.restoring,
+            self._handovers,
             report_status=self._status,
             metrics=lambda: exposition(
                 node,
@@ -357,6 +361,8 @@ class Daemon:
             self._watching.cancel()
         if self._postgres is not None:
             await self._postgres.stop()
+        if self._handovers is not None:
+            await self._handovers.wait_for_commits()
         if self._node is not None:
             await self._stop_node(self._node)
         await self.clients.stop()
@@ -539,6 +545,8 @@ class Daemon:
             self._joined.set_exception(error)
 
     def on_leaving(self) -> None:
+        if self._postgres is not None:
+            self.loop.call_soon(self._postgres.retire)
         self._drain_clients()
 
     def on_caught_up(self) -> None:

@@ -463,6 +463,8 @@ SEAT_TICK_MS: Final = 250
 """How often a node that stands for the seat, or has it, checks which members are up."""
 SEAT_SILENT_MS: Final = 2_000
 """For how long a node counts the seat's node as down before it takes the seat."""
+SEAT_DEFERRED_MS: Final = 5_000
+"""For how long a node leaves a vacant seat to a better one."""
 SEAT_CUT_OFF_MS: Final = 5_000
 """For how long the seat's node counts most voters as down before it ends its seat, so that clients go elsewhere."""
 SEATS_UNKNOWN_MAX: Final = 1_000

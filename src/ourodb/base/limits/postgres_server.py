@@ -21,8 +21,24 @@ POSTGRES_START_BEATS_MAX: Final = 120
 POSTGRES_RETRY_SECONDS: Final = (2, 5, 10, 30, 60)
 """How long a node leaves the seat to the others after its first, second, ... failed start in a row."""
 
-POSTGRES_LOG_LINE_BYTES_MAX: Final = 64 * KIB
-"""A longer line of the server's log is cut into pieces."""
+POSTGRES_DRAIN_SECONDS: Final = 20
+"""How long a handover waits for the commits in flight."""
+
+POSTGRES_SHUTDOWN_SECONDS: Final = 4
+"""How long it then waits for the backends to tell their clients, and to exit."""
+
+POSTGRES_CRASHES_MAX: Final = 3
+POSTGRES_CRASH_MS: Final = 600_000
+"""A node hands over at so many crashes within so long a time."""
+
+POSTGRES_SLOW_MS: Final = 15_000
+"""A node hands over once it has counted as slow for so long. A single sign of slowness counts for less."""
+
+POSTGRES_HOLD_DOWN_MS: Final = (600_000, 86_400_000)
+"""The least and the longest time for which such a node isn't chosen again."""
+
+POSTGRES_LOG_LINE_BYTES_MAX: Final = 8 * KIB
+"""A longer message of the server's log is cut into pieces, which fit into a pipe also when they are escaped."""
 
 POSTGRES_UNSENT_BYTES_MAX: Final = 4 * MIB
 """The gateway takes no requests from a backend that has so much of its answers yet to read."""

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import logging
 import sys
-from typing import Any
+from typing import Any, TextIO
 
 import structlog
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 
-def configure_logging(level: str, form: str) -> None:
+def configure_logging(level: str, form: str, file: TextIO | None = None) -> None:
     """Set up structlog for this process.
 
     Args:
         level: debug, info, warning or error.
         form: text or json.
+        file: in place of standard error.
     """
+    file = file or sys.stderr
     processors: list[Any] = [
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True),
@@ -26,10 +28,11 @@ def configure_logging(level: str, form: str) -> None:
     if form == "json":
         processors.append(structlog.processors.JSONRenderer())
     else:
-        processors.append(structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty(), pad_event_to=0))
+        processors.append(structlog.dev.ConsoleRenderer(colors=file.isatty(), pad_event_to=0))
     structlog.configure(
         processors=processors,
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
-        logger_factory=structlog.PrintLoggerFactory(file=sys.stderr),
+        # It writes a line at once, so several processes can share the file.
+        logger_factory=structlog.WriteLoggerFactory(file=file),
         cache_logger_on_first_use=True,
     )

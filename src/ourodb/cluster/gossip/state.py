@@ -83,6 +83,9 @@ VIEWS_BUILT: Final = "views_built"
 """It has built all materialized views up to this incarnation; not sent if there are no views."""
 POSTGRES: Final = "postgres"
 """The address and state of its PostgreSQL, for display (``server.admin.postgres``); sent only with --postgres."""
+POSTGRES_CRASHES: Final = "postgres_crashes"
+POSTGRES_GAVE_UP: Final = "postgres_gave_up"
+"""The count of its servers' recent crashes, in digits, and why it has lately handed PostgreSQL over, if it has."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64

@@ -41,6 +41,10 @@ class Lead(Struct):
     node: NodeId
 
 
+class Handover(Struct):
+    node: int = 0
+
+
 class Move(Struct, rename={"source": "from"}):
     range: int
     source: NodeId

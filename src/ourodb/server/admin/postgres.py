@@ -12,23 +12,32 @@ from typing import Any, Final, NamedTuple
 from ourodb.base import limits
 from ourodb.base.addresses import postgres_url
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.state import POSTGRES
+from ourodb.cluster.gossip.state import POSTGRES, POSTGRES_CRASHES, POSTGRES_GAVE_UP
 from ourodb.node.member import Member
 
 STANDBY: Final = "standby"
 STARTING: Final = "starting"
 SERVING: Final = "serving"
+STOPPING: Final = "stopping"
 FAILED: Final = "failed"
 DOWN: Final = "down"
 
 
 class Candidate(NamedTuple):
-    """A node with ``--postgres``; ``problem`` says why its last start has failed."""
+    """A node with ``--postgres``.
+
+    Attributes:
+        problem: why its last start has failed.
+        crashes: the recent ones of its servers.
+        gave_up: why it has lately handed the server over by itself.
+    """
 
     id: NodeId
     address: str
     state: str
     problem: str
+    crashes: int
+    gave_up: str
 
 
 @dataclass(slots=True)
@@ -55,13 +64,18 @@ def announce(node: Member, address: str, state: str, problem: str = "") -> None:
     node.gossip.update(**{POSTGRES: f"{address} {state} {problem}"[: limits.GOSSIP_TEXT_LENGTH_MAX]})
 
 
+def announce_troubles(node: Member, crashes: int, gave_up: str) -> None:
+    node.gossip.update(**{POSTGRES_CRASHES: str(crashes), POSTGRES_GAVE_UP: gave_up})
+
+
 def candidates(node: Member) -> list[Candidate]:
     found = []
     for id, gossiped in node.gossip.states.items():
         if line := gossiped.text(POSTGRES):
             address, _, rest = line.partition(" ")
             state, _, problem = rest.partition(" ")
-            found.append(Candidate(id, address, state if node.peers.up.get(id) else DOWN, problem))
+            troubles = int(gossiped.text(POSTGRES_CRASHES) or 0), gossiped.text(POSTGRES_GAVE_UP)
+            found.append(Candidate(id, address, state if node.peers.up.get(id) else DOWN, problem, *troubles))
     return found
 
 
@@ -76,7 +90,11 @@ def postgres_report(node: Member) -> dict[str, Any]:
     standbys = [str(one.id) for one in found if one.state == STANDBY]
     text = "PostgreSQL doesn't serve"
     if serving is not None:
-        others = f"node {' or '.join(standbys)}" if standbys else "no other node"
+        others = (
+            f"node {' or '.join(standbys)}"
+            if standbys and not node.seat.obstacle_to_next
+            else "no other node"
+        )
         text = f"PostgreSQL serves on node {serving.id} at {serving.address}; {others} can take over"
     return {
         "postgres": {
@@ -93,13 +111,34 @@ def warnings_of_postgres(node: Member) -> tuple[list[str], str]:
     found = candidates(node)
     texts = [f"node {one.id} couldn't start PostgreSQL: {one.problem}" for one in found if one.problem]
     remedy = "Its log has more. It tries again whenever no other node runs PostgreSQL." if texts else ""
-    if found and not any(one.state == SERVING for one in found):
-        starting = [one.id for one in found if one.state == STARTING]
-        texts.insert(
-            0, f"PostgreSQL is starting on node {starting[0]}" if starting else "no node runs PostgreSQL"
-        )
-        if not starting and (obstacle := node.seat.obstacle):
+    if troubles := [text for one in found if one.state != DOWN for text in _troubles_of(one)]:
+        texts += troubles
+        remedy = remedy or "That node's log has the cause. `ouro handover NODE` moves PostgreSQL."
+    if any(one.state == SERVING for one in found):
+        if obstacle := node.seat.obstacle_to_next:
+            texts.append(f"keep PostgreSQL's node running, since no new server could start: {obstacle}")
+    elif found:
+        busy = [
+            f"PostgreSQL is {one.state} on node {one.id}"
+            for one in found
+            if one.state in (STARTING, STOPPING)
+        ]
+        texts.insert(0, busy[0] if busy else "no node runs PostgreSQL")
+        if not busy and (obstacle := node.seat.obstacle or node.seat.obstacle_to_next):
             texts[0] += f": {obstacle}"
         if all(one.state == DOWN for one in found):
             remedy = "Start a node that has --postgres."
     return texts, remedy
+
+
+def _troubles_of(one: Candidate) -> list[str]:
+    texts = []
+    if one.crashes:
+        times, minutes = (
+            "once" if one.crashes == 1 else f"{one.crashes} times",
+            limits.POSTGRES_CRASH_MS // 60_000,
+        )
+        texts.append(f"PostgreSQL has crashed {times} on node {one.id} in the last {minutes} minutes")
+    if one.gave_up and one.state == STANDBY:
+        texts.append(f"node {one.id} has handed PostgreSQL over, because {one.gave_up}")
+    return texts

@@ -16,6 +16,7 @@ from ourodb.node.member import Member
 from ourodb.server.admin import bodies, operations, ranges, repair, status, upgrade
 from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Probe, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
+from ourodb.server.admin.handover import Handovers
 from ourodb.server.admin.overview import Overview
 from ourodb.server.admin.restore_routes import RestoreEnd, RestoreRoutes
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
@@ -37,6 +38,7 @@ def route_table(
     backups: BackupRoutes,
     restores: RestoreRoutes,
     merges: MergeReceiver,
+    handovers: Handovers,
     *,
     report_status: Callable[[bodies.Scope], Reply],
     metrics: Callable[[], Callable[[], bytes]],
@@ -63,12 +65,14 @@ def route_table(
         Route("GET", "/metadata", MONITOR, None, partial(status.metadata_report, node)),
         Route("GET", "/moves", MONITOR, None, partial(status.moves_report, node)),
         Route("GET", "/operations", MONITOR, None, partial(operations.operations_report, node)),
+        Route("GET", "/handover", MONITOR, None, handovers.report),
         Route("GET", "/heal", MONITOR, None, partial(operations.healing_report, node)),
         Route("GET", "/upgrade", MONITOR, None, partial(upgrade.upgrade_report, node)),
         Route("GET", "/repair", MONITOR, None, partial(repair.repairs_report, node)),
         Route("GET", "/snapshots", MONITOR, None, snapshots.report),
         Route("GET", "/slow", READ, None, lambda: {"statements": list(node.processor.journal.slow)[::-1]}),
         Route("GET", "/changes", LOGIN, None, partial(changes, node), Kind.STREAM),
+        Route("POST", "/handover", OPERATE, bodies.Handover, handovers.begin),
         Route("POST", "/lead", OPERATE, bodies.Lead, _awaited(ranges.lead, node)),
         Route("POST", "/move", OPERATE, bodies.Move, _awaited(ranges.move, node)),
         Route("POST", "/split", OPERATE, bodies.Split, _awaited(ranges.split, node)),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import re
+import os
 import signal
 from collections.abc import Callable
 from contextlib import suppress
@@ -22,10 +22,7 @@ from ourodb.server.postgres.run_folder import RunFolder
 
 log = structlog.get_logger()
 
-GRAVE: Final = re.compile(
-    r"(?:FATAL|PANIC):  (?!the database system is)(.*)|LOG:  (could not bind.*|.* by signal.*)"
-)
-"""A line of the log that may say why a server doesn't start, or has ended."""
+POLL_S: Final = 0.1
 
 
 class Server:
@@ -33,6 +30,7 @@ class Server:
 
     Attributes:
         pid: the postmaster's, once it has served.
+        is_stopping: a handover has begun.
         is_ended: the node has told it to end.
     """
 
@@ -40,7 +38,8 @@ class Server:
         self.seat = seat
         self.socket = socket
         self.pid: int | None = None
-        self.is_ended = False
+        self.is_stopping = self.is_ended = False
+        self._draining: asyncio.Task[None] | None = None
         self._installation = installation
         self._tls = installation.tls
         self._pems: Pems | None = None
@@ -58,9 +57,38 @@ class Server:
         except OSError as error:
             return f"{error}, in {folder.path}; TMPDIR names another place for that folder"
         finally:
+            if self._draining is not None:
+                self._draining.cancel()
             self.socket.close()
             await asyncio.to_thread(folder.remove)
         return self._reason or "its warden has died"
+
+    def stop(self) -> None:
+        """Refuse new logins and commits, let the commits in flight end, and then end all sessions with 57P01."""
+        if self.pid is None:
+            self.end()
+        elif not self.is_stopping:
+            self.socket.gateway.drain()
+            self._order(warden.REFUSE_LOGINS)
+            self._draining = asyncio.create_task(self._drain())
+        self.is_stopping = True
+
+    async def _drain(self) -> None:
+        loop = asyncio.get_running_loop()
+        until_s, has_commits = loop.time() + limits.POSTGRES_DRAIN_SECONDS, True
+        while has_commits and loop.time() < until_s:
+            has_commits = self.socket.gateway.has_commits
+            # In the last pause the backends pass their outcomes on.
+            await asyncio.sleep(POLL_S)
+        if has_commits:
+            log.warning("PostgreSQL stops although commits lack their outcome; their clients get 08007")
+        self._order(warden.END_SESSIONS)
+        await asyncio.sleep(limits.POSTGRES_SHUTDOWN_SECONDS)
+        self.end()
+
+    def _order(self, order: bytes) -> None:
+        if self._orders is not None and not self._orders.is_closing():
+            self._orders.write(order)
 
     def end(self) -> None:
         """Have it killed at once."""
@@ -68,26 +96,32 @@ class Server:
         if self._orders is not None:
             self._orders.close()
 
+    async def _start_warden(self) -> asyncio.subprocess.Process:
+        pipe, config, own_log = asyncio.subprocess.PIPE, self._installation.config, os.dup(2)
+        try:
+            return await asyncio.create_subprocess_exec(
+                # The closed pipe tells the warden of the node's death; the signal only wakes one that is paused.
+                *child_command((own_log, config.log_level, config.log_format), signal.SIGCONT, warden.ENTRY),
+                stdin=pipe,
+                stdout=pipe,
+                stderr=pipe,
+                pass_fds=(own_log,),
+                start_new_session=True,
+            )
+        finally:
+            os.close(own_log)
+
     async def _run_warden(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
         launch = self._installation.prepare(folder, self.seat)
         self._renew_certificates(folder)
         await self.socket.listen(folder.socket)
-        pipe = asyncio.subprocess.PIPE
-        process = await asyncio.create_subprocess_exec(
-            # The closed pipe tells the warden of the node's death; the signal only wakes one that is paused.
-            *child_command((), signal.SIGCONT, warden.ENTRY),
-            stdin=pipe,
-            stdout=pipe,
-            stderr=pipe,
-            limit=limits.POSTGRES_LOG_LINE_BYTES_MAX,
-            start_new_session=True,
-        )
+        process = await self._start_warden()
         assert process.stdin and process.stdout and process.stderr  # noqa: PT018
         self._orders = process.stdin
         self._orders.write(msgspec.json.encode(launch) + b"\n")
         if self.is_ended:
             self.end()
-        forwarding = asyncio.create_task(self._forward_log(process.stderr))
+        forwarding = asyncio.create_task(self._forward_errors(process.stderr))
         beating = asyncio.create_task(self._beat(process, folder))
         try:
             last = ""
@@ -97,7 +131,7 @@ class Server:
                     on_ready()
                 else:
                     last = line.decode().strip()
-            # If the warden was killed, the postmaster has the log open until it has ended its backends.
+            # If the warden was killed, the postmaster has that pipe open until it has ended its backends.
             await asyncio.wait(
                 [forwarding], timeout=limits.POSTGRES_SILENT_BEATS_MAX * limits.POSTGRES_BEAT_SECONDS
             )
@@ -135,19 +169,9 @@ class Server:
         self._pems = self._tls.pems
         return True
 
-    async def _forward_log(self, stream: asyncio.StreamReader) -> None:
-        while not stream.at_eof():
-            try:
-                line = await stream.readuntil()
-            except asyncio.LimitOverrunError:
-                line = await stream.read(limits.POSTGRES_LOG_LINE_BYTES_MAX)
-            except asyncio.IncompleteReadError as end:
-                line = end.partial
-            if text := line.decode(errors="replace").rstrip():
-                self._log(text)
-
-    def _log(self, text: str) -> None:
-        grave = GRAVE.search(text[: limits.KIB])
-        if grave and self.pid is None:
-            self._reason = self._reason or grave[1] or grave[2]
-        (log.warning if grave else log.info)("postgres", line=text)
+    async def _forward_errors(self, stream: asyncio.StreamReader) -> None:
+        """Log the warden's own failures. The server's log doesn't come this way."""
+        while said := await stream.read(limits.POSTGRES_LOG_LINE_BYTES_MAX):
+            text = said.decode(errors="replace").rstrip()
+            self._reason = self._reason or text.partition(warden.FATAL)[2]
+            log.warning("postgres", line=text)

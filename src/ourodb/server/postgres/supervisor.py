@@ -2,6 +2,9 @@
 
 A server that ends by itself ends its seat, and the node takes the next. If it never served, the node says why, and
 leaves the seat to the others for a while.
+
+Every planned end is a *handover*: the server stops in order (``Server.stop``), and then the seat goes to an heir. An
+operator may ask for one. The node begins one when it stops or leaves, and for its ``troubles`` if a fit heir is there.
 """
 
 from __future__ import annotations
@@ -15,28 +18,40 @@ from functools import partial
 
 import structlog
 
+from ourodb.backup.calls import Calls
 from ourodb.base import limits
 from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
+from ourodb.base.ports import NodeId
+from ourodb.cluster.topology.placement import NOBODY
+from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
+from ourodb.replication.ranges.open_transactions.session import CLIENT_LEFT
+from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.server.admin.postgres import (
     FAILED,
     SERVING,
     STANDBY,
     STARTING,
+    STOPPING,
     LocalServer,
     announce,
+    announce_troubles,
+    candidates,
     postgres_report,
 )
 from ourodb.server.postgres.gateway_socket import GatewaySocket
 from ourodb.server.postgres.installation import Installation
 from ourodb.server.postgres.server import Server
+from ourodb.server.postgres.troubles import Troubles
 
 log = structlog.get_logger()
 
 
 class Supervisor:
-    def __init__(self, node: Member, installation: Installation, arm: Callable[[], None]) -> None:
+    def __init__(
+        self, node: Member, installation: Installation, calls: Calls, arm: Callable[[], None]
+    ) -> None:
         self._node = node
         self._installation = installation
         self._arm = arm
@@ -49,6 +64,10 @@ class Supervisor:
         self._seated = asyncio.Event()
         self._stopped = asyncio.Event()
         self._printed_url = ""
+        self._state = STANDBY
+        self._troubles = Troubles()
+        calls.serve(HAND_OVER, int, self._on_request)
+        calls.serve(STATE, int, self._state_of)
 
     def start(self) -> asyncio.Task[None]:
         """Return the task that runs until ``stop``."""
@@ -57,16 +76,21 @@ class Supervisor:
             log.warning(warning)
         self._announce(STANDBY)
         self._running = asyncio.create_task(self._run())
-        self._watch_url()
+        self._watch()
         return self._running
 
     async def stop(self) -> None:
+        self.retire()
+        await asyncio.wait([self._running])
+
+    def retire(self) -> None:
+        """Hand over to whichever node comes first, and stand no more."""
         self._stopped.set()
         self._seated.set()
-        self._on_unseated()
-        self._node.seat.withdraw()
-        self._arm()
-        await asyncio.wait([self._running])
+        if self._server is None:
+            self._withdraw()
+        else:
+            self._hand_over(NOBODY, "its node stops")
 
     def local(self) -> LocalServer:
         server = self._server
@@ -83,11 +107,14 @@ class Supervisor:
     def _on_unseated(self) -> None:
         server, self._server = self._server, None
         if server is not None:
+            # The gateway may notice a backend's death before the warden does.
+            if self._node.seat.ending == CLIENT_LEFT and server.pid and not server.is_stopping:
+                self._note_crash(server, "a backend has ended in the middle of a commit")
             server.end()
             self._announce(FAILED if self._problem else STANDBY)
 
     def _on_ready(self, server: Server) -> None:
-        if server is self._server:
+        if server is self._server and not server.is_stopping:
             self._local.starts += 1
             self._local.failed_starts, self._problem = 0, ""
             log.info("PostgreSQL serves", address=self._address, seat=server.seat, user=self._local.user)
@@ -95,12 +122,26 @@ class Supervisor:
             self._print_url()
 
     def _announce(self, state: str) -> None:
+        self._state = state
         announce(self._node, self._address, state, self._problem)
 
     def _stand(self) -> None:
         if not self._stopped.is_set():
-            self._node.seat.stand(self._on_seated, self._on_unseated)
+            self._node.seat.stand(self._on_seated, self._on_unseated, self._defers)
             self._arm()
+
+    def _withdraw(self) -> None:
+        self._node.seat.withdraw()
+        self._arm()
+
+    def _defers(self) -> bool:
+        """Whether a vacant seat had better go to another node."""
+        node, me, first = self._node, self._node.peers.me, min(self._node.view.members)
+        if me in node.peers.slow or is_leaving(node, me) or self._troubles.given_up_for(node.peers.now_ms()):
+            return bool(self._fit_heir())
+        # A cluster's first server runs on its first node, which is localhost in a ring on one machine.
+        has_failed = any(one.id == first and one.problem for one in candidates(node))
+        return not self._printed_url and first != me and bool(node.peers.up.get(first)) and not has_failed
 
     async def _run(self) -> None:
         self._stand()
@@ -109,14 +150,17 @@ class Supervisor:
             self._seated.clear()
             if self._server is not None:
                 await self._serve(self._server)
+        self._withdraw()
 
     async def _serve(self, server: Server) -> None:
         reason = await server.run(partial(self._on_ready, server))
-        if server.is_ended:
+        if server is not self._server:
             log.info("PostgreSQL has ended with its seat", seat=server.seat)
-        elif server.pid is not None:
-            log.warning("PostgreSQL has ended, and starts anew", seat=server.seat, reason=reason)
-            self._on_unseated()
+        elif self._stopped.is_set():
+            self._withdraw()
+        elif server.is_stopping or server.pid is not None:
+            if not server.is_stopping:
+                self._note_crash(server, reason)
             self._node.seat.resign()
             self._arm()
         else:
@@ -128,17 +172,63 @@ class Supervisor:
         log.error("PostgreSQL can't start; this node gives up the seat", reason=reason, for_s=pause_s)
         self._local.failed_starts += 1
         self._problem = reason
-        self._on_unseated()
-        self._node.seat.withdraw()
-        self._arm()
+        self._withdraw()
         with suppress(TimeoutError):
             await asyncio.wait_for(self._stopped.wait(), pause_s)
         self._stand()
 
-    def _watch_url(self) -> None:
-        if not self._stopped.is_set():
-            asyncio.get_running_loop().call_later(limits.POSTGRES_BEAT_SECONDS, self._watch_url)
-            self._print_url()
+    def _hand_over(self, heir: NodeId, reason: str) -> None:
+        if self._server is not None and not self._server.is_stopping:
+            log.info("PostgreSQL is handed over", to=heir or None, reason=reason)
+            self._node.seat.heir = heir
+            self._server.stop()
+            self._announce(STOPPING)
+
+    def _on_request(self, wanted: int) -> tuple[NodeId, int]:
+        heir = checked_heir(self._node, NodeId(wanted))
+        if self._server is None or self._server.is_stopping:
+            raise InvalidRequest("PostgreSQL is changing its node already; see ouro status")
+        self._hand_over(heir, "an operator has asked for it")
+        return heir, self._server.seat
+
+    def _state_of(self, seat: int) -> str:
+        return self._state if self._server is not None and self._server.seat == seat else STANDBY
+
+    def _fit_heir(self) -> NodeId:
+        return NOBODY if self._node.seat.obstacle_to_next else best_heir(self._node, must_be_fit=True)
+
+    def _note_crash(self, server: Server, reason: str) -> None:
+        now_ms = self._node.peers.now_ms()
+        self._troubles.note_crash(now_ms)
+        log.warning("PostgreSQL has ended, and starts anew", seat=server.seat, reason=reason)
+        if self._troubles.keeps_crashing(now_ms) and (heir := self._fit_heir()):
+            self._give_up(heir, "its server kept crashing")
+        self._announce_troubles()
+
+    def _give_up(self, heir: NodeId, reason: str) -> None:
+        log.warning("this node gives PostgreSQL up", to=heir, reason=reason)
+        self._troubles.give_up(self._node.peers.now_ms(), reason)
+        self._node.seat.heir = heir
+
+    def _announce_troubles(self) -> None:
+        now_ms = self._node.peers.now_ms()
+        announce_troubles(self._node, self._troubles.crashes(now_ms), self._troubles.given_up_for(now_ms))
+
+    def _watch(self) -> None:
+        if self._stopped.is_set():
+            return
+        asyncio.get_running_loop().call_later(limits.POSTGRES_BEAT_SECONDS, self._watch)
+        node, me, now_ms = self._node, self._node.peers.me, self._node.peers.now_ms()
+        self._troubles.note_speed(now_ms, is_slow=me in node.peers.slow)
+        if self._state in (STARTING, SERVING):
+            if is_leaving(node, me) and not node.seat.obstacle_to_next:
+                if heir := best_heir(node, must_be_fit=False):
+                    self._hand_over(heir, "its node leaves the cluster")
+            elif self._troubles.stays_slow(now_ms) and (heir := self._fit_heir()):
+                self._give_up(heir, "it was slow")
+                self._hand_over(heir, "its node is slow")
+        self._announce_troubles()
+        self._print_url()
 
     def _print_url(self) -> None:
         """Print it once a server takes logins, and again when its hosts change."""

@@ -1,7 +1,8 @@
 """The process between a node and one PostgreSQL server. It sees to it that the server doesn't outlast its use.
 
 The node sends a ``Launch`` in one line, and then a byte for each beat. The warden prints ``READY`` with the
-postmaster's id, and at last why the server has ended. Its standard error is the server's log.
+postmaster's id, and at last why the server has ended. A thread copies the server's log into the node's, whose
+descriptor, level and format are the warden's arguments.
 
 It kills the server when the node closes the pipe, dies or falls silent, and when the postmaster ends or hangs. Clients
 then lose their connections, and look for the next server. Each backend has a session of its own, so the warden adopts
@@ -19,6 +20,7 @@ import signal
 import socket
 import struct
 import sys
+import threading
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -29,14 +31,20 @@ import msgspec
 from ourodb import __version__
 from ourodb.base import limits
 from ourodb.base.children import PR_SET_PDEATHSIG
+from ourodb.base.observe.log import configure_logging
 from ourodb.client.local.process import how_it_ended
 from ourodb.server.postgres.launch import Launch, become_postmaster
 from ourodb.server.postgres.run_folder import RunFolder
+from ourodb.server.postgres.server_log import ServerLog
 
 ENTRY: Final = f"{__name__}:main"
 BEAT: Final = b"."
 RELOAD: Final = b"r"
 """In place of a beat: the certificates have changed."""
+REFUSE_LOGINS: Final = b"l"
+END_SESSIONS: Final = b"s"
+"""The steps of a handover: PostgreSQL's smart shutdown, and then its fast one."""
+SIGNALS: Final = {RELOAD: signal.SIGHUP, REFUSE_LOGINS: signal.SIGTERM, END_SESSIONS: signal.SIGINT}
 READY: Final = "ready "
 FATAL: Final = "FATAL:  "
 
@@ -53,12 +61,13 @@ POLL_S: Final = 0.05
 class Warden:
     """It counts beats and not seconds, so that a pause of the whole machine is no silence."""
 
-    def __init__(self, launch: Launch, folder: RunFolder) -> None:
+    def __init__(self, launch: Launch, folder: RunFolder, log: ServerLog) -> None:
         self._launch = launch
         self._folder = folder
         self._libc = ctypes.CDLL(None)
         self._postmaster = 0
-        self._is_ready = False
+        self._log = log
+        self._is_ready = self._is_stopping = False
         self._probe: socket.socket | None = None
         self._node_silence = 0
         self._postmaster_silence = 0
@@ -66,14 +75,26 @@ class Warden:
     def start(self) -> None:
         self._libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
         warden = os.getpid()
+        log_source, log_sink = os.pipe()
         self._postmaster = os.fork()
         if not self._postmaster:
-            self._run_child(warden)
+            self._run_child(warden, log_sink)
+        os.close(log_sink)
+        self._copying = threading.Thread(target=self._log.copy, args=(log_source,), daemon=True)
+        self._copying.start()
 
-    def _run_child(self, warden: int) -> NoReturn:
+    def failure(self) -> str:
+        """Wait for the end of the log, and return why the server has never served, if the log says so."""
+        self._copying.join(limits.POSTGRES_BEAT_SECONDS)
+        return "" if self._is_ready else self._log.failure
+
+    def _run_child(self, warden: int, log_sink: int) -> NoReturn:
         try:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-            os.dup2(2, 1)
+            # Should the warden be killed, the end of this pipe tells the node that the server is gone too.
+            os.set_inheritable(os.dup(2), True)
+            os.dup2(log_sink, 1)
+            os.dup2(log_sink, 2)
             self._launch.account.assume()
             # The node's user may be allowed sudo; the programs that a superuser runs are not.
             self._libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
@@ -111,8 +132,10 @@ class Warden:
     def _hear_node(self) -> bool:
         said = os.read(0, 1024)
         self._node_silence = 0
-        if RELOAD in said:
-            os.kill(self._postmaster, signal.SIGHUP)
+        self._is_stopping |= REFUSE_LOGINS in said
+        for order, number in SIGNALS.items():
+            if order in said:
+                os.kill(self._postmaster, number)
         return bool(said)
 
     def _status(self) -> bytes:
@@ -129,7 +152,7 @@ class Warden:
 
     def _beat(self) -> str:
         # After SIGTERM the postmaster would refuse logins for as long as one client stays.
-        if self._status() == b"stopping":
+        if self._status() == b"stopping" and not self._is_stopping:
             return "the postmaster was told to stop"
         self._node_silence += 1
         if self._is_ready:
@@ -197,11 +220,18 @@ def main() -> None:
     if launch.version != __version__:
         sys.exit(f"{FATAL}OuroDB {__version__} was installed under this node of {launch.version}; restart it")
     folder = RunFolder(Path(launch.folder))
-    warden = Warden(launch, folder)
+    descriptor, level, form = sys.argv[1:]
+    os.set_inheritable(int(descriptor), False)
+    target = os.fdopen(int(descriptor), "w", errors="backslashreplace")
+    configure_logging(level, form, target)
+    warden = Warden(launch, folder, ServerLog(target))
     with folder.held():
         try:
             warden.start()
-            _tell(warden.watch())
+            reason = warden.watch()
         finally:
             warden.kill_all()
             folder.remove()
+    _tell(warden.failure() or reason)
+    # The thread may still wait for the log's reader.
+    os._exit(0)

@@ -82,6 +82,16 @@ class RangeClient:
         peers = self.peers
         return bool(node) and (node == peers.me or (bool(peers.up.get(node)) and node in peers.links))
 
+    def is_away(self, range_: Range) -> bool:
+        """Whether too few of a range's replicas are up, and also of those that it is moving to."""
+        return not (self._reaches_most(range_.nodes) or self._reaches_most(range_.target_replicas))
+
+    def _reaches_most(self, nodes: tuple[NodeId, ...]) -> bool:
+        count = 0
+        for node in nodes:
+            count += self.reaches(node)
+        return 2 * count > len(nodes)
+
     def heard(self, range_: Range, leader: int) -> None:
         """Record the leader that a response has named."""
         self._heard[range_.id] = NodeId(leader)

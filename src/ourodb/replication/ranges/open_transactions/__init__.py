@@ -26,5 +26,5 @@ What holds, whatever the clocks say:
 
 - A read as of a moment sees exactly the commits up to it, and a new moment is after every acknowledged commit.
 - A transaction commits only if it has held each of its locks without a gap, up to the time of its commit.
-- After any answer to a commit but ``OK``, nothing of it is written. If the gateway can't tell, it ends the seat.
+- After any answer to a commit but ``OK``, nothing of it is written. While the gateway can't tell, it gives none.
 """

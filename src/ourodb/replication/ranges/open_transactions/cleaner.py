@@ -2,7 +2,8 @@
 
 A dead space stays for as long as the keyspace's history, as a truncated table does, so every moment that a read or a
 backup may name has its rows. Only a full disk cuts that short. One entry in each of its ranges then deletes it
-(``replica.clearing``), together with other spaces. Each step may be repeated, also by the next seat.
+(``replica.clearing``), together with other spaces. Each step may be repeated, also by the next seat. The spaces of a
+range without a majority are put off, so that the other ranges still give their disks back.
 """
 
 from __future__ import annotations
@@ -36,8 +37,9 @@ class Cleaner:
         self._is_busy = False
         self._chosen: list[bytes] = []
         """The spaces that are being cleared, ascending."""
-        self._spans: list[tuple[bytes, bytes, int]] = []
+        self._spans: dict[bytes, tuple[bytes, bytes, int]] = {}
         """What is left of them, as ``Advance`` takes it."""
+        self._put_off: dict[bytes, tuple[bytes, bytes, int]] = {}
 
     def view_changed(self) -> None:
         """A retention that is raised brings no moment back."""
@@ -62,7 +64,7 @@ class Cleaner:
             self._commit(sorted(self.spaces.orphans[: limits.CLEARED_SPACES_MAX]), ABANDONED)
         else:
             self._is_busy = False
-            if self.spaces.has_garbage:
+            if self.spaces.has_garbage or self._put_off:
                 self._alarm.arm()
 
     def _stepped(self, has_succeeded: bool) -> None:
@@ -78,10 +80,15 @@ class Cleaner:
         dead = self.spaces.take_ended(DEAD, now_us - self._kept_s() * MICROS, most - len(abandoned))
         if dead and self._needs_space():
             self._forget_before(max(dead.values()))
-        self._chosen = sorted({**abandoned, **dead})
-        self._spans = [
-            (position_of(each), position_of(end_of(each)), dead.get(each, 0)) for each in self._chosen
-        ]
+        spans = {
+            each: (position_of(each), position_of(end_of(each)), dead.get(each, 0))
+            for each in {**abandoned, **dead}
+        }
+        for each, span in list(self._put_off.items()):
+            if len(spans) < most and not self._ranges.client.is_away(self._ranges.at(span[0])):
+                spans[each] = self._put_off.pop(each)
+        self._chosen = sorted(spans)
+        self._spans = {each: spans[each] for each in self._chosen}
 
     def _kept_s(self) -> int:
         return limits.CLEANER_FULL_DISK_S if self._needs_space() else self._retention_s()
@@ -98,20 +105,25 @@ class Cleaner:
 
     def _clear(self) -> None:
         """Clear what lies in the first range that has any of the spans."""
-        range_ = self._ranges.at(self._spans[0][0])
-        cleared = [
-            (*within(range_, start, end), at_us) for start, end, at_us in self._spans if range_.has(start)
-        ]
+        range_ = self._ranges.at(min(self._spans.values())[0])
+        inside = {each: span for each, span in self._spans.items() if range_.has(span[0])}
+        if self._ranges.client.is_away(range_):
+            self._put_off.update(inside)
+            self._chosen = [each for each in self._chosen if each not in inside]
+            self._spans = {each: span for each, span in self._spans.items() if each not in inside}
+            self._stepped(True)
+            return
+        cleared = [(*within(range_, start, end), at_us) for start, end, at_us in inside.values()]
         item = Advance(self._ranges.clock.now_us(), cleared)
         self._ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._cleared, range_.end))
 
     def _cleared(self, border: bytes | None, answer: Answer) -> None:
         if answer.outcome == DONE:
-            self._spans = [
-                (max(start, border), end, at_us)
-                for start, end, at_us in self._spans
+            self._spans = {
+                each: (max(start, border), end, at_us)
+                for each, (start, end, at_us) in self._spans.items()
                 if border is not None and end > border
-            ]
+            }
         self._stepped(answer.outcome == DONE)
 
     def _commit(self, spaces: list[bytes], state: bytes | None) -> None:

@@ -3,7 +3,8 @@
 One locked key is the *anchor*. All keys outside its piece first get intents, also those that are only locked. Then one
 entry has the writes of that piece and, at the anchor, the record. That entry needs the anchor's lock, so a leader that
 has neither lock nor record knows that the transaction never commits. Unless it hears of the entry, the gateway asks for
-the record, which also voids the copies that are under way. Only then it tries again, or aborts.
+the record, which also voids the copies that are under way. Only then it tries again, or aborts. It asks for as
+long as the anchor's range lacks a majority, and only the commit's own keys wait with it.
 
 A *large* commit has more keys than one piece takes, and may last longer than a read waits at a replica. So reads pass
 its intents, and it counts as in flight (``clock``) until they are all resolved.
@@ -38,7 +39,7 @@ class Commits:
     """What the commits of one seat share.
 
     Attributes:
-        end_seat: called with the reason if an outcome stays unknown.
+        end_seat: called with the reason if this seat can never learn an outcome.
         large_keys: the keys of the large commits under way, and more for their bytes.
     """
 
@@ -96,7 +97,9 @@ class Commit:
         self._keys = keys
         """The written and the locked keys that are to have no intents, ascending."""
         self._promised: list[bytes] = []
+        self._is_large = False
         self._large_keys = 0
+        """Its share of ``Commits.large_keys``."""
         self._flight: Flight | None = None
         """Of a large commit that has taken place."""
         self._began_ms = self._prepared_ms = self._leaders.peers.now_ms()
@@ -132,7 +135,7 @@ class Commit:
 
     def _run(self, step: int, keys: list[bytes], done: OnReply, at_us: int = 0) -> None:
         errand = Errand(self._leaders, self._ticket, step, keys, done)
-        errand.at_us, errand.mode = at_us, LARGE if self._large_keys else 0
+        errand.at_us, errand.mode = at_us, LARGE if self._is_large else 0
         errand.go_on()
 
     def _confirmed(self, reply: Reply) -> None:
@@ -146,13 +149,20 @@ class Commit:
 
     def _admit(self) -> None:
         """Begin, once the replicas' memory has room for the intents."""
+        if self._leaders.is_away(self._anchor):
+            # Once the deciding entry is sent, only that range can end the commit.
+            if self._leaders.peers.now_ms() - self._began_ms < limits.OPEN_PATIENCE_MS:
+                self._leaders.after(RETRY_MS, self._admit)
+            else:
+                self._abort(Reply(steps.AGAIN))
+            return
         if len(self._keys) > limits.OPEN_PIECE_KEYS_MAX:
             most = self._leaders.server.keys_max
             weight = min(len(self._keys) + self._bytes // limits.OPEN_KEY_BYTES, most)
             if self._commits.large_keys + weight > most:
                 self._leaders.after(RETRY_MS, self._admit)
                 return
-            self._large_keys = weight
+            self._is_large, self._large_keys = True, weight
             self._commits.large_keys += self._large_keys
         if self._is_blind:
             self._run(steps.HOLD, [self._anchor], self._anchored)
@@ -204,6 +214,11 @@ class Commit:
             self._run(steps.ASK, [self._anchor], partial(self._told, flight, reply))
 
     def _told(self, flight: Flight, refusal: Reply, outcome: Reply) -> None:
+        if outcome.status == steps.AGAIN:
+            self._give_turn()
+            flight.wake(False)
+            self._decided(flight, refusal)
+            return
         if outcome.status != steps.DONE:
             self._commits.end_seat("no leader has told the outcome of a commit")
             return
@@ -227,7 +242,7 @@ class Commit:
             self._commits.put_off(partial(self._resolve, at_us))
         else:
             self._resolve(at_us)
-        if self._large_keys:
+        if self._is_large:
             self._flight = flight
         else:
             self._leaders.clock.end_commit(flight, at_us)
@@ -274,5 +289,9 @@ class Commit:
 
     def _end(self, released: Reply | None = None) -> None:
         self._leaders.end(self._ticket)
+        self._give_turn()
+
+    def _give_turn(self) -> None:
+        """Let other large commits begin."""
         self._commits.large_keys -= self._large_keys
         self._large_keys = 0

@@ -49,16 +49,21 @@ class SeatConfirmation:
                 break
         return ranges[self._turn % len(ranges)]
 
+    def _next(self) -> Range:
+        """Pass over the ranges that lack their majority."""
+        ranges = self._ranges.all()
+        for _ in range(len(ranges) + 1):
+            self._turn += 1
+            if not self._client.is_away(ranges[self._turn % len(ranges)]):
+                break
+        return ranges[self._turn % len(ranges)]
+
     def _answered(self, answer: Answer) -> None:
         is_confirmed = answer.outcome == DONE
         if not is_confirmed and self._client.peers.now_ms() - self._asked_ms < limits.GATEWAY_READ_MS_MAX:
             self._asking += self._waiting
             self._waiting = []
-            self._turn += 1
-            ranges = self._ranges.all()
-            self._ranges.ask(
-                ranges[self._turn % len(ranges)], Confirm(), limits.GATEWAY_PATIENCE_MS, self._answered
-            )
+            self._ranges.ask(self._next(), Confirm(), limits.GATEWAY_PATIENCE_MS, self._answered)
             return
         asking, self._asking = self._asking, []
         if self._waiting:

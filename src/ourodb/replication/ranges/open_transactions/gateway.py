@@ -105,6 +105,15 @@ class SeatGateway:
     def _forget(self, session: Session) -> None:
         self.sessions.pop(session)()
 
+    def drain(self) -> None:
+        """Refuse all further commits. Those in flight go on, and so do reads."""
+        self._ranges.is_draining = True
+
+    @property
+    def has_commits(self) -> bool:
+        """Whether a client waits for the outcome of one."""
+        return any(session.is_committing for session in self.sessions)
+
     def close(self) -> None:
         """Close all sessions, and give no further answer."""
         if not self._ranges.is_closed:

@@ -152,6 +152,10 @@ class Leaders:
         assert range_ is not None
         return range_
 
+    def is_away(self, key: bytes) -> bool:
+        """Whether the key's range lacks its majority, by all that this node knows."""
+        return self._client.is_away(self._range_of(key))
+
     def range_start(self, keys: list[bytes], at: int) -> int:
         """The index of the first of ascending keys that lies in the same range as this one."""
         return at and bisect_left(keys, self._range_of(keys[at]).start, 0, at, key=position_of)

@@ -91,7 +91,9 @@ HISTORY_GONE: Final = 4
 TOO_LARGE: Final = 5
 DISK_FULL: Final = 6
 FAILED: Final = 7
-"""For another cause; nothing was committed. If a commit's outcome stays unknown, the connection closes instead."""
+"""For another cause; nothing was committed. A commit without an outcome waits, until it has one or the seat ends."""
+STOPPING: Final = 8
+"""The seat is about to end, and begins no more commits."""
 
 # Values and spaces
 

@@ -40,6 +40,7 @@ class SeatRanges:
 
     Attributes:
         end_seat: takes the reason.
+        is_draining: the seat is about to end; no client's commit begins.
         is_closed: the seat has ended; no request goes on or reports.
     """
 
@@ -57,6 +58,7 @@ class SeatRanges:
         self.clock = clock
         self.floors = Floors()
         self.end_seat = end_seat
+        self.is_draining = False
         self.is_closed = False
         self._followed: object = None
         self._ranges: list[Range] = []

@@ -2,17 +2,18 @@
 
 Safety rests on the metadata log and on the fence alone, so the times here only decide how soon clients are back. They
 are counted in ticks, which an overloaded or paused node doesn't make up for: such a node deposes no other. Nor does a
-node that was cut off itself, since it counts only while most voters are up. The seat never moves to a better node.
+node that was cut off itself, since it counts only while most voters are up.
 
 A process uses only a seat that it has claimed itself, and only once: a new gateway knows nothing of the commits that
-an earlier one has in flight. It leaves any other seat that names its node, even if it doesn't stand.
+an earlier one has in flight. It leaves any other seat that names its node, even if it doesn't stand. So a node passes
+the seat on by taking one in its heir's name: the heir takes the next, and all others keep away unless it is down.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import structlog
 
@@ -23,6 +24,8 @@ from ourodb.cluster.metadata import seat_rules
 from ourodb.cluster.metadata.commands import LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.raft.leadership import majority
+from ourodb.cluster.topology.placement import NOBODY
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.open_transactions.context import SeatContext
@@ -30,10 +33,14 @@ from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
 
 log = structlog.get_logger()
 
+CLAIM_MAX: Final = 1 << 62
+UNCLAIMED: Final = CLAIM_MAX + 1
+
 
 class _Listener(NamedTuple):
     on_seated: Callable[[SeatGateway], None]
     on_unseated: Callable[[], None]
+    defers: Callable[[], bool]
 
 
 class Candidate:
@@ -41,10 +48,14 @@ class Candidate:
 
     Attributes:
         gateway: the open gateway, while this node has the seat.
+        heir: the node that gets the next seat if this node ends its present one; NOBODY: this node, if it stands.
+        ending: why this node's last seat has ended.
     """
 
     def __init__(self, ports: Ports, peers: Peers, metadata: Metadata, context: SeatContext) -> None:
         self.gateway: SeatGateway | None = None
+        self.heir = NOBODY
+        self.ending = ""
         self._ports = ports
         self._peers = peers
         self._metadata = metadata
@@ -55,14 +66,23 @@ class Candidate:
         self._number = metadata.view.seat.number
         self._claim = 0
         """Of this process's next seat; 0: it has asked for none."""
-        self._silent_ms = self._cut_off_ms = 0
+        self._silent_ms = self._cut_off_ms = self._vacant_ms = 0
         self._is_submitting = self._is_stopped = False
         self._ticks = Alarm(ports.scheduler, limits.SEAT_TICK_MS, self._tick)
         self._soon = Alarm(ports.scheduler, 0, self._act)
 
-    def stand(self, on_seated: Callable[[SeatGateway], None], on_unseated: Callable[[], None]) -> None:
-        """Take the seat whenever possible. ``on_unseated`` follows each ``on_seated``, once its gateway is closed."""
-        self._listener = _Listener(on_seated, on_unseated)
+    def stand(
+        self,
+        on_seated: Callable[[SeatGateway], None],
+        on_unseated: Callable[[], None],
+        defers: Callable[[], bool] = bool,
+    ) -> None:
+        """Take the seat whenever possible. ``on_unseated`` follows each ``on_seated``, once its gateway is closed.
+
+        Args:
+            defers: whether to leave a vacant seat to a better node for some seconds.
+        """
+        self._listener = _Listener(on_seated, on_unseated, defers)
         self._soon.arm()
 
     def resign(self, reason: str = "its server has ended") -> None:
@@ -71,6 +91,7 @@ class Candidate:
         if held is None:
             return
         self._held = self.gateway = None
+        self.ending = reason
         log.info("this node's seat has ended", seat=self._number, reason=reason)
         self._soon.arm()
         listener = self._listener
@@ -97,14 +118,25 @@ class Candidate:
         if not self._hears_most_voters():
             return "most voters of the metadata log are down"
         if self._held is not self.gateway:
-            return "not all ranges have confirmed the seat yet; see ouro ranges"
+            return self.obstacle_to_next or "not all ranges have confirmed the takeover yet; see ouro ranges"
         return seat_rules.obstacle(self._metadata.view)
+
+    @property
+    def obstacle_to_next(self) -> str:
+        """Why no new seat could open now, on any node; empty if one could."""
+        if not self._hears_most_voters():
+            return "most voters of the metadata log are down"
+        for range_ in self._metadata.view.ranges.values():
+            if range_.keyspace == CLOSED_KEYSPACE and self._context.client.is_away(range_):
+                return f"range {range_.id} lacks a majority of its replicas; see ouro ranges"
+        return ""
 
     def view_changed(self) -> None:
         seat = self._metadata.view.seat
         if seat.number != self._number:
             self.resign(f"node {seat.node} has taken it" if seat.node else "the metadata log has ended it")
-            self._number, self._silent_ms = seat.number, 0
+            self._number, self.heir = seat.number, NOBODY
+            self._silent_ms = self._vacant_ms = 0
         if self._held is not None:
             self._held.cleaner.view_changed()
         if self._listener is not None or seat.node == self._peers.me:
@@ -119,6 +151,8 @@ class Candidate:
         is_silent = not is_cut_off and not self._peers.up.get(self._metadata.view.seat.node)
         self._silent_ms = self._silent_ms + limits.SEAT_TICK_MS if is_silent else 0
         self._cut_off_ms = self._cut_off_ms + limits.SEAT_TICK_MS if is_cut_off else 0
+        is_open = self._is_vacant() and not self.obstacle
+        self._vacant_ms = self._vacant_ms + limits.SEAT_TICK_MS if is_open else 0
         if self._cut_off_ms >= limits.SEAT_CUT_OFF_MS:
             self.resign(self.obstacle)
         self._act()
@@ -134,11 +168,19 @@ class Candidate:
             self._open()
         elif self._is_submitting or self.obstacle:
             return
+        elif seat.node == me and self.heir != me and self._peers.up.get(self.heir):
+            self._submit(TakeSeat(self.heir, seat.number, UNCLAIMED, self._ports.clock.wall_us()))
         elif self._listener is None:
             self._submit(LeaveSeat(seat.number))
-        elif not seat.node or seat.node == me or self._silent_ms >= limits.SEAT_SILENT_MS:
-            self._claim = self._claim or 1 + self._ports.random.below(1 << 62)
+        elif seat.node == me or (self._is_vacant() and not self._defers(self._listener)):
+            self._claim = self._claim or 1 + self._ports.random.below(CLAIM_MAX)
             self._submit(TakeSeat(me, seat.number, self._claim, self._ports.clock.wall_us()))
+
+    def _is_vacant(self) -> bool:
+        return not self._metadata.view.seat.node or self._silent_ms >= limits.SEAT_SILENT_MS
+
+    def _defers(self, listener: _Listener) -> bool:
+        return self._vacant_ms < limits.SEAT_DEFERRED_MS and listener.defers()
 
     def _has_won(self) -> bool:
         seat = self._metadata.view.seat

@@ -30,6 +30,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     REQUEST,
     SCAN,
     SPACE_BYTES,
+    STOPPING,
     UNLOCK,
     UPDATE,
     WAITING,
@@ -60,6 +61,7 @@ from ourodb.replication.ranges.open_transactions.transaction import Transaction
 
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
+CLIENT_LEFT: Final = "a connection has closed with a commit in flight"
 
 
 class Session:
@@ -95,6 +97,10 @@ class Session:
         self._moment = 0
         self._keys: list[bytes] = []
 
+    @property
+    def is_committing(self) -> bool:
+        return self._verb == COMMIT
+
     def receive(self, data: bytes) -> None:
         """Take the next bytes from the client."""
         if self._is_closed:
@@ -120,7 +126,7 @@ class Session:
         self._requests = Requests()
         self._on_closed(self)
         if self._may_commit:
-            self._ranges.end_seat("a connection has closed with a commit in flight")
+            self._ranges.end_seat(CLIENT_LEFT)
         elif self._verb != LOAD and self._verb != COMMIT:
             self._end_transaction()
 
@@ -327,6 +333,8 @@ class Session:
         self._refuse(error)
 
     def _commit(self, fates: dict[bytes, bytes], keys: list[bytes], values: list[bytes | None]) -> None:
+        if self._ranges.is_draining:
+            raise Refused("terminating connection due to administrator command", STOPPING)
         states = self._loader.states_of(fates) if fates else {}
         if states:
             stored = [space for space in states if states[space] or space in self._loader.building]

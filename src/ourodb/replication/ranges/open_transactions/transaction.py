@@ -41,7 +41,7 @@ class Transactions:
     ) -> None:
         """
         Args:
-            end_seat: called with the reason if the outcome of a commit stays unknown. That commit gets no answer.
+            end_seat: called with the reason if this seat can never learn an outcome. That commit gets no answer.
         """
         self._commits = Commits(Leaders(server, keyspace, seat, clock, floors), end_seat)
 

@@ -6,6 +6,8 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 
+#include "farewell.h"
+
 #include "access/subtrans.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
@@ -21,7 +23,7 @@
 #include "utils/wait_event.h"
 
 typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL } Verb;
-typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL } Status;
+typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL, FAILED, STOPPING } Status;
 
 enum { BACKWARD = 1, MORE = 1 };
 enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, PATIENCE_MS = 200 };
@@ -152,6 +154,7 @@ static bool fill_inbox(Line *line, int patience_ms) {
     }
     if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
     if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
+    if (line->is_committing) farewell_if_terminated(line == &lines[CONNECTION_MAIN]);
     CHECK_FOR_INTERRUPTS();
     return false;
 }
@@ -194,6 +197,9 @@ static Answer await_answer(Line *line) {
 static Answer accepted(Answer answer) {
     if (answer.status < ABORTED) return answer;
     Bytes message = take_cell(&answer);
+    if (answer.status == STOPPING)
+        ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("%.*s", message.length, message.data),
+                errhint("Connect again. The open transaction was not committed."));
     ereport(ERROR, errcode(error_code_of(answer.status)), errmsg("%.*s", message.length, message.data));
 }
 
@@ -325,6 +331,8 @@ void gateway_commit(Connection connection, const Pair *fates, int fate_count, co
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the transaction writes more than OuroDB's limit of %d MiB", COMMIT_BYTES_MAX >> 20),
                 errhint("Use several transactions, COPY or CREATE TABLE AS."));
+    /* A client that has heard of its termination must find nothing committed. */
+    CHECK_FOR_INTERRUPTS();
     /* The backend keeps its table locks until the outcome is final. If it exits instead, the gateway ends the seat. */
     bool exits_on_error = ExitOnAnyError;
     ExitOnAnyError = true;

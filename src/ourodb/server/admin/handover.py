@@ -1,0 +1,130 @@
+"""What any member does for a handover of PostgreSQL: it chooses the *heir*, passes an operator's request to the node
+that has the seat, and waits for that node before it stops itself. ``postgres.supervisor`` carries the handover out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+
+from ourodb.backup.calls import Calls
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.state import POSTGRES_CRASHES
+from ourodb.cluster.topology.moves import LEAVE
+from ourodb.cluster.topology.placement import NOBODY
+from ourodb.errors import InvalidRequest, OuroError
+from ourodb.node.member import Member
+from ourodb.server.admin import bodies
+from ourodb.server.admin.postgres import DOWN, SERVING, STANDBY, STOPPING, Candidate, candidates
+from ourodb.server.net.admin import answered
+
+HAND_OVER: Final = "postgres_hand_over"
+"""The call that takes the heir, or 0 for any, and returns the heir and the number of the seat that ends."""
+STATE: Final = "postgres_state"
+"""The call that takes a seat's number, and returns the state of its server, sooner than gossip does."""
+POLL_S: Final = 0.1
+
+
+def is_leaving(node: Member, id: NodeId) -> bool:
+    view = node.view
+    is_queued = any(wish.node == id and wish.kind == LEAVE for wish in view.wishes)
+    return is_queued or (view.move is not None and id in view.move.departing)
+
+
+def objection(node: Member, one: Candidate) -> str:
+    """Why a node shouldn't get the server, even on request; may be empty."""
+    if one.state == DOWN:
+        return "is down"
+    if one.problem:
+        return f"couldn't start PostgreSQL: {one.problem}"
+    if is_leaving(node, one.id):
+        return "is leaving the cluster"
+    return "is slow" if one.id in node.peers.slow else ""
+
+
+def best_heir(node: Member, *, must_be_fit: bool) -> NodeId:
+    """Choose another node; NOBODY if there is none. One that is *fit* hasn't given the server up lately."""
+    ranked = [
+        (bool(one.gave_up), one.crashes, one.id)
+        for one in candidates(node)
+        if one.id != node.peers.me
+        and one.state == STANDBY
+        and not objection(node, one)
+        and not (must_be_fit and one.gave_up)
+    ]
+    return min(ranked)[-1] if ranked else NOBODY
+
+
+def checked_heir(node: Member, wanted: NodeId) -> NodeId:
+    """Return the heir for an operator's request to this node, which has the seat. Raises InvalidRequest."""
+    if obstacle := node.seat.obstacle_to_next:
+        raise InvalidRequest(f"PostgreSQL stays where it is, since no new server could start: {obstacle}")
+    heir = wanted or best_heir(node, must_be_fit=False)
+    if not heir:
+        raise InvalidRequest(
+            f"no other node can take over; `ouro handover {node.peers.me}` restarts PostgreSQL where it is"
+        )
+    if heir not in node.view.members:
+        raise InvalidRequest(f"there is no node {heir}; ouro status shows them")
+    found = next((one for one in candidates(node) if one.id == heir), None)
+    reason = "runs without --postgres" if found is None else objection(node, found)
+    if reason and heir != node.peers.me:
+        raise InvalidRequest(f"node {heir} can't take over: it {reason}")
+    return heir
+
+
+class Handovers:
+    """Asks the node that has the seat."""
+
+    def __init__(self, node: Member, calls: Calls) -> None:
+        self._node = node
+        self._calls = calls
+
+    async def begin(self, asked: bodies.Handover) -> dict[str, Any]:
+        """Respond once the handover has begun. ``server`` is the number of the one that ends."""
+        holder = self._node.view.seat.node
+        if not self._node.peers.up.get(holder):
+            raise InvalidRequest("no node runs PostgreSQL; see ouro status")
+        if not self._takes_calls(holder):
+            raise InvalidRequest(f"node {holder} has a version of OuroDB without handovers; upgrade it first")
+        heir, seat = await self._ask(HAND_OVER, asked.node, tuple[int, int])
+        return {"from": holder, "node": heir, "server": seat}
+
+    async def report(self) -> dict[str, Any]:
+        """Return the number of the present server, its node, and whether it takes logins."""
+        seat = self._node.view.seat
+        serves = [one.id for one in candidates(self._node) if one.state == SERVING] == [seat.node]
+        if serves and self._takes_calls(seat.node):
+            serves = await self._state() == SERVING
+        return {"server": seat.number, "node": seat.node or None, "serves": serves}
+
+    async def wait_for_commits(self) -> None:
+        """Wait while another node's server stops: when all nodes stop at once, its last commits need their replicas."""
+        holder = self._node.view.seat.node
+        if holder == self._node.peers.me or not self._takes_calls(holder):
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.POSTGRES_DRAIN_SECONDS):
+                # That node may get its signal a little later.
+                while True:
+                    await asyncio.sleep(POLL_S)
+                    if await self._state() != STOPPING:
+                        return
+
+    def _takes_calls(self, id: NodeId) -> bool:
+        """The calls came with this field of gossip."""
+        gossiped = self._node.gossip.states.get(id)
+        return gossiped is not None and bool(gossiped.text(POSTGRES_CRASHES))
+
+    async def _state(self) -> str:
+        try:
+            asking = self._ask(STATE, self._node.view.seat.number, str)
+            return str(await asyncio.wait_for(asking, limits.POSTGRES_CONNECT_SECONDS))
+        except (OuroError, TimeoutError):
+            return DOWN
+
+    async def _ask(self, name: str, request: int, kind: type[Any]) -> Any:
+        self._node.ports.arm()
+        return await answered(self._calls.ask, self._node.view.seat.node, name, request, kind)
