@@ -82,7 +82,12 @@ def test_a_broken_server_starts_anew(
 
 def test_the_servers_log_is_in_the_nodes(postgres_node: Ring) -> None:
     postgres_node.psql("DO $$ BEGIN RAISE LOG '%-%', repeat('x', 200000), 6 * 7; END $$")
-    until(lambda: "x-42" in postgres_node.nodes[0].log)
+    postgres_node.psql("DO $$ BEGIN RAISE LOG '%-%', repeat(E'\\nword', 50000), 7 * 7; END $$")
+    until(lambda: "word-49" in postgres_node.nodes[0].log)
+    log = postgres_node.nodes[0].log
+    assert "x-42" in log
+    assert log.count("\\tword") == 50000
+    assert sum("\\tword" in line for line in log.splitlines()) < 500
 
 
 def test_the_server_has_no_rights_of_root(postgres_node: Ring) -> None:
@@ -113,7 +118,7 @@ def test_a_node_that_cannot_start_it_says_why_and_tries_again(postgres_node: Rin
     finally:
         node.resume()
     until(lambda: node.postgres_pid)
-    assert "PostgreSQL" not in str(node.status()["attention"])
+    assert "start PostgreSQL" not in str(node.status()["attention"])
 
 
 def test_every_node_reports_the_server(postgres_cluster: Ring) -> None:

@@ -32,21 +32,25 @@ def handover(
     answer = client.change("/handover", asked)
     heir = answer["node"]
     if wait and (serving := _await_server(client, answer["server"], heir)) != heir:
-        instead = f"node {serving} has taken over" if serving else f"no node serves after {SECONDS_MAX} s"
-        return refuse(f"ouro handover: node {heir} doesn't run PostgreSQL, and {instead}; see ouro status", 1)
+        instead = (
+            f"node {serving} has taken over instead of node {heir}"
+            if serving
+            else "no new server has started"
+        )
+        return refuse(f"ouro handover: {instead}; ouro status says why", 1)
     say_result(answer, f"PostgreSQL {'serves' if wait else 'will start'} on node {heir}", as_json=as_json)
     return 0
 
 
 def _await_server(client: AdminClient, after: int, heir: int) -> int:
-    """Return the node of a later server, once that takes logins; 0 if it takes too long."""
+    """Return the node of a later server, once that takes logins; 0 if the old one stays, or none comes."""
     until_s = time.monotonic() + SECONDS_MAX
     with console().status("PostgreSQL ends its commits") as progress:
         while time.monotonic() < until_s:
             report = client.poll("/handover")
+            if report["serves"] and report["server"] >= after:
+                return int(report["node"]) if report["server"] > after else 0
             if report["server"] > after:
-                if report["serves"]:
-                    return int(report["node"])
                 progress.update(f"PostgreSQL starts on node {report['node'] or heir}")
             time.sleep(POLL_SECONDS)
     return 0

@@ -436,6 +436,7 @@ class Member:
         for node in before:
             if node not in view.members:
                 peers.up.pop(node, None)
+                peers.down_since_ms.pop(node, None)
                 self.hints.forget(node)
         for node, member in view.members.items():
             peers.addresses[node] = member.peer[0]
@@ -562,6 +563,10 @@ class Member:
     def _reachable(self, node: NodeId, is_up: bool) -> None:
         """Handle a member going up or down."""
         self.peers.up[node] = is_up
+        if is_up:
+            self.peers.down_since_ms.pop(node, None)
+        else:
+            self.peers.down_since_ms.setdefault(node, self.peers.now_ms())
         self.coordinator.reachability_changed()
         self.metadata.on_reachable()
         member = self._members[node]

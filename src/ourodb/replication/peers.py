@@ -157,6 +157,8 @@ class Peers:
         self.links: dict[NodeId, Link] = {}
         self.addresses: dict[NodeId, str] = {}
         self.up: dict[NodeId, bool] = {}
+        self.down_since_ms: dict[NodeId, int] = {}
+        """Of the members that have gone down since this node's start, and aren't back."""
         self.full_disks: dict[NodeId, Space] = {}
         self.round_trips = RoundTrips()
         self.slow: dict[NodeId, str] = {}

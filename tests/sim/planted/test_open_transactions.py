@@ -17,6 +17,7 @@ from tests.replication.ranges.open_transactions import (
     test_clock,
     test_commit,
     test_locks,
+    test_lost_range,
     test_reads,
     test_seat,
 )
@@ -398,6 +399,12 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a commit waits for intents on its own locks": (
         around(Turn, "_lock_for_writes", prepared_after_all_intents),
         test_commit.test_a_commit_passes_the_intent_of_another_that_shares_its_lock,
+    ),
+    "a commit that was given up is tried again": (
+        always(commit.Attempts, "give_up"),
+        partial(
+            test_lost_range.test_rows_that_are_missing_after_a_client_gave_up_never_come, step=steps.PREPARE
+        ),
     ),
     "the fence misses a merge": (
         around(SeatGateway, "_fenced", fenced_once),

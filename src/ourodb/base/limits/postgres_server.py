@@ -34,11 +34,14 @@ POSTGRES_CRASH_MS: Final = 600_000
 POSTGRES_SLOW_MS: Final = 15_000
 """A node hands over once it has counted as slow for so long. A single sign of slowness counts for less."""
 
-POSTGRES_HOLD_DOWN_MS: Final = (600_000, 86_400_000)
+POSTGRES_HOLD_DOWN_MS: Final = (600_000, 21_600_000)
 """The least and the longest time for which such a node isn't chosen again."""
 
 POSTGRES_LOG_LINE_BYTES_MAX: Final = 8 * KIB
 """A longer message of the server's log is cut into pieces, which fit into a pipe also when they are escaped."""
+
+POSTGRES_LOG_WAIT_SECONDS: Final = 0.1
+"""If the log's reader makes no room for so long, the server's messages are dropped until it does."""
 
 POSTGRES_UNSENT_BYTES_MAX: Final = 4 * MIB
 """The gateway takes no requests from a backend that has so much of its answers yet to read."""

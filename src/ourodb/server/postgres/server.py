@@ -39,6 +39,7 @@ class Server:
         self.socket = socket
         self.pid: int | None = None
         self.is_stopping = self.is_ended = False
+        self._on_called_off: Callable[[], None] | None = None
         self._draining: asyncio.Task[None] | None = None
         self._installation = installation
         self._tls = installation.tls
@@ -63,23 +64,38 @@ class Server:
             await asyncio.to_thread(folder.remove)
         return self._reason or "its warden has died"
 
-    def stop(self) -> None:
-        """Refuse new logins and commits, let the commits in flight end, and then end all sessions with 57P01."""
+    def stop(self, is_range_away: Callable[[], object], on_called_off: Callable[[], None] | None) -> None:
+        """Refuse new commits, let those in flight end, and then end all sessions with 57P01.
+
+        Args:
+            is_range_away: if so, commits may never end, and no next server can start.
+            on_called_off: called if the server goes on for that reason. Without it, the server refuses logins at
+                once, which can't be undone.
+        """
+        self._on_called_off = on_called_off
         if self.pid is None:
             self.end()
         elif not self.is_stopping:
-            self.socket.gateway.drain()
+            self.socket.gateway.set_draining(True)
+            self._draining = asyncio.create_task(self._drain(is_range_away))
+        if on_called_off is None:
             self._order(warden.REFUSE_LOGINS)
-            self._draining = asyncio.create_task(self._drain())
         self.is_stopping = True
 
-    async def _drain(self) -> None:
-        loop = asyncio.get_running_loop()
-        until_s, has_commits = loop.time() + limits.POSTGRES_DRAIN_SECONDS, True
-        while has_commits and loop.time() < until_s:
-            has_commits = self.socket.gateway.has_commits
+    async def _drain(self, is_range_away: Callable[[], object]) -> None:
+        loop, gateway = asyncio.get_running_loop(), self.socket.gateway
+        until_s = loop.time() + limits.POSTGRES_DRAIN_SECONDS
+        while True:
+            has_commits = gateway.has_commits
             # In the last pause the backends pass their outcomes on.
             await asyncio.sleep(POLL_S)
+            if not has_commits or loop.time() > until_s or is_range_away():
+                break
+        if self._on_called_off is not None and is_range_away() and not self.is_ended:
+            self.is_stopping = False
+            gateway.set_draining(False)
+            self._on_called_off()
+            return
         if has_commits:
             log.warning("PostgreSQL stops although commits lack their outcome; their clients get 08007")
         self._order(warden.END_SESSIONS)

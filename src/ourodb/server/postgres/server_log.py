@@ -1,7 +1,7 @@
 """Copies PostgreSQL's log into the node's. It runs in the warden, so no amount of it takes time from the node's loop.
 
-A message of many lines is one event. If the log's reader is slow, the backends that write to the log wait, as in any
-PostgreSQL, and the node's own lines still find room.
+A message of many lines is one event. If the log's reader falls behind, messages are dropped and counted: the node's own
+lines must find room, and the postmaster must not hang.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ class ServerLog:
     def __init__(self, target: TextIO) -> None:
         """``target`` is the file to which this process logs."""
         self.failure = ""
+        self._dropped = 0
         self._target = target
         self._is_pipe = stat.S_ISFIFO(os.fstat(target.fileno()).st_mode)
         self._poll = select.poll()
@@ -70,16 +71,25 @@ class ServerLog:
             if grave:
                 self.failure = self.failure or grave[1] or grave[2]
             try:
-                self._wait_for_room()
-                (log.warning if grave else log.info)("postgres", line=text)
+                self._write(text, is_grave=bool(grave))
             except OSError:
-                # A full disk costs the line, and must not stop the server.
-                continue
+                self._dropped += 1
 
-    def _wait_for_room(self) -> None:
-        """A socket counts as writable only while it is mostly empty, and a pipe until it is full."""
-        while self._poll.poll()[0][1] == select.POLLOUT and self._is_pipe:
-            unread = int.from_bytes(fcntl.ioctl(self._target, termios.FIONREAD, bytes(4)), sys.byteorder)
-            if unread <= limits.POSTGRES_LOG_LINE_BYTES_MAX:
-                return
+    def _write(self, text: str, *, is_grave: bool) -> None:
+        """Raises OSError if the log has no room, as on a full disk."""
+        until_s = time.monotonic() + limits.POSTGRES_LOG_WAIT_SECONDS
+        while not self._has_room():
+            if self._dropped or time.monotonic() > until_s:
+                raise BlockingIOError
             time.sleep(POLL_S)
+        if self._dropped:
+            log.warning("the log had no room for messages of PostgreSQL", dropped=self._dropped)
+            self._dropped = 0
+        (log.warning if is_grave else log.info)("postgres", line=text)
+
+    def _has_room(self) -> bool:
+        """A socket counts as writable only while it is mostly empty, but a pipe until it is full."""
+        if not self._is_pipe:
+            return bool(self._poll.poll(0))
+        unread = int.from_bytes(fcntl.ioctl(self._target, termios.FIONREAD, bytes(4)), sys.byteorder)
+        return unread <= limits.POSTGRES_LOG_LINE_BYTES_MAX

@@ -178,11 +178,18 @@ class Supervisor:
         self._stand()
 
     def _hand_over(self, heir: NodeId, reason: str) -> None:
-        if self._server is not None and not self._server.is_stopping:
+        """Only a node that stops has no heir."""
+        seat = self._node.seat
+        if self._server is not None:
             log.info("PostgreSQL is handed over", to=heir or None, reason=reason)
-            self._node.seat.heir = heir
-            self._server.stop()
+            seat.heir = heir
+            self._server.stop(lambda: seat.obstacle_to_next, self._on_called_off if heir else None)
             self._announce(STOPPING)
+
+    def _on_called_off(self) -> None:
+        log.warning("PostgreSQL stays on this node", reason=self._node.seat.obstacle_to_next)
+        self._node.seat.heir = NOBODY
+        self._announce(SERVING)
 
     def _on_request(self, wanted: int) -> tuple[NodeId, int]:
         heir = checked_heir(self._node, NodeId(wanted))

@@ -132,7 +132,7 @@ class Warden:
     def _hear_node(self) -> bool:
         said = os.read(0, 1024)
         self._node_silence = 0
-        self._is_stopping |= REFUSE_LOGINS in said
+        self._is_stopping |= REFUSE_LOGINS in said or END_SESSIONS in said
         for order, number in SIGNALS.items():
             if order in said:
                 os.kill(self._postmaster, number)

@@ -237,14 +237,6 @@ def test_the_record_waits_for_a_gateway_that_has_not_heard(ring: Seated) -> None
     assert client.get(A) == [NEW]
 
 
-def test_an_unknown_outcome_ends_the_seat(ring: Seated) -> None:
-    client = holder(ring, A)
-    ring.fate = lambda message: LOSE if (message.verb, message.is_reply) == (Verb.RANGE_WRITE, True) else PASS
-    with pytest.raises(ConnectionResetError):
-        client.commit({A: NEW})
-    assert len(ring.ended) == 1
-
-
 @pytest.mark.parametrize(("locked", "dead", "value"), [((), 1, NEW), ((A,), 1, OLD), ((A,), 2, NEW)])
 @pytest.mark.parametrize("step", [steps.PREPARE, steps.COMMIT])
 def test_a_commit_outlasts_an_election_unless_it_loses_a_lock(

@@ -65,6 +65,32 @@ def test_a_clean_stop_frees_the_seat_at_once():
     assert ring.events == [("seated", old), ("unseated", old), ("seated", new)]
 
 
+@pytest.mark.parametrize("heir_does", ["stand", "withdraw", "die"])
+def test_the_heir_gets_the_seat_or_else_another_node(heir_does):
+    ring = Candidates(3)
+    old = ring.holder()
+    heir, seat = (old + 2) % 3, ring.node(old).seat
+    seat.heir = ring.id(heir)
+    if heir_does == "withdraw":
+        ring.soon(heir, ring.node(heir).seat.withdraw)
+    elif heir_does == "die":
+        ring.machines[heir].lose_power()
+    ring.soon(old, seat.resign)
+    ring.run_for(12)
+    assert (ring.holder() == heir) == (heir_does == "stand")
+    assert len(ring.events) == 3
+
+
+@pytest.mark.parametrize("has_rival", [False, True])
+def test_a_node_defers_to_a_better_one_but_not_for_ever(has_rival):
+    ring = Candidates(3, standing=())
+    ring.node(1).seat.stand(lambda gateway: None, lambda: None, lambda: True)
+    ring.run_for(3)
+    if has_rival:
+        ring.stand(0)
+    assert ring.holder(5) == (0 if has_rival else 1)
+
+
 def test_stalls_of_all_nodes_and_short_ones_of_the_holder_move_nothing():
     ring = Candidates(3)
     holder = ring.holder()

@@ -82,14 +82,16 @@ class RangeClient:
         peers = self.peers
         return bool(node) and (node == peers.me or (bool(peers.up.get(node)) and node in peers.links))
 
-    def is_away(self, range_: Range) -> bool:
-        """Whether too few of a range's replicas are up, and also of those that it is moving to."""
-        return not (self._reaches_most(range_.nodes) or self._reaches_most(range_.target_replicas))
+    def is_away(self, range_: Range, for_ms: int = 0) -> bool:
+        """Whether too few of a range's replicas have been up for so long, and also of those that it is moving to."""
+        return not (self._has_most(range_.nodes, for_ms) or self._has_most(range_.target_replicas, for_ms))
 
-    def _reaches_most(self, nodes: tuple[NodeId, ...]) -> bool:
-        count = 0
+    def _has_most(self, nodes: tuple[NodeId, ...], within_ms: int) -> bool:
+        peers, count = self.peers, 0
         for node in nodes:
-            count += self.reaches(node)
+            since_ms = peers.down_since_ms.get(node)
+            if self.reaches(node) or (since_ms is not None and peers.now_ms() - since_ms < within_ms):
+                count += 1
         return 2 * count > len(nodes)
 
     def heard(self, range_: Range, leader: int) -> None:

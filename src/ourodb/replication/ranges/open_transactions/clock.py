@@ -20,15 +20,18 @@ class Flight:
     Attributes:
         keys: those that it writes, ascending.
         after_us: its time will be later.
+        is_given_up: its client has left, and may look for its rows. If it takes place, the waiting readers fail: it may
+            be later than their moments.
         readers: called with True when it ends, or with False when a range has held it up for too long.
     """
 
-    __slots__ = ("after_us", "key_set", "keys", "readers")
+    __slots__ = ("after_us", "is_given_up", "key_set", "keys", "readers")
 
     def __init__(self, keys: list[bytes], after_us: int) -> None:
         self.keys = keys
         self.key_set = set(keys) if len(keys) <= limits.OPEN_PIECE_KEYS_MAX else None
         self.after_us = after_us
+        self.is_given_up = False
         self.readers: list[Callable[[bool], None]] = []
 
     def has(self, key: bytes) -> bool:
@@ -69,7 +72,7 @@ class SeatClock:
         """Note a commit's final outcome, after the floors have: its time, or 0 if it was aborted."""
         self.hear(at_us)
         del self._flights[flight]
-        flight.wake(True)
+        flight.wake(not (flight.is_given_up and at_us > 0))
 
     def flight_on(self, keys: list[bytes], at_us: int) -> Flight | None:
         """Return a commit in flight that may change one of the keys up to a moment."""

@@ -68,6 +68,24 @@ def _call_all(callbacks: list[Callable[[], None]]) -> None:
         callbacks.pop()()
 
 
+class Attempts:
+    """What the tries of one client's commit share.
+
+    Attributes:
+        flight: of the last deciding entry.
+    """
+
+    def __init__(self) -> None:
+        self.is_given_up = False
+        self.flight: Flight | None = None
+
+    def give_up(self) -> None:
+        """Send no further deciding entry. A client that then misses the commit's rows knows that they never come."""
+        self.is_given_up = True
+        if self.flight is not None:
+            self.flight.is_given_up = True
+
+
 class Commit:
     """One commit, until its intents are resolved."""
 
@@ -79,6 +97,7 @@ class Commit:
         keys: list[bytes],
         values: list[bytes | None],
         answer: Answer,
+        attempts: Attempts,
     ) -> None:
         """
         Args:
@@ -94,6 +113,7 @@ class Commit:
         self._values = values
         self._bytes = 0
         self._answer = answer
+        self._attempts = attempts
         self._keys = keys
         """The written and the locked keys that are to have no intents, ascending."""
         self._promised: list[bytes] = []
@@ -149,12 +169,8 @@ class Commit:
 
     def _admit(self) -> None:
         """Begin, once the replicas' memory has room for the intents."""
-        if self._leaders.is_away(self._anchor):
-            # Once the deciding entry is sent, only that range can end the commit.
-            if self._leaders.peers.now_ms() - self._began_ms < limits.OPEN_PATIENCE_MS:
-                self._leaders.after(RETRY_MS, self._admit)
-            else:
-                self._abort(Reply(steps.AGAIN))
+        if self._leaders.is_away(self._keys):
+            self._wait_for_ranges()
             return
         if len(self._keys) > limits.OPEN_PIECE_KEYS_MAX:
             most = self._leaders.server.keys_max
@@ -168,6 +184,15 @@ class Commit:
             self._run(steps.HOLD, [self._anchor], self._anchored)
         else:
             self._prepare()
+
+    def _wait_for_ranges(self) -> None:
+        """Send nothing meanwhile: intents would hold up other ranges' rows, and a deciding entry is final."""
+        leaders, most_ms = self._leaders, limits.OPEN_PATIENCE_MS
+        is_late = leaders.peers.now_ms() - self._began_ms >= most_ms or leaders.is_away(self._keys, most_ms)
+        if is_late or self._attempts.is_given_up:
+            self._abort(Reply(steps.AGAIN))
+        else:
+            leaders.after(RETRY_MS, self._admit)
 
     def _anchored(self, reply: Reply) -> None:
         if reply.status == steps.DONE:
@@ -202,7 +227,10 @@ class Commit:
 
     def _decide(self) -> None:
         """The clock has heard the times of all intents, so the commit is later."""
-        flight = self._leaders.clock.begin_commit(self._written)
+        if self._attempts.is_given_up:
+            self._abort(Reply(steps.AGAIN))
+            return
+        flight = self._attempts.flight = self._leaders.clock.begin_commit(self._written)
         request = self._ticket.request(steps.COMMIT, self._keys)
         request.at_us = flight.after_us + 1
         self._leaders.send(request, partial(self._decided, flight))
@@ -217,7 +245,7 @@ class Commit:
         if outcome.status == steps.AGAIN:
             self._give_turn()
             flight.wake(False)
-            self._decided(flight, refusal)
+            self._leaders.after(RETRY_MS, partial(self._decided, flight, refusal))
             return
         if outcome.status != steps.DONE:
             self._commits.end_seat("no leader has told the outcome of a commit")
@@ -254,7 +282,13 @@ class Commit:
         has_time = self._leaders.peers.now_ms() - self._began_ms < limits.OPEN_PATIENCE_MS
         if self._is_blind and reply.status == steps.LOST and has_time:
             again = Commit(
-                self._commits, self._leaders.open(), b"", self._written, self._values, self._answer
+                self._commits,
+                self._leaders.open(),
+                b"",
+                self._written,
+                self._values,
+                self._answer,
+                self._attempts,
             )
             again._began_ms = self._began_ms
             again.begin()

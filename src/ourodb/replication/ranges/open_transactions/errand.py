@@ -144,11 +144,19 @@ class Errand:
                 self._end(reply)
         elif is_stuck(self._leaders, self._ticket, reply, now_ms - self._progress_ms):
             self._end(Reply(steps.STUCK))
-        elif may_repeat and now_ms - self._progress_ms < limits.OPEN_PATIENCE_MS:
+        elif (
+            may_repeat
+            and now_ms - self._progress_ms < limits.OPEN_PATIENCE_MS
+            and not self._is_in_vain(piece)
+        ):
             delay_ms = _POLL_AGAIN_MS if status == steps.WAITING else RETRY_MS
             self._leaders.after(delay_ms, partial(self._resume, start, end))
         else:
             self._end(reply)
+
+    def _is_in_vain(self, piece: list[bytes]) -> bool:
+        """Clients that each waited anew for a lost range would take all connections. A cleanup has no client."""
+        return self._step < steps.RELEASE and self._leaders.is_away(piece[:1], limits.OPEN_PATIENCE_MS)
 
     def _resume(self, start: int, end: int) -> None:
         self._in_flight -= 1

@@ -105,9 +105,9 @@ class SeatGateway:
     def _forget(self, session: Session) -> None:
         self.sessions.pop(session)()
 
-    def drain(self) -> None:
-        """Refuse all further commits. Those in flight go on, and so do reads."""
-        self._ranges.is_draining = True
+    def set_draining(self, is_draining: bool) -> None:
+        """While it drains, it refuses new commits. Those in flight go on, and so do reads."""
+        self._ranges.is_draining = is_draining
 
     @property
     def has_commits(self) -> bool:

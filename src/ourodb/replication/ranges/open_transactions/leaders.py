@@ -152,9 +152,14 @@ class Leaders:
         assert range_ is not None
         return range_
 
-    def is_away(self, key: bytes) -> bool:
-        """Whether the key's range lacks its majority, by all that this node knows."""
-        return self._client.is_away(self._range_of(key))
+    def is_away(self, keys: list[bytes], for_ms: int = 0) -> bool:
+        """Whether the range of one of these ascending keys has lacked its majority for so long."""
+        at = 0
+        while self.peers.down_since_ms and at < len(keys):
+            if self._client.is_away(self._range_of(keys[at]), for_ms):
+                return True
+            at = self.range_end(keys, at, len(keys))
+        return False
 
     def range_start(self, keys: list[bytes], at: int) -> int:
         """The index of the first of ascending keys that lies in the same range as this one."""

@@ -74,6 +74,8 @@ IF_PRESENT: Final = 4
 """Wait for no holder of a key without a value, and keep no lock on such a key."""
 IF_ABSENT: Final = 8
 """A *claim*: wait only for holders in the mode ``UPDATE``, and keep no lock on a key with a value."""
+GIVE_UP: Final = 16
+"""Of an ``UNLOCK`` right behind a ``COMMIT``: abort that commit if possible. It still gets its answer."""
 
 # Flags of answers
 

@@ -235,6 +235,9 @@ class SeatRequest:
         if range_ is None or range_.since != self._range.since or 0 < self._until_ms < client.peers.now_ms():
             self._done(Answer(ELSEWHERE))
             return
+        if self._is_read and self._tries > len(range_.holders) and client.is_away(range_, self._within_ms):
+            self._done(Answer(ELSEWHERE))
+            return
         self._range = range_
         # Without a floor only the leader answers, and gives one.
         able = self._able() if self._is_read and self._ranges.floors.of(range_) is not None else []

@@ -12,6 +12,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.ranges.open_transactions.commit import Attempts
 from ourodb.replication.ranges.open_transactions.context import SessionContext
 from ourodb.replication.ranges.open_transactions.loading import Loader
 from ourodb.replication.ranges.open_transactions.protocol import (
@@ -19,6 +20,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     BACKWARD,
     COMMIT,
     GET,
+    GIVE_UP,
     HELLO,
     LEVEL,
     LOAD,
@@ -82,6 +84,8 @@ class Session:
         self._requests = Requests()
         self._loader = Loader(context.ranges, context.transactions, context.spaces)
         self._transaction: Transaction | None = None
+        self._attempts: Attempts | None = None
+        """Of the commit in progress."""
         self._is_greeted = False
         self._is_closed = False
         self._is_reading = True
@@ -154,6 +158,8 @@ class Session:
                 return
             if self._verb == LOCK:
                 self._cancel_wait()
+            elif self._verb == COMMIT:
+                self._cancel_commit()
             # A cancelled client leaves its answer unread, and must not keep its locks for that.
             if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
                 return
@@ -172,6 +178,11 @@ class Session:
                 self._verb = IDLE
                 self._open().unlock(AFTER_ALL_SAVEPOINTS)
                 return
+
+    def _cancel_commit(self) -> None:
+        _, _, verb, _, flags, _, _ = REQUEST.unpack_from(self._requests.waiting[0])
+        if verb == UNLOCK and flags & GIVE_UP:
+            (self._attempts or self._open().attempts).give_up()
 
     def _begin(self, request: bytes) -> None:
         size, self._number, self._verb, mode, self._flags, self._count, self._moment = REQUEST.unpack_from(
@@ -341,13 +352,13 @@ class Session:
             keys = [state_key(space) for space in stored] + keys
             values = [states[space] for space in stored] + values
         transaction, self._transaction = self._open(), None
-        self._may_commit = bool(keys)
+        self._may_commit, self._attempts = bool(keys), transaction.attempts
         transaction.commit(keys, values, partial(self._committed, states))
 
     def _committed(
         self, states: dict[bytes, bytes | None], status: int, at_us: int, cells: Sequence[bytes | None]
     ) -> None:
-        self._may_commit = False
+        self._may_commit, self._attempts = False, None
         if status == OK and states:
             self._loader.committed(states, at_us)
         self._reply(status, at_us, cells)

@@ -12,7 +12,7 @@ from functools import partial
 from ourodb.base import limits
 from ourodb.replication.ranges.open_transactions import protocol, steps
 from ourodb.replication.ranges.open_transactions.clock import SeatClock
-from ourodb.replication.ranges.open_transactions.commit import Commit, Commits
+from ourodb.replication.ranges.open_transactions.commit import Attempts, Commit, Commits
 from ourodb.replication.ranges.open_transactions.errand import (
     Answer,
     Errand,
@@ -78,6 +78,7 @@ class Transaction:
     def __init__(self, commits: Commits) -> None:
         self._commits = commits
         self._leaders = commits.leaders
+        self.attempts = Attempts()
         self._ticket: Ticket | None = None
         self._modes: dict[bytes, int] = {}
         self._key_bytes = 0
@@ -232,7 +233,7 @@ class Transaction:
         elif self._ticket is not None and self._ticket.unlocking:
             self._next = partial(self.commit, keys, values, answer)
         elif keys or self._modes:
-            Commit(self._commits, self._opened(), self._anchor(), keys, values, answer).begin()
+            Commit(self._commits, self._opened(), self._anchor(), keys, values, answer, self.attempts).begin()
         else:
             if self._ticket is not None:
                 self._leaders.end(self._ticket)

@@ -4,5 +4,8 @@
 
 #include "postgres.h"
 
-/* Called again and again during that wait. A side commit, such as a sequence's, isn't the client's transaction. */
-void farewell_if_terminated(bool is_clients_commit);
+/* Asked again and again during that wait. */
+bool farewell_is_due(void);
+
+/* A side commit, such as a sequence's, isn't the client's transaction. */
+void farewell_say(bool is_clients_commit);

@@ -25,7 +25,7 @@
 typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL } Verb;
 typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL, FAILED, STOPPING } Status;
 
-enum { BACKWARD = 1, MORE = 1 };
+enum { BACKWARD = 1, GIVE_UP = 16, MORE = 1 };
 enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, PATIENCE_MS = 200 };
 
 typedef struct {
@@ -139,6 +139,14 @@ static Bytes take_cell(Answer *answer) {
 
 static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
 
+/* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last. */
+static void give_up_commit(Line *line) {
+    line->number--;
+    add_head(line, (Request){.verb = UNLOCK, .flags = GIVE_UP});
+    send_outbox(line);
+    farewell_say(line == &lines[CONNECTION_MAIN]);
+}
+
 /* Returns whether bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
 static bool fill_inbox(Line *line, int patience_ms) {
     StringInfo inbox = &line->inbox;
@@ -154,7 +162,7 @@ static bool fill_inbox(Line *line, int patience_ms) {
     }
     if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
     if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
-    if (line->is_committing) farewell_if_terminated(line == &lines[CONNECTION_MAIN]);
+    if (line->is_committing && farewell_is_due()) give_up_commit(line);
     CHECK_FOR_INTERRUPTS();
     return false;
 }
