@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tests.postgres.differential.player import Outcome, play
 from tests.postgres.differential.scripts import Step, parse
@@ -18,7 +18,20 @@ class Difference:
     plain: Outcome
 
     def __str__(self) -> str:
-        return f"{self.step}\n    OuroDB:     {self.ours}\n    PostgreSQL: {self.plain}"
+        ours, plain = _beyond(self.ours, self.plain), _beyond(self.plain, self.ours)
+        if not ours.rows and not plain.rows:
+            ours, plain = self.ours, self.plain
+        said = f"{self.step}\n    OuroDB:     {ours}\n    PostgreSQL: {plain}"
+        common = len(self.ours.rows) - len(ours.rows)
+        return f"{said}\n    and {common} rows on both" if common else said
+
+
+def _beyond(outcome: Outcome, other: Outcome) -> Outcome:
+    rows = list(outcome.rows)
+    for row in other.rows:
+        if row in rows:
+            rows.remove(row)
+    return replace(outcome, rows=tuple(rows))
 
 
 def assert_same(url: str, plain_url: str, script: str, data: str = "") -> list[Outcome]:

@@ -1,0 +1,125 @@
+"""Run seeded scripts on a node and on a plain PostgreSQL 18; fail on a difference that the manual doesn't state."""
+
+from __future__ import annotations
+
+import argparse
+import queue
+import secrets
+import shutil
+import sys
+import textwrap
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.harness import conda
+from tests.harness.authorities import hide_authorities
+from tests.harness.postgres import Postgres
+from tests.postgres.differential.generator import script_of
+from tests.postgres.differential.scripts import Step, as_text, parse
+from tests.postgres.differential.verdicts import Judge, Verdict
+from tests.postgres.tiny import tiny_cluster
+
+from ourodb.server.postgres.programs import fetch_programs
+from ourodb.testing import cluster
+
+COMMAND = "python -m tests.postgres.differential"
+REPORTS = Path("reports", "differential")
+PROGRESS_SCRIPTS = 100
+
+
+def seeds(text: str) -> range:
+    first, _, last = text.partition("..")
+    return range(int(first), int(last or first) + 1)
+
+
+def fresh(count: str) -> range:
+    first = secrets.randbelow(10**9)
+    return range(first, first + int(count))
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(COMMAND, description=__doc__)
+    what = parser.add_mutually_exclusive_group(required=True)
+    what.add_argument(
+        "--fresh", type=fresh, dest="seeds", metavar="N", help="so many seeds, from a random one on"
+    )
+    what.add_argument("--seeds", type=seeds, metavar="A..B", help="with both ends; or one seed")
+    what.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="saved scripts")
+    parser.add_argument("--tiny", action="store_true", help="make the node's inner bounds tiny")
+    parser.add_argument("--jobs", type=int, default=4, metavar="N", help="scripts at once")
+    parser.add_argument("--no-shrink", action="store_true", help="save differing scripts whole")
+    given = parser.parse_args()
+    if given.jobs < 1 or not (given.seeds or given.replay):
+        parser.error("a run needs at least one job and one seed")
+    return given
+
+
+@contextmanager
+def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
+    """One for each job."""
+    node = tiny_cluster() if given.tiny else cluster(nodes=1, postgres=True)
+    programs = conda.programs("postgresql")
+    with node as ring, Postgres(programs=programs, autovacuum="on", shared_preload_libraries="") as plain:
+        idle = queue.SimpleQueue()
+        for _ in range(given.jobs):
+            name = plain.new_database()
+            ring.psql(f"CREATE DATABASE {name}")
+            idle.put(Judge(ring.postgres_url(name), plain.url(name)))
+        try:
+            yield idle
+        finally:
+            shutil.copy(ring.nodes[0].log_path, REPORTS)
+
+
+def save(path: Path, steps: list[Step], finding: object, given: argparse.Namespace) -> str:
+    head = textwrap.indent(f"{COMMAND}{' --tiny' * given.tiny} --replay {path}\n{finding}\n", "-- ")
+    path.write_text(head + as_text(steps))
+    return head
+
+
+def examine(source: int | Path, idle: queue.SimpleQueue[Judge], given: argparse.Namespace) -> Verdict:
+    """Judge a seed or a file. A crash or a hang saves the script too, and ends the run."""
+    if isinstance(source, Path):
+        steps, path = parse(source.read_text()), REPORTS / f"{source.stem}-again.txt"
+    else:
+        steps, path = script_of(source), REPORTS / f"seed-{source}{'-tiny' * given.tiny}.txt"
+    judge = idle.get()
+    try:
+        verdict = judge.verdict(steps)
+        if verdict.difference and given.no_shrink:
+            print(save(path, steps, verdict.difference, given), flush=True)
+        elif verdict.difference:
+            save(path, *judge.shrink(steps, verdict.difference), given)
+            print(path.read_text(), flush=True)
+    except Exception as error:
+        print(save(path, steps, repr(error), given), flush=True)
+        raise
+    finally:
+        idle.put(judge)
+    return verdict
+
+
+def main() -> None:
+    given = arguments()
+    fetch_programs()
+    hide_authorities()
+    REPORTS.mkdir(parents=True, exist_ok=True)
+    sources = given.seeds or given.replay
+    if given.seeds:
+        print(f"seeds {sources[0]}..{sources[-1]}", flush=True)
+    counts = Counter(scripts=0, unexplained=0)
+    with judges(given) as idle, ThreadPoolExecutor(given.jobs) as pool:
+        for verdict in pool.map(lambda source: examine(source, idle, given), sources):
+            counts.update(verdict.counts, scripts=1, unexplained=int(verdict.difference is not None))
+            if counts["scripts"] % PROGRESS_SCRIPTS == 0 or counts["scripts"] == len(sources):
+                print(", ".join(f"{count:,} {name}" for name, count in counts.items()), flush=True)
+    if counts["unexplained"]:
+        sys.exit(f"verdict: failed; the scripts are in {REPORTS}")
+    print("verdict: ok")
+
+
+if __name__ == "__main__":
+    main()
