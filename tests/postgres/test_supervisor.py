@@ -35,7 +35,7 @@ class Traces:
         self.postmaster = self.node.postgres_pid
         self.warden = parent_of(self.postmaster)
         self.backends = list(map(int, ring.psql("SELECT pid FROM pg_stat_activity").split()))
-        self.folder = Path(ring.psql("SHOW hba_file")).parent
+        self.folder = Path(ring.psql("SHOW config_file")).parent
         assert "shared memory" in self.left()
 
     def left(self) -> list[object]:

@@ -5,11 +5,17 @@ from collections.abc import Sequence
 from ipaddress import IPv6Address
 from urllib.parse import quote, urlencode
 
-from ourodb.base.limits import POSTGRES_CONNECT_SECONDS
+from ourodb.base import limits
 
 PORT = re.compile(r"[0-9]{1,5}")
 POSTGRES_URL_LINE = "PostgreSQL's clients connect to "
 """Begins the line in which ``ouro serve`` prints their URL."""
+POSTGRES_KEEPALIVES = {
+    "keepalives_idle": limits.POSTGRES_KEEPALIVE_IDLE_SECONDS,
+    "keepalives_interval": limits.POSTGRES_KEEPALIVE_INTERVAL_SECONDS,
+    "tcp_user_timeout": limits.POSTGRES_DEAD_MACHINE_MS,
+}
+"""Bound libpq's wait for a dead machine. Other drivers pass them on to the server, where ``logins.c`` drops them."""
 
 
 def format_address(host: str, port: int) -> str:
@@ -52,9 +58,10 @@ def postgres_url(
 
     Args:
         login: USER or USER:PASSWORD.
-        more: further parameters of libpq.
+        more: further parameters of libpq; an empty one is left out.
     """
-    parameters = urlencode({"connect_timeout": POSTGRES_CONNECT_SECONDS, **more}, safe="/", quote_via=quote)
+    wanted = {"connect_timeout": limits.POSTGRES_CONNECT_SECONDS, **POSTGRES_KEEPALIVES, **more}
+    parameters = urlencode([pair for pair in wanted.items() if pair[1]], safe="/", quote_via=quote)
     return (
         f"postgresql://{quote(login, safe=':')}@{','.join(addresses)}/{quote(database, safe='')}?{parameters}"
     )

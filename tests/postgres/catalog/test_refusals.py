@@ -24,7 +24,7 @@ REFUSED = {
     "SELECT pg_create_physical_replication_slot('s')": "replication slots",
     "SELECT pg_replication_origin_create('o')": "replication origins",
     "SELECT pg_backup_start('b')": "backups of the data folder",
-    "ALTER SYSTEM SET work_mem = '1MB'": "ALTER SYSTEM",
+    "ALTER SYSTEM SET archive_mode = on": "ALTER SYSTEM",
     "SET track_counts = off": "track_counts",
     "SET allow_system_table_mods = on": "allow_system_table_mods",
     "CREATE EXTENSION pageinspect": 'the extension "pageinspect"',

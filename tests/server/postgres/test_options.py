@@ -97,7 +97,8 @@ def test_another_major_version_is_passed_over(tmp_path: Path, monkeypatch: pytes
 
 def test_the_url_has_all_hosts_and_a_timeout() -> None:
     url = postgres_url(["a:1", "[::1]:2"], "my shop", "ann:p@ss", sslrootcert="/a b")
-    assert url == "postgresql://ann:p%40ss@a:1,[::1]:2/my%20shop?connect_timeout=3&sslrootcert=/a%20b"
+    waits = "connect_timeout=3&keepalives_idle=5&keepalives_interval=2&tcp_user_timeout=30000"
+    assert url == f"postgresql://ann:p%40ss@a:1,[::1]:2/my%20shop?{waits}&sslrootcert=/a%20b"
 
 
 def test_a_ring_keeps_its_postgres_until_it_is_turned_off(tmp_path: Path) -> None:

@@ -9,6 +9,16 @@ from ourodb.base.limits.requests import KIB, MIB
 POSTGRES_CONNECT_SECONDS: Final = 3
 """The ``connect_timeout`` of the URL: after so long, a client tries the next host."""
 
+POSTGRES_KEEPALIVE_IDLE_SECONDS: Final = 5
+POSTGRES_KEEPALIVE_INTERVAL_SECONDS: Final = 2
+"""When a client with the URL first probes a silent server's machine, and how often from then on."""
+
+POSTGRES_DEAD_MACHINE_MS: Final = 30_000
+"""The ``tcp_user_timeout`` of the URL. It also ends a COPY whose server reads nothing, so it outlasts an election."""
+
+POSTGRES_TRIAL_SECONDS: Final = 50
+"""Settings fail their trial if one of its two steps takes longer."""
+
 POSTGRES_BEAT_SECONDS: Final = 1.0
 """How often the warden hears from its node, and probes the postmaster."""
 

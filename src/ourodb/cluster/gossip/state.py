@@ -86,6 +86,8 @@ POSTGRES: Final = "postgres"
 POSTGRES_CRASHES: Final = "postgres_crashes"
 POSTGRES_GAVE_UP: Final = "postgres_gave_up"
 """The count of its servers' recent crashes, in digits, and why it has lately handed PostgreSQL over, if it has."""
+POSTGRES_OPTIONS: Final = "postgres_options"
+"""A fingerprint of its --postgres-password, and a warning (``server.admin.postgres_options``)."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64

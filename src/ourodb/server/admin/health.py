@@ -13,6 +13,7 @@ from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
 from ourodb.server.admin.postgres import warnings_of_postgres
+from ourodb.server.admin.postgres_options import warnings_of_options
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
 
@@ -58,6 +59,7 @@ def problems(
             "Repair starts by itself as soon as all replicas are up; `ouro repair` shows how far it is.",
         ),
         warnings_of_backups(node),
+        warnings_of_options(node),
         (_of_clocks(node), "Have all machines take the time from the same servers (NTP)."),
         (of_upgrade, ""),
         (shortages, "Start the nodes that are down." if down else MORE_NODES),

@@ -6,6 +6,7 @@ import hashlib
 import ipaddress
 import os
 import stat
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,9 +21,21 @@ from ourodb.server.postgres import folder as data_folder
 from ourodb.server.postgres.account import find_account
 from ourodb.server.postgres.launch import Launch
 from ourodb.server.postgres.library import find_library, sanitizer_environment
+from ourodb.server.postgres.password import fingerprint
 from ourodb.server.postgres.programs import find_programs
 from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.settings import as_arguments, chosen_settings, login_rules, merged, own_settings
+from ourodb.server.postgres.settings import (
+    DEFAULTS,
+    RULES,
+    as_arguments,
+    as_file,
+    chosen_settings,
+    login_rules,
+    merged,
+    own_settings,
+    useless_among,
+)
+from ourodb.server.postgres.trial import run_trial, trial_script
 from ourodb.server.postgres.warden import FATAL
 
 INHERITED: Final = ("PATH", "LD_LIBRARY_PATH")
@@ -46,12 +59,19 @@ class Installation:
         self.programs = find_programs(config.postgres_bin)
         self._environment = {name: os.environ[name] for name in INHERITED if name in os.environ}
         self._check_settings()
+        self._ignored = useless_among(self._chosen)
+        for name in self._ignored:
+            del self._chosen[name]
         self._check_secret()
         if config.postgres in (config.cql_port, config.peer_port, config.admin_port):
             raise ConfigurationProblem(f"--postgres {config.postgres} is one of the node's other ports")
         bind(config.listen, config.postgres, "--postgres").close()
         self._library = find_library(self.programs)
         self._environment |= sanitizer_environment()
+        if self._chosen:
+            # A node without room for the trial still serves its replicas.
+            with suppress(OSError):
+                self._try_settings()
 
     def _fixed_settings(self, folder: RunFolder, seat: int) -> dict[str, str]:
         return own_settings(self.config, folder) | data_folder.settings(folder.library, folder.socket, seat)
@@ -70,6 +90,24 @@ class Installation:
             raise ConfigurationProblem(
                 f"--postgres-settings: {' '.join(done.stderr.split(FATAL)[-1].split())}"
             )
+
+    def _try_settings(self) -> None:
+        """Refuse them if PostgreSQL starts without them, but not with them."""
+        folder = self.new_folder()
+
+        def problem_of(chosen: dict[str, str]) -> str:
+            self._fill(folder, merged(chosen, self._fixed_settings(folder, 0)))
+            return run_trial(folder, {"ourodb.check_rules": "new"}, self._environment, self.account)
+
+        try:
+            with folder.held():
+                if self.tls is not None:
+                    self.write_certificates(folder, self.tls.pems)
+                folder.add_library(self._library, self.account)
+                if (problem := problem_of(self._chosen)) and not problem_of({}):
+                    raise ConfigurationProblem(f"--postgres-settings: PostgreSQL doesn't start: {problem}")
+        finally:
+            folder.remove()
 
     def _check_secret(self) -> None:
         secret, account = self.config.secret, self.account
@@ -96,6 +134,13 @@ class Installation:
             )
         return ""
 
+    def warning_of_settings(self) -> str:
+        names = ", ".join(self._ignored)
+        return names and f"its write-ahead log has no rows, so it ignores {names}; use `ouro backup`"
+
+    def password_fingerprint(self, salt: bytes) -> str:
+        return fingerprint(self._password, salt)
+
     def close_data_folder(self) -> None:
         """Keep other users, such as the server's, away from the store's files, also from those of the other cores."""
         data = self.config.data_path
@@ -109,10 +154,17 @@ class Installation:
         owner = hashlib.sha256(bytes(self.config.data_path.resolve())).hexdigest()[:8]
         return RunFolder.create(owner, self.account)
 
+    def _fill(self, folder: RunFolder, settings: dict[str, str]) -> None:
+        defaults = data_folder.DEFAULTS + as_file(DEFAULTS | {RULES: self._login_rules})
+        folder.write(folder.defaults, defaults.encode(), self.account)
+        folder.write(folder.trial, os.fsencode(trial_script(self.programs, folder, settings)), self.account)
+
     def prepare(self, folder: RunFolder, seat: int) -> Launch:
         """Fill the folder for a seat's server. Raises OSError."""
         folder.add_library(self._library, self.account)
-        folder.write(folder.login_rules, self._login_rules.encode(), self.account)
+        folder.write(folder.warning, b"", self.account, 0o600)
+        settings = merged(self._chosen, self._fixed_settings(folder, seat))
+        self._fill(folder, settings)
         return Launch(
             __version__,
             seat,
@@ -120,7 +172,7 @@ class Installation:
             str(self.programs),
             self.account,
             self._environment,
-            merged(self._chosen, self._fixed_settings(folder, seat)),
+            settings,
             self._password,
         )
 

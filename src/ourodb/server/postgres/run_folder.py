@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from ourodb.base import limits
 from ourodb.server.postgres.account import Account
 
 
@@ -23,7 +24,9 @@ class RunFolder:
         self.path = path
         self.socket = path / "gateway"
         self.library = path / "ourodb.so"
-        self.login_rules = path / "pg_hba.conf"
+        self.defaults = path / "postgresql.conf"
+        self.trial = path / "trial.sh"
+        self.warning = path / "warning"
         self.certificate = path / "certificate.pem"
         self.key = path / "key.pem"
         self.authorities = path / "authorities.pem"
@@ -55,12 +58,17 @@ class RunFolder:
         finally:
             os.close(descriptor)
 
-    def write(self, path: Path, content: bytes, account: Account) -> None:
+    def write(self, path: Path, content: bytes, account: Account, mode: int = 0o400) -> None:
         """Replace one of its files by one that only the server's user can read."""
         with tempfile.NamedTemporaryFile(dir=self.path, delete=False) as file:
             file.write(content)
-        account.give(Path(file.name), 0o400)
+        account.give(Path(file.name), mode)
         Path(file.name).replace(path)
+
+    def read_warning(self) -> str:
+        """What the server's start has left for the operator; may be empty."""
+        with self.warning.open(errors="replace") as file:
+            return file.read(limits.GOSSIP_TEXT_LENGTH_MAX)
 
     def add_library(self, library: Path, account: Account) -> None:
         if os.statvfs(self.path).f_flag & os.ST_NOEXEC:

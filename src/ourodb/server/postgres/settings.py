@@ -1,7 +1,7 @@
 """PostgreSQL's settings and its rules for logins, from the node's options.
 
-They go on the server's command line, which wins over every file. The operator's replace our defaults, and are refused
-where the node or the extension depends on its own.
+Each of these wins over those before it: our defaults, in ``postgresql.conf``; those of ALTER SYSTEM; and on the command
+line ``--postgres-settings``, and what the node or the extension depends on.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import ipaddress
 import re
 import shlex
 from collections.abc import Collection, Mapping
+from fnmatch import fnmatchcase
 from typing import Final
 
 from ourodb.base import limits
@@ -41,7 +42,14 @@ FIXED: Final = {
 PRELOADED: Final = "shared_preload_libraries"
 STATEMENTS: Final = "pg_stat_statements"
 """The one library that an operator may preload."""
-RESERVED: Final = re.compile(r"ourodb\..*|unix_socket_.*|data_directory|config_file")
+RULES: Final = "ourodb.hba"
+MAPS: Final = "ourodb.ident"
+RESERVED: Final = ("ourodb.*", "unix_socket_*", "data_directory", "hba_file", "ssl_ca_file")
+"""Patterns for what no operator sets, beside ``own_settings``. The two above are free."""
+USELESS: Final = ("archive_*", "synchronous_standby_names", "summarize_wal", "recovery_*", "restore_command")
+"""These promise copies from PostgreSQL's own log, which has no rows."""
+LOCAL: Final = ("ssl_*_file", "ssl_crl_dir", "ident_file", "external_pid_file", "*_auth_delay")
+"""ALTER SYSTEM refuses these: they name a machine's files, or make a server look as if it hangs."""
 ASSIGNMENT: Final = re.compile(r"([a-z_][\w.]*)=(.*)", re.IGNORECASE | re.DOTALL)
 
 
@@ -52,11 +60,17 @@ def own_settings(config: Config, folder: RunFolder) -> dict[str, str]:
         "ourodb.keys_max": str(config.postgres_keys or limits.OPEN_KEYS_MAX),
         "port": str(config.postgres),
         "unix_socket_directories": f'"{folder.home}"',
-        "hba_file": str(folder.login_rules),
+        "config_file": str(folder.defaults),
         "ssl": "on" if config.tls_cert else "off",
         "ssl_cert_file": str(folder.certificate),
         "ssl_key_file": str(folder.key),
-        "ssl_ca_file": str(folder.authorities) if config.tls_clients == "certificate" else "",
+        "ourodb.authorities": str(folder.authorities) if config.tls_cert and config.tls_ca else "",
+        "ourodb.demands_password": str(bool(config.postgres_password)),
+        "ourodb.demands_tls": str(bool(config.tls_cert) and config.tls == "required"),
+        "ourodb.demands_certificate": str(config.tls_clients == "certificate"),
+        "ourodb.trial": str(folder.trial),
+        "ourodb.useless_settings": " ".join(USELESS),
+        "ourodb.local_settings": " ".join(LOCAL),
     }
 
 
@@ -80,16 +94,30 @@ def chosen_settings(text: str, reserved: Collection[str]) -> dict[str, str]:
         if name == PRELOADED:
             if found[2] != STATEMENTS:
                 raise ConfigurationProblem(f"--postgres-settings: {name} can only be {STATEMENTS}")
-        elif name in reserved or RESERVED.fullmatch(name):
+        elif name not in (RULES, MAPS) and _matches(name, (*reserved, *RESERVED)):
             raise ConfigurationProblem(f"--postgres-settings: OuroDB sets {name} itself; leave it out")
         chosen[name] = found[2]
     return chosen
 
 
+def _matches(name: str, patterns: Collection[str]) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns)
+
+
+def useless_among(chosen: Mapping[str, str]) -> list[str]:
+    return [name for name, value in chosen.items() if _matches(name, USELESS) and value not in ("", "off")]
+
+
 def merged(chosen: dict[str, str], fixed: dict[str, str]) -> dict[str, str]:
-    """Return all settings of a server. The operator's library loads after ours, so that its hooks call ours."""
+    """Return the command line's settings. The operator's library loads after ours, so that its hooks call ours."""
     libraries = ",".join(each[PRELOADED] for each in (fixed, chosen) if PRELOADED in each)
-    return DEFAULTS | chosen | fixed | {PRELOADED: libraries}
+    names = " ".join([*RESERVED, *(name for name in fixed if not _matches(name, RESERVED))])
+    return chosen | fixed | {PRELOADED: libraries, "ourodb.fixed_settings": names}
+
+
+def as_file(settings: Mapping[str, str]) -> str:
+    escapes = str.maketrans({"\\": r"\\", "'": r"\'", "\n": r"\n"})
+    return "".join(f"{name} = '{value.translate(escapes)}'\n" for name, value in settings.items())
 
 
 def as_arguments(settings: Mapping[str, str]) -> list[str]:
@@ -97,7 +125,7 @@ def as_arguments(settings: Mapping[str, str]) -> list[str]:
 
 
 def login_rules(config: Config) -> str:
-    """Return the text of ``pg_hba.conf``. It has no rule for the Unix socket, which only the warden probes.
+    """Return the default of ``ourodb.hba``. It has no rule for the Unix socket, which only the warden probes.
 
     Raises:
         ConfigurationProblem: logins need passwords, and the superuser has none.

@@ -37,7 +37,6 @@ static void check_extension(const char *name) {
 
 void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
-    case T_AlterSystemStmt: refuse("ALTER SYSTEM", "Use ALTER DATABASE ... SET or ALTER ROLE ALL SET.");
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
     case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
     case T_CreateExtensionStmt:

@@ -3,7 +3,9 @@
 #include "utility.h"
 
 #include "adoption.h"
+#include "alter_system.h"
 #include "databases.h"
+#include "logins.h"
 #include "ourodb.h"
 #include "refusals.h"
 #include "reindexing.h"
@@ -107,6 +109,10 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
         adopt_catalog(atooid(ExtractSetVariableArgs((VariableSetStmt *)statement)));
         return;
     }
+    if (IsA(statement, AlterSystemStmt)) {
+        alter_system((AlterSystemStmt *)statement, context == PROCESS_UTILITY_TOPLEVEL);
+        return;
+    }
     refusals_check_statement(statement);
     choose_methods(statement);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
@@ -115,4 +121,8 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     finish_statement(statement);
 }
 
-void utility_init(void) { ProcessUtility_hook = on_utility; }
+void utility_init(void) {
+    alter_system_init();
+    logins_init();
+    ProcessUtility_hook = on_utility;
+}

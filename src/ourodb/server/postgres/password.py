@@ -1,0 +1,79 @@
+"""Gives ``--postgres-password`` to the first superuser, once for each new value.
+
+Operators have no single-user mode, so a new value is their way back in. A value that the cluster has had is no such
+request: a takeover must neither undo an ALTER ROLE, nor bring back what a forgotten node still has.
+A former value counts again only once all nodes have it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+from typing import Final
+
+from ourodb.client.keys import KeyClient
+from ourodb.errors import ConfigurationProblem
+from ourodb.server.postgres.folder import SPACE
+from ourodb.server.postgres.settings import as_arguments
+
+PASSWORD_KEY: Final = SPACE.pack(0, 1) + b"password"
+"""Holds a salt, which never changes, and the hash of the value that was set last."""
+REPLACED_PREFIX: Final = PASSWORD_KEY + b"/"
+"""What that key held before follows."""
+SALT_BYTES: Final = 16
+FINGERPRINT_BYTES: Final = 3
+NEW_PASSWORD: Final = (
+    "UPDATE pg_authid SET rolvaliduntil = NULL WHERE rolname = CURRENT_USER;"
+    " ALTER ROLE CURRENT_USER LOGIN PASSWORD E'{}'\n"
+)
+SETTINGS: Final = {
+    "exit_on_error": "on",
+    "default_transaction_read_only": "off",
+    "search_path": "pg_catalog",
+    "statement_timeout": "0",
+    "transaction_timeout": "0",
+    # Neither the log nor a library sees the statement.
+    "log_min_messages": "fatal",
+    "log_min_error_statement": "panic",
+    "session_preload_libraries": "",
+    "local_preload_libraries": "",
+}
+
+
+def _hash(password: str, salt: bytes) -> bytes:
+    return hashlib.scrypt(password.encode(), salt=salt, n=1 << 14, r=8, p=1)
+
+
+def fingerprint(password: str, salt: bytes) -> str:
+    """A word by which nodes compare their values."""
+    return _hash(password, salt)[:FINGERPRINT_BYTES].hex() if password else "none"
+
+
+def set_password(
+    store: KeyClient, single_user: list[str], database: bytes, password: str, *, is_agreed: bool
+) -> str:
+    """Return a warning or nothing.
+
+    Args:
+        single_user: the command, which preloads no library but ours.
+        is_agreed: all nodes have this value.
+    """
+    stored = store.get(PASSWORD_KEY)
+    salt = stored[:SALT_BYTES] if stored else os.urandom(SALT_BYTES)
+    hashed = salt + _hash(password, salt)
+    if hashed == stored:
+        return ""
+    if not is_agreed and store.get(REPLACED_PREFIX + hashed):
+        return "its --postgres-password was replaced earlier, and is ignored"
+    escaped = "".join(f"\\x{byte:02x}" for byte in password.encode())
+    done = subprocess.run(
+        [*single_user, *as_arguments(SETTINGS), "--", database],
+        input=NEW_PASSWORD.format(escaped).encode(),
+        stdout=subprocess.DEVNULL,
+        check=False,
+    )
+    if done.returncode:
+        raise ConfigurationProblem("--postgres-password can't be given to the role postgres")
+    store.commit({PASSWORD_KEY: hashed} | ({REPLACED_PREFIX + stored: b"-"} if stored else {}))
+    return ""
