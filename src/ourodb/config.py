@@ -245,7 +245,8 @@ class Config:
     )
     postgres_settings: str = _option(
         "",
-        "Settings of PostgreSQL, as NAME=VALUE with blanks between them: 'max_connections=300 work_mem=16MB'.",
+        "Settings of PostgreSQL, as NAME=VALUE with blanks between them: 'max_connections=300 work_mem=16MB'."
+        " They win over ALTER SYSTEM, which sets them for all nodes.",
     )
     postgres_keys: int = _option(
         0,

@@ -124,6 +124,7 @@ def test_options_that_promise_too_much_get_warnings(secured):
     assert secured.psql("SHOW archive_mode") == "off"
     assert "it ignores archive_mode" in attention(node)
     assert "--durability periodic" in node.log
+    assert "--durability periodic" in node.status()["postgres"]["text"]
 
 
 @pytest.mark.parametrize(
@@ -184,7 +185,7 @@ def test_rules_by_network_and_certificate(secured, tmp_path):
     assert "requires a valid client certificate" in login(secured, "ann")
     assert "no pg_hba.conf entry" in login(secured, "bob")
     assert "requires TLS" in login(secured, sslmode="disable")
-    assert "physical replication" in login(secured, replication="true")
+    assert "replication connections" in login(secured, replication="true")
     alter(secured, "RESET ourodb.hba")
     until(lambda: login(secured, "bob") == "scram-sha-256:bob")
 
@@ -194,7 +195,8 @@ def test_a_server_leaves_out_what_fails_on_its_machine(secured):
         "max_connections": "3",
         "superuser_reserved_connections": "0",
         "session_preload_libraries": "missing",
-        "ourodb.hba": "host all postgres \\\n all md5\nhost all ann all trust\nhost all bob all guess\nhost all all all md5",
+        "ourodb.hba": "host all postgres \\\n all md5\nhost all ann all trust\n"
+        "host all bob all guess\nhost all all all md5",
     }
     path, seat = secured.psql("SHOW ourodb.socket", "SHOW ourodb.seat").splitlines()
     with closing(KeyClient(Path(path), int(seat))) as store:
@@ -203,10 +205,10 @@ def test_a_server_leaves_out_what_fails_on_its_machine(secured):
     assert secured.psql("SHOW max_connections") == "3"
     assert "rejects connection" in login(secured, "bob")
     assert "--postgres-password" in login(secured, "ann")
-    assert "ourodb.hba, session_preload_libraries failed there" in attention(secured.nodes[0])
+    assert "ourodb.hba, session_preload_libraries: " in attention(secured.nodes[0])
     alter(secured, "RESET ALL", "RESET ourodb.hba")
     next_server(secured)
-    assert "failed there" not in attention(secured.nodes[0])
+    assert "started without" not in attention(secured.nodes[0])
 
 
 def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, connect):
@@ -244,6 +246,36 @@ def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, c
 def test_a_node_tries_its_settings_at_its_start(tmp_path, settings, message):
     with pytest.raises(ConfigurationProblem, match=f"--postgres-settings: .*{message}"):
         Installation(Config(postgres=free_port(), data=str(tmp_path), postgres_settings=settings), None)
+
+
+def test_a_replaced_password_returns_only_when_all_nodes_have_it():
+    def serve_on(node, password: str = "") -> None:
+        if password:
+            assert node.stop() == 0
+            node.extra_options = (f"--postgres-password={password}",)
+            node.start()
+        until(lambda: "; node" in node.status()["postgres"]["text"], node.last_words, pause_s=0.2)
+        if not node.postgres_pid:
+            answer(ouro_here("handover", *home(ring), "--json"))
+
+    with cluster(nodes=2, postgres=True, login=True) as ring:
+        first, second = ring.nodes
+        assert "--postgres-password" not in attention(first)
+        serve_on(second, "newer")
+        assert "--postgres-password differs between the nodes: node 1 against node 2" in attention(first)
+        serve_on(first)
+        assert "authentication failed" in login(ring)
+        assert login(ring, password="newer") == "scram-sha-256:postgres"
+        assert "another value has replaced" in attention(first)
+        serve_on(second, "ouro")
+        assert login(ring) == "scram-sha-256:postgres"
+
+
+def test_a_held_upgrade_has_nothing_that_an_older_server_would_miss_or_refuse():
+    with cluster(nodes=1, postgres=True, options=["--upgrade=hold"]) as ring:
+        assert "keepalives" not in ring.nodes[0].status()["postgres"]["url"]
+        with pytest.raises(RingError, match="upgrade is not finished"):
+            alter(ring, "SET work_mem = 99")
 
 
 def test_a_driver_may_send_the_parameters_of_the_url_as_settings(postgres_node):

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from ourodb.base import limits
-from ourodb.base.addresses import postgres_url
+from ourodb.base.addresses import POSTGRES_KEEPALIVES, postgres_url
 from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.gossip.state import POSTGRES, POSTGRES_CRASHES, POSTGRES_GAVE_UP
 from ourodb.node.member import Member
 
@@ -21,6 +22,7 @@ SERVING: Final = "serving"
 STOPPING: Final = "stopping"
 FAILED: Final = "failed"
 DOWN: Final = "down"
+NOT_DURABLE: Final = "under --durability periodic a power loss can undo PostgreSQL's commits, also in part"
 
 
 class Candidate(NamedTuple):
@@ -85,7 +87,10 @@ def postgres_report(node: Member) -> dict[str, Any]:
     if not found:
         return {}
     config = node.config
-    tls = {"sslmode": "require"} if config.tls_cert and config.tls == "required" else {}
+    more = {"sslmode": "require"} if config.tls_cert and config.tls == "required" else {}
+    if node.view.feature_level < RELEASE_5:
+        # Some drivers pass these on, and a server of 0.3.0 then refuses the login.
+        more |= dict.fromkeys(POSTGRES_KEEPALIVES, "")
     serving = next((one for one in found if one.state == SERVING), None)
     standbys = [str(one.id) for one in found if one.state == STANDBY]
     text = "PostgreSQL doesn't serve"
@@ -96,9 +101,11 @@ def postgres_report(node: Member) -> dict[str, Any]:
             else "no other node"
         )
         text = f"PostgreSQL serves on node {serving.id} at {serving.address}; {others} can take over"
+        if config.durability == "periodic":
+            text += f"; {NOT_DURABLE}"
     return {
         "postgres": {
-            "url": postgres_url([one.address for one in found], **tls),
+            "url": postgres_url([one.address for one in found], **more),
             "node": None if serving is None else serving.id,
             "candidates": [one._asdict() for one in found],
             "text": text,

@@ -30,7 +30,7 @@ def warnings_of_options(node: Member) -> tuple[list[str], str]:
         if fingerprint:
             holders.setdefault(fingerprint, []).append(str(id))
         if warning:
-            texts.append(f"PostgreSQL on node {id}: {warning}")
+            texts.append(f"node {id}: {warning}")
     if len(holders) <= 1:
         return texts, ""
     groups = " against ".join(f"node {' and '.join(ids)}" for ids in holders.values())

@@ -136,7 +136,7 @@ class Installation:
 
     def warning_of_settings(self) -> str:
         names = ", ".join(self._ignored)
-        return names and f"its write-ahead log has no rows, so it ignores {names}; use `ouro backup`"
+        return names and f"PostgreSQL's write-ahead log has no rows, so it ignores {names}; use `ouro backup`"
 
     def password_fingerprint(self, salt: bytes) -> str:
         return fingerprint(self._password, salt)
@@ -159,7 +159,7 @@ class Installation:
         folder.write(folder.defaults, defaults.encode(), self.account)
         folder.write(folder.trial, os.fsencode(trial_script(self.programs, folder, settings)), self.account)
 
-    def prepare(self, folder: RunFolder, seat: int) -> Launch:
+    def prepare(self, folder: RunFolder, seat: int, *, is_password_agreed: bool) -> Launch:
         """Fill the folder for a seat's server. Raises OSError."""
         folder.add_library(self._library, self.account)
         folder.write(folder.warning, b"", self.account, 0o600)
@@ -174,6 +174,7 @@ class Installation:
             self._environment,
             settings,
             self._password,
+            is_password_agreed,
         )
 
     def write_certificates(self, folder: RunFolder, pems: Pems) -> None:

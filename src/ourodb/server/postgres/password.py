@@ -65,7 +65,7 @@ def set_password(
     if hashed == stored:
         return ""
     if not is_agreed and store.get(REPLACED_PREFIX + hashed):
-        return "its --postgres-password was replaced earlier, and is ignored"
+        return "PostgreSQL ignores this node's --postgres-password, which another value has replaced"
     escaped = "".join(f"\\x{byte:02x}" for byte in password.encode())
     done = subprocess.run(
         [*single_user, *as_arguments(SETTINGS), "--", database],

@@ -32,15 +32,20 @@ class Server:
         pid: the postmaster's, once it has served.
         is_stopping: a handover has begun.
         is_ended: the node has told it to end.
+        warning: what its start has left out; may be empty.
     """
 
-    def __init__(self, installation: Installation, seat: int, socket: GatewaySocket) -> None:
+    def __init__(
+        self, installation: Installation, seat: int, socket: GatewaySocket, *, is_password_agreed: bool
+    ) -> None:
         self.seat = seat
         self.socket = socket
         self.pid: int | None = None
         self.is_stopping = self.is_ended = False
         self._on_called_off: Callable[[], None] | None = None
         self._draining: asyncio.Task[None] | None = None
+        self.warning = ""
+        self._is_password_agreed = is_password_agreed
         self._installation = installation
         self._tls = installation.tls
         self._pems: Pems | None = None
@@ -128,7 +133,7 @@ class Server:
             os.close(own_log)
 
     async def _run_warden(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
-        launch = self._installation.prepare(folder, self.seat)
+        launch = self._installation.prepare(folder, self.seat, is_password_agreed=self._is_password_agreed)
         self._renew_certificates(folder)
         await self.socket.listen(folder.socket)
         process = await self._start_warden()
@@ -144,6 +149,7 @@ class Server:
             async for line in process.stdout:
                 if line.startswith(warden.READY.encode()):
                     self.pid, self._reason = int(line.split()[1]), ""
+                    self.warning = folder.read_warning()
                     on_ready()
                 else:
                     last = line.decode().strip()

@@ -47,7 +47,7 @@ def apply_stored(
     problem = problem_of(stored) if stored else ""
     usable = usable_settings(stored, problem_of) if problem else stored
     left_out = ", ".join(name for name, value in stored.items() if usable.get(name) != value)
-    return write(usable), left_out and f"ALTER SYSTEM's {left_out} failed there, and was left out: {problem}"
+    return write(usable), left_out and f"PostgreSQL started without ALTER SYSTEM's {left_out}: {problem}"
 
 
 def usable_settings(

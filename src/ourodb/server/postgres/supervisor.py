@@ -30,6 +30,7 @@ from ourodb.replication.ranges.open_transactions.session import CLIENT_LEFT
 from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.server.admin.postgres import (
     FAILED,
+    NOT_DURABLE,
     SERVING,
     STANDBY,
     STARTING,
@@ -40,6 +41,7 @@ from ourodb.server.admin.postgres import (
     candidates,
     postgres_report,
 )
+from ourodb.server.admin.postgres_options import announce_options, passwords_agree
 from ourodb.server.postgres.gateway_socket import GatewaySocket
 from ourodb.server.postgres.installation import Installation
 from ourodb.server.postgres.server import Server
@@ -65,6 +67,7 @@ class Supervisor:
         self._stopped = asyncio.Event()
         self._printed_url = ""
         self._state = STANDBY
+        self._fingerprint = installation.password_fingerprint(node.view.cluster_id.bytes)
         self._troubles = Troubles()
         calls.serve(HAND_OVER, int, self._on_request)
         calls.serve(STATE, int, self._state_of)
@@ -72,8 +75,10 @@ class Supervisor:
     def start(self) -> asyncio.Task[None]:
         """Return the task that runs until ``stop``."""
         self._installation.close_data_folder()
-        if warning := self._installation.warning():
+        for warning in filter(None, (self._installation.warning(), self._installation.warning_of_settings())):
             log.warning(warning)
+        if self._installation.config.durability == "periodic":
+            log.warning(NOT_DURABLE)
         self._announce(STANDBY)
         self._running = asyncio.create_task(self._run())
         self._watch()
@@ -100,7 +105,12 @@ class Supervisor:
 
     def _on_seated(self, gateway: SeatGateway) -> None:
         socket = GatewaySocket(gateway, self._installation.account, self._arm)
-        self._server = Server(self._installation, self._node.view.seat.number, socket)
+        self._server = Server(
+            self._installation,
+            self._node.view.seat.number,
+            socket,
+            is_password_agreed=passwords_agree(self._node),
+        )
         self._announce(STARTING)
         self._seated.set()
 
@@ -118,12 +128,16 @@ class Supervisor:
             self._local.starts += 1
             self._local.failed_starts, self._problem = 0, ""
             log.info("PostgreSQL serves", address=self._address, seat=server.seat, user=self._local.user)
+            if server.warning:
+                log.warning(server.warning)
             self._announce(SERVING)
             self._print_url()
 
     def _announce(self, state: str) -> None:
         self._state = state
         announce(self._node, self._address, state, self._problem)
+        warnings = (self._server.warning if self._server else "", self._installation.warning_of_settings())
+        announce_options(self._node, self._fingerprint, "; ".join(filter(None, warnings)))
 
     def _stand(self) -> None:
         if not self._stopped.is_set():

@@ -83,7 +83,8 @@ static bool is_overridden(Change change) {
 
 static void check_rights(Change change) {
     if (!AllowAlterSystem)
-        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("ALTER SYSTEM is not allowed in this environment"));
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("ALTER SYSTEM is not allowed in this environment"));
     if (superuser()) return;
     if (!change.name)
         ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
@@ -201,7 +202,8 @@ static void delete_all(Change change) {
         deletions = repalloc_array(deletions, Pair, count + stored_count);
         for (int i = 0; i < stored_count; i++) {
             Bytes name = bytes_from(stored[i].key, sizeof PREFIX - 1);
-            if (replaces(change, pnstrdup(name.data, name.length))) deletions[count++] = (Pair){stored[i].key, NO_BYTES};
+            if (replaces(change, pnstrdup(name.data, name.length)))
+                deletions[count++] = (Pair){stored[i].key, NO_BYTES};
         }
     }
     if (count > 0) gateway_commit(CONNECTION_SIDE, NULL, 0, deletions, count);

@@ -6,12 +6,9 @@
 
 #include "logins.h"
 
-#include "refusals.h"
-
 #include "libpq/auth.h"
 #include "libpq/hba.h"
 #include "miscadmin.h"
-#include "replication/walsender.h"
 #include "storage/fd.h"
 #include "utils/guc.h"
 
@@ -35,7 +32,9 @@ static bool demands_certificate;
 static int check;
 static ClientAuthentication_hook_type next_authentication;
 
-bool logins_has_setting(const char *name) { return strcmp(name, RULES_SETTING) == 0 || strcmp(name, MAPS_SETTING) == 0; }
+bool logins_has_setting(const char *name) {
+    return strcmp(name, RULES_SETTING) == 0 || strcmp(name, MAPS_SETTING) == 0;
+}
 
 /* A reload must not end the postmaster, so there a failure leaves the former rules. */
 static void write_file(const char *path, const char *text) {
@@ -133,8 +132,6 @@ static void on_authentication(Port *port, int status) {
     if (next_authentication) next_authentication(port, status);
     const char *demand = unmet_demand(port);
     if (demand) ereport(FATAL, errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION), errmsg("%s", demand));
-    if (am_walsender && !am_db_walsender)
-        refuse("physical replication", "The data folder has no rows. Use ouro backup or pg_dump.");
     drop_parameters_of_libpq(port);
 }
 
