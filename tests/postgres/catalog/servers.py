@@ -4,8 +4,10 @@ import os
 import re
 import signal
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
+from ourodb.client.keys import KeyClient
 from ourodb.testing.process import until
 
 SCHEMA = Path(__file__).with_name("schema.sql")
@@ -45,3 +47,9 @@ def load(programs, url, script):
 def dump(program, url, *options):
     """The lines, without psql's commands that have a random key."""
     return re.sub(r"(?m)^\\(un)?restrict .*", "", run(program, f"--dbname={url}", *options)).splitlines()
+
+
+def open_store(ring):
+    """A client of the keys under the ring's PostgreSQL, for ``with``."""
+    path, seat = ring.psql("SHOW ourodb.socket", "SHOW ourodb.seat").splitlines()
+    return closing(KeyClient(Path(path), int(seat)))

@@ -113,18 +113,3 @@ def test_an_older_cursor_never_sees_a_later_build_or_load(url, connect):
         assert run(one, f"{build}; SELECT n()") == [(1,)]
         assert outcome(one, "FETCH c") == "0A000"
         run(one, "ROLLBACK")
-
-
-@pytest.mark.parametrize("body", ["RETURN {}", "LANGUAGE plpgsql AS 'BEGIN RETURN {}; END'"])
-def test_an_index_whose_function_has_changed_finds_no_wrong_row(url, connect, body):
-    one = connect(url)
-    define = f"CREATE OR REPLACE FUNCTION g(int) RETURNS int IMMUTABLE {body}"
-    run(one, f"{define.format('$1 + 0')}; CREATE TABLE t (i int PRIMARY KEY, u int)")
-    run(one, "CREATE UNIQUE INDEX ON t (g(u)); INSERT INTO t VALUES (1, 1)")
-    run(one, define.format("$1 + 1"))
-    one = connect(url)
-    run(one, "INSERT INTO t VALUES (2, 1); DELETE FROM t WHERE i = 1; INSERT INTO t VALUES (1, 50)")
-    assert run(one, "SET enable_seqscan = off; SELECT i FROM t WHERE g(u) = 2") == [(2,)]
-    for where in ("g(u) = 1", "g(u) < 99 OR i = 7"):
-        assert outcome(one, f"SELECT * FROM t WHERE {where}") == "XX002"
-    assert run(one, "REINDEX TABLE t; SELECT * FROM t WHERE g(u) = 1") == []

@@ -106,9 +106,9 @@ def test_a_number_that_is_in_use_is_refused() -> None:
     ring.connect().load(rows(1, 3))
     client = ring.connect()
     for used in (space(2), space(3), space(1, 7)):
-        assert client.ask(COMMIT, [used, MADE], count=1).status == FAILED
-    for used in (space(1), space(2), space(3), space(1, 7)):
-        assert client.ask(LOAD, [used, b"value"]).status == FAILED
+        assert client.ask(COMMIT, [used, MADE], count=1).status == ABORTED
+        assert client.ask(LOAD, [used, b"value"]).status == ABORTED
+    assert client.ask(LOAD, [space(1), b"value"]).status == FAILED
     client.close()
     clean(ring, HISTORY_S)
     assert ring.stored(0, space(1)) == [key(0)]

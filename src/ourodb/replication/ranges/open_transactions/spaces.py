@@ -77,7 +77,9 @@ class Spaces:
     def check_new(self, space: bytes) -> None:
         """Refuse a space whose number was used before: the cleaner might take its rows."""
         if space in self._made_us or any(space[: size + 1] in self.states for size in range(SPACE_BYTES)):
-            raise Refused(f"the space {space.hex()} isn't new; take another number")
+            raise Refused(
+                f"the storage number {space.hex()} is still in use; run the transaction again", ABORTED
+            )
 
     def note(self, space: bytes, state: bytes | None, at_us: int) -> None:
         """Note a state that was committed at a time, and has no maker; None: the space is live."""

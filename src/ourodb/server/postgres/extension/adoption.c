@@ -2,6 +2,7 @@
 
 #include "adoption.h"
 
+#include "births.h"
 #include "catalog_keys.h"
 #include "sequences.h"
 
@@ -94,6 +95,8 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
         sequence_adopt(file, state->value);
     }
     smgrclose(file);
+    Pair *birth = find_pair(adoption, catalog_key(adoption->database, KEY_BIRTH, relation->relfilenode));
+    if (birth) birth_adopt(locator, birth->value);
 }
 
 static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {

@@ -6,7 +6,7 @@
 
 #include "buffer.h"
 
-#include "catalog.h"
+#include "oids.h"
 
 #include "access/xact.h"
 #include "common/pg_prng.h"
@@ -190,7 +190,7 @@ static void load_piece(Space *space, const Pair *pairs, int count) {
         space->last_loaded = bytes_copy(TopTransactionContext, pairs[count - 1].key);
         if (before.data) pfree((char *)before.data);
     }
-    catalog_reserve_oids();
+    oids_reserve();
     gateway_load(pairs, count);
 }
 

@@ -7,9 +7,11 @@
 
 #include "builds.h"
 
+#include "births.h"
 #include "claims.h"
 #include "entries.h"
 #include "keys.h"
+#include "oids.h"
 #include "ourodb.h"
 #include "refusals.h"
 #include "repairs.h"
@@ -47,6 +49,7 @@ typedef struct {
 } Build;
 
 Bytes build_new_space(Relation relation) {
+    oids_skip_taken(MyDatabaseId);
     RelationSetNewRelfilenumber(relation, relation->rd_rel->relpersistence);
     buffer_make_space(relation_space(relation));
     return relation_space(relation);
@@ -228,6 +231,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
                            get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
+        birth_give_to_index(index);
         build.counts->heap_tuples = -1;
         return build.counts;
     }
@@ -239,6 +243,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     /* TRUNCATE empties the indexes of a new table in place. */
     if (space && !is_untouched(space)) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
+    birth_give_to_index(index);
     if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
     /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
     if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
@@ -284,6 +289,8 @@ void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot sn
 }
 
 double build_copy(Relation from, Relation to) {
+    Birth birth = birth_of(from);
+    birth_give_to_copy(to, &birth);
     TupleDesc columns = RelationGetDescr(from);
     Cursor *cursor = cursor_over(from, relation_space(from));
     double count = 0;

@@ -8,11 +8,13 @@
 #include "catalog.h"
 
 #include "adoption.h"
+#include "births.h"
 #include "builtins.h"
 #include "catalog_changes.h"
 #include "catalog_keys.h"
 #include "databases.h"
 #include "large_objects.h"
+#include "oids.h"
 #include "refusals.h"
 #include "sequences.h"
 #include "snapshots.h"
@@ -32,7 +34,6 @@
 #include "catalog/storage.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
-#include "storage/lwlock.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -46,41 +47,6 @@ void catalog_init(void) {
     sequences_init();
     snapshots_init();
     utility_init();
-}
-
-static Oid next_oid(void) {
-    LWLockAcquire(OidGenLock, LW_SHARED);
-    Oid next = TransamVariables->nextOid;
-    LWLockRelease(OidGenLock);
-    return next;
-}
-
-/* Raises the stored ceiling if the counter has passed it, and returns the ceiling. */
-static Oid raise_oid_ceiling(void) {
-    Pair pair = {OID_CEILING_KEY, NO_BYTES};
-    gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
-    uint32 stored = pg_hton32(FirstNormalObjectId);
-    if (pair.value.data) memcpy(&stored, pair.value.data, sizeof stored);
-    Oid ceiling = pg_ntoh32(stored);
-    Oid next = next_oid();
-    if (next < ceiling - OIDS_RESERVED || next > OID_MAX - OIDS_RESERVED) {
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("all OIDs are used up, and OuroDB reuses none"),
-                errhint("Restart the node. If the error stays, move to a new cluster with pg_dumpall."));
-    }
-    if (next <= ceiling) {
-        gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
-        return ceiling;
-    }
-    stored = pg_hton32(next + OIDS_RESERVED);
-    pair.value = (Bytes){(char *)&stored, sizeof stored};
-    gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
-    return next + OIDS_RESERVED;
-}
-
-void catalog_reserve_oids(void) {
-    static Oid ceiling = InvalidOid;
-    Oid next = next_oid();
-    if (next > ceiling || next < ceiling - OIDS_RESERVED) ceiling = raise_oid_ceiling();
 }
 
 /* Each seat analyzes its own catalogs. */
@@ -157,8 +123,9 @@ static void drop_spaces(void) {
     int count = smgrGetPendingDeletes(true, &files);
     for (int i = 0; i < count; i++) {
         if (files[i].dbOid != MyDatabaseId || files[i].relNumber < FirstNormalObjectId) continue;
-        catalog_reserve_oids();
+        oids_reserve();
         transaction_drop_space(space_of(MyDatabaseId, files[i].relNumber));
+        birth_delete(files[i].relNumber);
     }
 }
 
@@ -173,7 +140,7 @@ static void publish_catalogs(List *catalogs) {
     if (!has_changed) return;
     /* PostgreSQL would run ON COMMIT after the store's commit, when a user's mistake there would end the server. */
     PreCommit_on_commit_actions();
-    catalog_reserve_oids();
+    oids_reserve();
     transaction_changes_catalog();
 }
 

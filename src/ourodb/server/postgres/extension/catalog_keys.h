@@ -2,6 +2,7 @@
  *
  * A database's keys begin with `database | 0`, and those of the shared catalogs with `0 | 2`. Then follow:
  *
+ *   'b' | storage number            the birth of a space (births.h)
  *   'e' | relation                  the planner's estimates in pg_class, which PostgreSQL changes in place
  *   'l' | 0                         the Signature of large_objects.c
  *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
@@ -20,7 +21,13 @@
 #include "nodes/pg_list.h"
 #include "utils/relcache.h"
 
-typedef enum { KEY_ESTIMATES = 'e', KEY_LARGE_OBJECTS = 'l', KEY_ROW = 'r', KEY_SEQUENCE = 's' } CatalogKeyKind;
+typedef enum {
+    KEY_BIRTH = 'b',
+    KEY_ESTIMATES = 'e',
+    KEY_LARGE_OBJECTS = 'l',
+    KEY_ROW = 'r',
+    KEY_SEQUENCE = 's',
+} CatalogKeyKind;
 
 enum {
     ESTIMATES_OFFSET = offsetof(FormData_pg_class, relpages),

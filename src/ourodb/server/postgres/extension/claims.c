@@ -5,6 +5,7 @@
 #include "claims.h"
 
 #include "copying.h"
+#include "entries.h"
 #include "statement.h"
 #include "transaction.h"
 
@@ -19,7 +20,8 @@ typedef struct Claim {
     Write *row; /* NULL for a deletion. */
     Oid table;
     Oid index;
-    uint64 line; /* Of COPY's input. */
+    uint64 line;  /* Of COPY's input. */
+    Write *entry; /* In an index that drifts; else NULL. */
 } Claim;
 
 void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building) {
@@ -55,7 +57,20 @@ pg_noreturn static void report_claim(Claim *claim) {
     report_duplicate(table, claim->index, values.values, values.nulls, false);
 }
 
+/* Whether the key's earlier value is an entry that no other row needs. The primary key judges one of the own row. */
+static bool is_left_over(Claim *claim, View view, Bytes before) {
+    if (!claim->entry || before.length == 0) return false;
+    if (bytes_equal(before, claim->entry->value)) return true;
+    Relation table = table_open(claim->table, NoLock);
+    Relation index = index_open(claim->index, AccessShareLock);
+    bool is_free = entry_is_left_over(table, shape_of_index(index), view, (Pair){claim->item->key, before});
+    index_close(index, NoLock);
+    table_close(table, NoLock);
+    return is_free;
+}
+
 static void judge(Claim *claim, Bytes before) {
+    if (claim->entry && is_left_over(claim, view_of(SnapshotSelf), before)) return;
     if (before.length > 0) report_claim(claim);
     if (!before.data) return;
     /* Only the key of a row can have VALUE_MOVED. */
@@ -72,10 +87,12 @@ static Way way_of(const Claim *claim, Oid locked_table) {
 }
 
 /* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
-static void check_free_at_moment(Pair *pairs, int count) {
-    gateway_get(CONNECTION_MAIN, view_of(GetTransactionSnapshot()).moment, pairs, count);
-    for (int i = 0; i < count; i++) {
-        if (!pairs[i].value.data) continue;
+static void check_free_at_moment(Pair *pairs, List *claims) {
+    View view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
+    gateway_get(CONNECTION_MAIN, view.moment, pairs, list_length(claims));
+    foreach_ptr(Claim, claim, claims) {
+        Bytes before = pairs[foreach_current_index(claim)].value;
+        if (!before.data || is_left_over(claim, view, before)) continue;
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("could not serialize access due to concurrent delete"));
     }
@@ -93,9 +110,13 @@ static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
     else
         transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? LOCK_IF_ABSENT : 0);
     foreach_ptr(Claim, claim, asked) {
-        if (claim->row) judge(claim, pairs[foreach_current_index(claim)].value);
+        Pair *pair = &pairs[foreach_current_index(claim)];
+        /* A claim keeps no lock on a key with a value, and this one may be left over. */
+        if (way == BY_CLAIMING && claim->entry && pair->value.data)
+            transaction_lock_stored(pair, 1, LockTupleExclusive, 0);
+        if (claim->row) judge(claim, pair->value);
     }
-    if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, list_length(asked));
+    if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, asked);
 }
 
 static void settle(Claim *claims, int count, Oid locked_table) {
@@ -146,7 +167,7 @@ static void add(Claim claim) {
 void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row) {
     Write *older = shape->holds_rows ? row->older : item->write->older;
     if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
-    Claim claim = {item, row, RelationGetRelid(table), shape->index, copying_line()};
+    Claim claim = {item, row, RelationGetRelid(table), shape->index, copying_line(), shape->may_drift ? item->write : NULL};
     /* An earlier row's duplicate comes first. */
     if (older && older->value.length > 0) claims_settle();
     if (older) judge(&claim, older->value);

@@ -7,6 +7,7 @@
 
 #include "copying.h"
 
+#include "births.h"
 #include "builds.h"
 #include "claims.h"
 #include "cursor.h"
@@ -56,7 +57,9 @@ static bool lock_for_move(Relation table, const Space *space) {
 
 static void move_to_new_space(Relation relation) {
     Bytes old = relation_space(relation);
+    Birth birth = birth_of(relation);
     Bytes new = build_new_space(relation);
+    birth_give_to_copy(relation, &birth);
     Cursor *cursor = cursor_over(relation, old);
     for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
         scratch_begin();

@@ -3,6 +3,7 @@
 #include "databases.h"
 
 #include "catalog_keys.h"
+#include "oids.h"
 #include "refusals.h"
 #include "transaction.h"
 
@@ -69,6 +70,7 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, i
     if (next_access_hook) next_access_hook(access, catalog, object, part, argument);
     if (catalog != DatabaseRelationId) return;
     if (access == OAT_POST_CREATE) {
+        oids_check_database(object);
         check_locale(object);
         copy_template(object);
     } else if (access == OAT_DROP) {

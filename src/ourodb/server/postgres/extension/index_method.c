@@ -132,9 +132,11 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     if (!reads_store(scan)) return original(scan->indexRelation)->amgettuple(scan, direction);
     Cursor *cursor = scan->opaque;
     if (!cursor->view.moment) start_search(scan, direction);
-    if (!cursor_step(cursor, direction)) return false;
-    if (cursor->row_space.data && scan->xs_snapshot->snapshot_type != SNAPSHOT_DIRTY)
-        entry_check_current(cursor, shape_of_index(scan->indexRelation));
+    /* The search for a duplicate has judged its one entry. */
+    bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
+    do {
+        if (!cursor_step(cursor, direction)) return false;
+    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, shape_of_index(scan->indexRelation)));
     ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
     scan->xs_heaptid = cursor_ctid(cursor);
     scan->xs_recheck = !cursor->search.is_exact;

@@ -11,11 +11,12 @@
  *   integer    80 + n and its n lowest bytes, as few as possible; 7f - n if it is negative. Also boolean, "char",
  *              oid, money, date, time and timestamps, as the numbers that PostgreSQL keeps, and an enum, as its OID
  *   interval   two integers: whole days, with 30 for a month, and the microseconds that remain
- *   float      the bits of a float8 as an integer, all but the sign inverted if it is negative; -0 is 0, NaN the
- * highest string     its bytes, with 00 ff for 00, then 00 01. For text, name, bytea, and char(n) without trailing
- * blanks numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come e as an
- * integer and d as a string, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros uuid
- * its 16 bytes any other  the u32 of PostgreSQL's hash function, or nothing: shapes.c chooses
+ *   float      the bits of a float8 as an integer, all but the sign inverted if it is negative; -0 is 0, NaN is highest
+ *   string     its bytes, with 00 ff for 00, then 00 01. For text, name, bytea, and char(n) without trailing blanks
+ *   numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come the integer e
+ *              and the string d, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros
+ *   uuid       its 16 bytes
+ *   any other  the u32 of a hash function, or nothing, as the index's birth says
  */
 
 #include "keys.h"
@@ -161,11 +162,19 @@ static StringInfoData continued(Bytes key, int mark) {
 
 static Bytes finished(StringInfoData key) { return (Bytes){key.data, key.len}; }
 
+static uint32 hash_of(KeyColumn *column, Datum value) {
+    if (!column->hash.fn_addr)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("index \"%s\" was built with a hash function that has been dropped or replaced",
+                       get_rel_name(column->index)),
+                errhint("Run REINDEX INDEX."));
+    return DatumGetUInt32(FunctionCall1Coll(&column->hash, column->collation, value));
+}
+
 Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value) {
     StringInfoData longer = continued(key, NOT_NULL);
     if (column->form >= FORM_EXACT) add_exact(&longer, type, value);
-    if (column->form == FORM_HASH)
-        pq_sendint32(&longer, DatumGetUInt32(FunctionCall1Coll(&column->hash, column->collation, value)));
+    if (column->form == FORM_HASH) pq_sendint32(&longer, hash_of(column, value));
     if (column->is_descending) invert_from(&longer, key.length + 1);
     return finished(longer);
 }

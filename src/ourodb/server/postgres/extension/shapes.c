@@ -1,26 +1,17 @@
-/* Chooses the form of each column of an index, which is a part of the stored format, and remembers shapes.
- *
- * A form must never change while its index exists, and must be the same on every machine. So no key depends on ICU or
- * the C library, or on a hash function that a user can add or alter later.
- */
+/* Describes indexes and tables from their births and the catalog, and remembers these shapes. */
 
 #include "shapes.h"
 
-#include "keys.h"
+#include "births.h"
+#include "drift.h"
 #include "ourodb.h"
+#include "owners.h"
 
 #include "access/genam.h"
-#include "access/table.h"
-#include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/pg_collation.h"
-#include "catalog/pg_depend.h"
-#include "catalog/pg_operator.h"
-#include "catalog/pg_opfamily.h"
-#include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "storage/proc.h"
 #include "utils/fmgroids.h"
@@ -28,6 +19,7 @@
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/pg_locale.h"
+#include "utils/syscache.h"
 
 typedef struct {
     Oid relation;
@@ -38,14 +30,19 @@ typedef struct {
 static MemoryContext memory;
 static HTAB *known_shapes;
 
-/* A change of any relation outdates all shapes. The end of the transaction frees them. */
+/* A change of any relation or function outdates all shapes. The end of the transaction frees them. */
 static uint64 generation;
 
-static void on_invalidation(Datum argument, Oid relation) { generation++; }
+void shapes_outdate(void) { generation++; }
+
+static void on_invalidation(Datum argument, Oid relation) { shapes_outdate(); }
+
+static void on_function_change(Datum argument, int cache, uint32 hash) { shapes_outdate(); }
 
 void shapes_init(void) {
     memory = AllocSetContextCreate(TopMemoryContext, "OuroDB shapes", ALLOCSET_DEFAULT_SIZES);
     CacheRegisterRelcacheCallback(on_invalidation, 0);
+    CacheRegisterSyscacheCallback(PROCOID, on_function_change, 0);
 }
 
 void shapes_end(void) {
@@ -73,52 +70,14 @@ bool collation_is_built_in(Oid collation) {
     return locale->provider == COLLPROVIDER_BUILTIN || (locale->collate_is_c && locale->ctype_is_c);
 }
 
-static bool sorts_by_bytes(Oid family, Oid collation) {
-    return family == TEXT_PATTERN_BTREE_FAM_OID || family == BPCHAR_PATTERN_BTREE_FAM_OID ||
-           collation_is_built_in(collation);
-}
-
-static Oid type_of_column(Relation index, const IndexInfo *info, int position) {
-    AttrNumber attribute = info->ii_IndexAttrNumbers[position];
-    if (attribute != InvalidAttrNumber) return getBaseType(get_atttype(index->rd_index->indrelid, attribute));
-    int expression = 0;
-    for (int i = 0; i < position; i++) expression += info->ii_IndexAttrNumbers[i] == InvalidAttrNumber;
-    return getBaseType(exprType(list_nth(info->ii_Expressions, expression)));
-}
-
-/* The hash function that agrees with the column's operator, if it has a lasting one. */
-static Oid hash_function_of(Relation index, const IndexInfo *info, int position) {
-    Oid class_type = index->rd_opcintype[position];
-    Oid type = type_of_column(index, info, position);
-    if (class_type == RECORDOID) return InvalidOid;
-    if (IsPolymorphicType(class_type) && class_type != ANYENUMOID && type >= FirstGenbkiObjectId) return InvalidOid;
-    Oid equals = info->ii_ExclusionOps ? info->ii_ExclusionOps[position]
-                                       : get_opfamily_member_for_cmptype(index->rd_opfamily[position], class_type,
-                                                                         class_type, COMPARE_EQ);
-    if (!OidIsValid(equals) || !op_hashjoinable(equals, type)) return InvalidOid;
-    if (equals >= FirstNormalObjectId && !OidIsValid(getExtensionOfObject(OperatorRelationId, equals)))
-        return InvalidOid;
-    Oid function;
-    return get_op_hash_functions(equals, &function, NULL) ? function : InvalidOid;
-}
-
-static void describe_column(Relation index, IndexShape *shape, int position) {
-    KeyColumn *column = &shape->columns[position];
-    Oid family = index->rd_opfamily[position];
+static void describe_column(Relation index, KeyColumn *column, int position, ColumnForm form) {
+    column->form = form.form;
     column->type = index->rd_opcintype[position];
     column->collation = index->rd_indcollation[position];
     column->is_descending = index->rd_indoption[position] & INDOPTION_DESC;
     column->has_nulls_first = index->rd_indoption[position] & INDOPTION_NULLS_FIRST;
-    if (OidIsValid(column->collation) && !get_collation_isdeterministic(column->collation)) return;
-    if (shape->is_btree && family < FirstGenbkiObjectId && OidIsValid(key_kind_of(column->type))) {
-        bool is_ordered = column->type != ANYENUMOID && sorts_by_bytes(family, column->collation);
-        column->form = is_ordered ? FORM_ORDERED : FORM_EXACT;
-        return;
-    }
-    Oid function = hash_function_of(index, shape->info, position);
-    if (!OidIsValid(function)) return;
-    column->form = FORM_HASH;
-    fmgr_info(function, &column->hash);
+    column->index = RelationGetRelid(index);
+    if (form.form == FORM_HASH && form_has_its_function(form)) fmgr_info(form.hash_function, &column->hash);
 }
 
 static Bitmapset *inputs_of(const IndexInfo *info) {
@@ -131,24 +90,6 @@ static Bitmapset *inputs_of(const IndexInfo *info) {
     pull_varattnos((Node *)info->ii_Expressions, 1, &inputs);
     pull_varattnos((Node *)info->ii_Predicate, 1, &inputs);
     return inputs;
-}
-
-/* The index's expressions can't tell, because PostgreSQL has inlined functions there. */
-static bool calls_user_function(Oid index) {
-    ScanKeyData keys[2];
-    ScanKeyInit(&keys[0], Anum_pg_depend_classid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(RelationRelationId));
-    ScanKeyInit(&keys[1], Anum_pg_depend_objid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(index));
-    Relation dependencies = table_open(DependRelationId, AccessShareLock);
-    SysScanDesc scan = systable_beginscan(dependencies, DependDependerIndexId, true, NULL, lengthof(keys), keys);
-    bool is_found = false;
-    for (HeapTuple row; !is_found && (row = systable_getnext(scan));) {
-        Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
-        if (dependency->refclassid != ProcedureRelationId && dependency->refclassid != OperatorRelationId) continue;
-        is_found = !OidIsValid(getExtensionOfObject(dependency->refclassid, dependency->refobjid));
-    }
-    systable_endscan(scan);
-    table_close(dependencies, AccessShareLock);
-    return is_found;
 }
 
 /* After an error, the abort restores the user and the settings. */
@@ -169,29 +110,34 @@ static void *describe_index(Relation index) {
     Form_pg_index form = index->rd_index;
     IndexShape *shape = palloc0(offsetof(IndexShape, columns) + form->indnkeyatts * sizeof(KeyColumn));
     shape->index = RelationGetRelid(index);
-    if (!index_is_searchable(index) && !form->indisexclusion) return shape;
+    Birth birth = birth_of(index);
+    if (birth.format == FORMAT_EMPTY) return shape;
+    shape->owner = index->rd_rel->relowner;
+    shape->schema = RelationGetNamespace(index);
     shape->is_btree = index->rd_amhandler == F_BTHANDLER;
     shape->info = index_info_of(index);
     shape->inputs = inputs_of(shape->info);
     shape->column_count = form->indnkeyatts;
     shape->is_strict = form->indisunique && form->indimmediate;
     for (int i = 0; i < shape->column_count; i++) {
-        describe_column(index, shape, i);
+        describe_column(index, &shape->columns[i], i, birth.columns[i]);
         shape->is_strict &= shape->columns[i].form >= FORM_EXACT;
     }
     shape->is_guarded = !shape->is_strict && (form->indisunique || form->indisexclusion);
     shape->holds_rows = shape->is_strict && form->indisprimary;
     shape->has_entries = !shape->holds_rows;
     shape->is_invalid = shape->has_entries && !form->indisvalid;
-    shape->may_drift = calls_user_function(shape->index);
+    shape->may_drift = index_may_drift(index);
     Relation table = RelationIdGetRelation(form->indrelid);
     shape->space = relation_space(shape->holds_rows ? table : index);
+    birth_check(table);
     RelationClose(table);
     return shape;
 }
 
 static void *describe_table(Relation table) {
     TableShape *shape = palloc0_object(TableShape);
+    birth_check(table);
     foreach_oid(oid, RelationGetIndexList(table)) {
         Relation index = index_open(oid, RowExclusiveLock);
         IndexShape *of_index = shape_of_index(index);
@@ -231,7 +177,7 @@ static void prepare_expressions(IndexShape *shape) {
     shape->executor_of = MyProc->vxid.lxid;
 }
 
-bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
+static bool compute_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
     IndexInfo *info = shape->info;
     if (!info->ii_Expressions && !info->ii_Predicate) {
         FormIndexDatum(info, slot, NULL, values->values, values->nulls);
@@ -244,6 +190,14 @@ bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) 
     if (!ExecQual(info->ii_PredicateState, context)) return false;
     FormIndexDatum(info, slot, shape->executor, values->values, values->nulls);
     return true;
+}
+
+bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
+    if (!shape->may_drift) return compute_values(shape, slot, values);
+    Caller caller = owner_enter(shape->owner, shape->schema);
+    bool is_indexed = compute_values(shape, slot, values);
+    owner_leave(caller);
+    return is_indexed;
 }
 
 bool shape_constrains(const IndexShape *shape, const bool *nulls) {

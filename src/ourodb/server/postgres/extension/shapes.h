@@ -1,18 +1,11 @@
-/* How an index lies in the store. A shape follows from the catalog alone, and lasts until the transaction ends. */
+/* How an index lies in the store. A shape follows from birth and catalog, and lasts until the transaction ends. */
 
 #pragma once
 
+#include "forms.h"
 #include "rows.h"
 
 #include "nodes/execnodes.h"
-
-/* What a key has of a column. In each form, equal values have equal bytes. */
-typedef enum {
-    FORM_NOTHING,
-    FORM_HASH,
-    FORM_EXACT,   /* Only equal values have equal bytes. */
-    FORM_ORDERED, /* And the bytes sort as the values do. */
-} Form;
 
 typedef struct {
     Form form;
@@ -20,18 +13,21 @@ typedef struct {
     Oid collation;
     bool is_descending;
     bool has_nulls_first;
-    FmgrInfo hash;
+    Oid index;
+    FmgrInfo hash; /* Without an address if the birth's function is gone. */
 } KeyColumn;
 
 typedef struct {
     Oid index;
+    Oid owner;
+    Oid schema;
     Bytes space;      /* Of the keys: the table's, if the index holds the rows. */
     bool has_entries; /* In a space of its own. */
     bool holds_rows;  /* It is a strict primary key, and its keys are those of the rows. */
     bool is_strict;   /* It is unique, immediate and exact, so the claim of one key checks a row. */
     bool is_guarded;  /* It has another constraint, which needs a lock on the values and a scan. */
     bool is_invalid;  /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
-    bool may_drift;   /* It calls a user's function, which may come to return something else. */
+    bool may_drift;   /* Its expressions may come to give something else (drift.h). */
     bool is_btree;
     Bitmapset *inputs; /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
     IndexInfo *info;
@@ -55,6 +51,8 @@ typedef struct {
 void shapes_init(void);
 
 void shapes_end(void);
+
+void shapes_outdate(void);
 
 IndexShape *shape_of_index(Relation index);
 

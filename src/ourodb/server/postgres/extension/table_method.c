@@ -2,9 +2,11 @@
 
 #include "methods.h"
 
+#include "births.h"
 #include "buffer.h"
 #include "builds.h"
 #include "changes.h"
+#include "oids.h"
 #include "ourodb.h"
 #include "planner.h"
 #include "refusals.h"
@@ -25,6 +27,7 @@ static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsH
 static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
                                 ParallelTableScanDesc parallel, uint32 flags) {
     if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
+    birth_check(table);
     RelationIncrementReferenceCount(table);
     TableScan *scan = palloc_object(TableScan);
     *scan =
@@ -157,12 +160,14 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
         /* REFRESH ... CONCURRENTLY compares the view with a temporary copy, and drops that. */
         if (!statement_is(T_RefreshMatViewStmt))
             refuse("temporary tables in its own access method", "Leave out USING.");
+        oids_check_temporary_space(*locator);
         transaction_drop_space(space);
     }
     *frozen = InvalidTransactionId;
     *oldest_multi = InvalidMultiXactId;
     smgrclose(RelationCreateStorage(*locator, persistence, true));
     buffer_make_space(space);
+    if (persistence != RELPERSISTENCE_TEMP) birth_give_to_table(*locator);
 }
 
 static void truncate_new_table(Relation table) { build_new_space(table); }

@@ -1,5 +1,5 @@
 /* Each catalog row describes one object. An object is temporary if pg_depend says that it lies in a temporary schema, or
- * is a part of a temporary object. No object ever changes sides, so deleted rows of pg_depend count too.
+ * is a part of a temporary object. No object ever changes sides, so the rows that the transaction has deleted count too.
  */
 
 #include "temporary.h"
@@ -9,6 +9,8 @@
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_aggregate.h"
@@ -78,6 +80,15 @@ static Object object_of(Oid catalog, HeapTuple row) {
     }
 }
 
+/* Other dead rows may be those of an earlier object with the same OID. */
+static HeapTuple next_live_or_just_deleted(SysScanDesc scan) {
+    for (HeapTuple row; (row = systable_getnext(scan));) {
+        if (table_tuple_satisfies_snapshot(scan->heap_rel, scan->slot, SnapshotSelf)) return row;
+        if (TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetUpdateXid(row->t_data))) return row;
+    }
+    return NULL;
+}
+
 static bool names_container(Form_pg_depend dependency) {
     if (dependency->deptype == DEPENDENCY_AUTO || dependency->deptype == DEPENDENCY_INTERNAL) return true;
     return dependency->refclassid == NamespaceRelationId;
@@ -90,7 +101,7 @@ static bool has_temporary_container(HTAB *answers, Object object) {
     Relation dependencies = table_open(DependRelationId, AccessShareLock);
     SysScanDesc scan = systable_beginscan(dependencies, DependDependerIndexId, true, SnapshotAny, lengthof(keys), keys);
     bool is_found = false;
-    for (HeapTuple row; !is_found && (row = systable_getnext(scan));) {
+    for (HeapTuple row; !is_found && (row = next_live_or_just_deleted(scan));) {
         Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
         if (!names_container(dependency)) continue;
         is_found = is_temporary(answers, (Object){dependency->refclassid, dependency->refobjid});
@@ -106,7 +117,7 @@ static bool has_temporary_signature(HTAB *answers, Oid function) {
     ScanKeyInit(&key, Anum_pg_proc_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(function));
     Relation functions = table_open(ProcedureRelationId, AccessShareLock);
     SysScanDesc scan = systable_beginscan(functions, ProcedureOidIndexId, true, SnapshotAny, 1, &key);
-    HeapTuple row = systable_getnext(scan);
+    HeapTuple row = next_live_or_just_deleted(scan);
     Form_pg_proc form = row ? (Form_pg_proc)GETSTRUCT(row) : NULL;
     bool is_found = form && is_temporary(answers, (Object){TypeRelationId, form->prorettype});
     for (int i = 0; form && i < form->pronargs; i++) {

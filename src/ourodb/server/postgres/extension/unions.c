@@ -59,6 +59,7 @@ static bool was_found_before(TableScan *scan, Row row) {
             key = shape_values(shape, slot, &own) ? key_of_values(shape, own.values, own.nulls) : NO_BYTES;
         }
         is_found = key.data && search_span_of(&earlier->search, key) >= 0;
+        if (is_found && shape->may_drift) is_found = entry_exists(scan->base.rs_rd, shape, scan->cursor->view, row);
     }
     scratch_end();
     return is_found;
@@ -76,7 +77,7 @@ bool union_step(TableScan *scan) {
     for (; scan->branch < list_length(scan->branches); scan->branch++) {
         if (!scan->cursor->view.moment) start_branch(scan);
         for (const Row *row; (row = cursor_step(scan->cursor, ForwardScanDirection));) {
-            entry_check_current(scan->cursor, ((Branch *)list_nth(scan->branches, scan->branch))->shape);
+            if (entry_is_skipped(scan->cursor, ((Branch *)list_nth(scan->branches, scan->branch))->shape)) continue;
             if (!was_found_before(scan, *row)) return true;
         }
         cursor_reset(scan->cursor);

@@ -4,8 +4,10 @@
 
 #include "adoption.h"
 #include "alter_system.h"
+#include "births.h"
 #include "databases.h"
 #include "logins.h"
+#include "oids.h"
 #include "ourodb.h"
 #include "refusals.h"
 #include "reindexing.h"
@@ -79,6 +81,23 @@ static void choose_methods(Node *statement) {
     }
 }
 
+static bool may_make_spaces(Node *statement) {
+    switch (nodeTag(statement)) {
+    case T_CreateStmt: return !will_be_temporary(((CreateStmt *)statement)->relation);
+    case T_CreateTableAsStmt: return !will_be_temporary(((CreateTableAsStmt *)statement)->into->rel);
+    case T_ExplainStmt: return castNode(Query, ((ExplainStmt *)statement)->query)->utilityStmt != NULL;
+    case T_AlterTableStmt:
+    case T_ClusterStmt:
+    case T_CreatedbStmt:
+    case T_IndexStmt:
+    case T_RefreshMatViewStmt:
+    case T_ReindexStmt:
+    case T_TruncateStmt:
+    case T_VacuumStmt: return true;
+    default: return false;
+    }
+}
+
 /* The statement, if it is a SET of this name. */
 static VariableSetStmt *as_set(Node *statement, const char *name) {
     VariableSetStmt *set = IsA(statement, VariableSetStmt) ? (VariableSetStmt *)statement : NULL;
@@ -86,6 +105,7 @@ static VariableSetStmt *as_set(Node *statement, const char *name) {
 }
 
 static void finish_statement(Node *statement) {
+    births_after_statement(statement);
     if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
         sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
     }
@@ -115,6 +135,8 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     }
     refusals_check_statement(statement);
     choose_methods(statement);
+    births_before_statement(statement);
+    if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
     statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);

@@ -1,0 +1,12 @@
+/* A delete computes a row's entries again, where PostgreSQL needs no function to end them. So an index *drifts* if an
+ * expression comes to give another result: through a replaced function, a setting, a dictionary, a time zone or ICU.
+ */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "utils/relcache.h"
+
+/* False only if the expressions and the predicate are known to give the same for good, and run no user's code. */
+bool index_may_drift(Relation index);

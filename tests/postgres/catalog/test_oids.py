@@ -1,0 +1,54 @@
+"""The counter of OIDs wraps around. If this fails, DDL ends for good, or a new table gets an old one's keys."""
+
+from tests.postgres.catalog.servers import new_seat, open_store, value
+from tests.postgres.tables.sessions import outcome, run
+
+from ourodb.server.postgres.folder import OID_CEILING_KEY
+from ourodb.testing import cluster
+
+TABLE = "CREATE TABLE {0} (id serial PRIMARY KEY, name text UNIQUE); INSERT INTO {0} (name) VALUES ('{0}')"
+BURN = """
+CREATE TEMPORARY TABLE burnt (long text STORAGE EXTERNAL);
+INSERT INTO burnt SELECT repeat('x', 2100) FROM generate_series(1, {});
+DROP TABLE burnt
+"""
+"""Each long value takes an OID."""
+
+
+def count_from(ring, oid):
+    with open_store(ring) as store:
+        store.commit({OID_CEILING_KEY: oid.to_bytes(4)})
+    new_seat(ring)
+
+
+def test_numbers_come_again_but_none_whose_keys_may_be_there(postgres_programs, connect):
+    with cluster(nodes=1, postgres=True) as ring:
+        ring.psql("CREATE DATABASE gone", "DROP DATABASE gone")
+        ring.psql(*map(TABLE.format, ["dropped", "kept", "late"]), "DROP TABLE dropped", "VACUUM FULL kept")
+        count_from(ring, 2**32 - 16_500)
+        one = connect(ring.postgres_url())
+        run(one, TABLE.format("high"))
+        assert value(one, "SELECT 'high'::regclass::oid") > 2**31
+        run(one, BURN.format(200))
+        run(one, "CREATE DATABASE fresh")
+        assert 16_384 < value(one, "SELECT oid FROM pg_database WHERE datname = 'fresh'") < 20_000
+        names = [f"low_{number}" for number in range(4)]
+        for name in names:
+            run(one, TABLE.format(name))
+        last = value(one, "SELECT 'low_3'::regclass::oid")
+        assert last < 20_000
+
+        new_seat(ring)
+        one = connect(ring.postgres_url())
+        run(one, TABLE.format("next"))
+        assert last < value(one, "SELECT 'next'::regclass::oid") < 40_000
+
+        # Temporary values carry the counter over the very end.
+        run(one, "DROP TABLE late")
+        count_from(ring, 2**32 - 20)
+        one = connect(ring.postgres_url())
+        run(one, BURN.format(20))
+        run(one, f"REINDEX TABLE kept; {TABLE.format('again')}")
+        for name in ("kept", "high", "next", "again", *names):
+            assert run(one, f"TABLE {name}") == [(1, name)]
+            assert outcome(one, f"INSERT INTO {name} VALUES (2, '{name}')") == "23505"
