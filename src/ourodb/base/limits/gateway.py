@@ -55,3 +55,28 @@ CLEARED_SPACES_MAX: int = 32
 CLEARED_SINGLY_KEYS_MAX: int = 256
 CLEARED_SINGLY_BYTES_MAX: Final = 256 * KIB
 """A replica deletes a space up to this size key by key. A range deletion empties the row cache, and slows scans."""
+
+SIZE_PAGES_MAX: int = 1_024
+SIZE_PAGE_MS: Final = 100
+"""The allowance of full scans for counting sizes, and the time in which one grows back. A space may take half."""
+
+SIZE_PAGES_MIN: Final = 2
+SIZE_SPANS_MIN: Final = 16
+"""Without an allowance: the scans that count a range's part of a space, and the spans of each level of its sample."""
+
+SIZE_PROBE_KEYS_MAX: Final = 64
+SIZE_PROBE_BYTES: Final = 8 * KIB
+"""What a sample reads of each span."""
+
+SIZE_LEVELS_MAX: Final = 128
+"""How often a sample halves its spans."""
+
+SIZE_RANGES_MAX: int = 16
+"""Ranges of a space that are weighed, beside its first and its last."""
+
+SIZE_CHANGE_PARTS: Final = 32
+SIZE_KEPT_KEYS_PER_MS: Final = 10
+"""A size is outdated once one in so many keys was written. After fewer writes it lasts 1 ms for so many of its keys."""
+
+SIZES_KEPT_MAX: Final = 50_000
+"""Spaces whose sizes a gateway keeps."""

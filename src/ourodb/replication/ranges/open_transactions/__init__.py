@@ -20,7 +20,7 @@ as in CQL's transactions (``ranges.transactions``). The entry always leaves a re
 outcome that it hasn't heard. Afterwards it has the intents resolved (``resolution``), and deletes the ``records``.
 
 **Spaces** that no other transaction sees yet are loaded without intents, at any size (``spaces``, ``loading``). The
-``cleaner`` clears those that are dropped or abandoned.
+``cleaner`` clears those that are dropped or abandoned. Scans find their ``sizes`` (``weighing``).
 
 What holds, whatever the clocks say:
 

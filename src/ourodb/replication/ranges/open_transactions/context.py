@@ -10,6 +10,7 @@ from ourodb.replication.ranges.open_transactions.confirmation import SeatConfirm
 from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.open_transactions.read_requests import SeatRanges
 from ourodb.replication.ranges.open_transactions.read_server import SeatReadServer
+from ourodb.replication.ranges.open_transactions.sizes import Sizes
 from ourodb.replication.ranges.open_transactions.spaces import Spaces
 from ourodb.replication.ranges.open_transactions.transaction import Transactions
 
@@ -42,3 +43,4 @@ class SessionContext:
     transactions: Transactions
     spaces: Spaces
     counters: Counters
+    sizes: Sizes

@@ -21,6 +21,7 @@ from ourodb.replication.ranges.open_transactions.read_requests import SeatRanges
 from ourodb.replication.ranges.open_transactions.reads import Read, SpanRead
 from ourodb.replication.ranges.open_transactions.requests import OWN_SPACE
 from ourodb.replication.ranges.open_transactions.session import Session
+from ourodb.replication.ranges.open_transactions.sizes import Sizes
 from ourodb.replication.ranges.open_transactions.spaces import end_of
 from ourodb.replication.ranges.open_transactions.transaction import Transactions
 
@@ -47,7 +48,9 @@ class SeatGateway:
         transactions = Transactions(node.lock_server, CLOSED_KEYSPACE, seat, clock, ranges.floors, self._end)
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
         spaces = self.cleaner.spaces
-        self._context = SessionContext(ranges, SeatConfirmation(ranges), transactions, spaces, self.counters)
+        self._context = SessionContext(
+            ranges, SeatConfirmation(ranges), transactions, spaces, self.counters, Sizes(ranges, spaces)
+        )
 
     def open(self, done: Callable[[], None]) -> None:
         """Call ``done`` once clients may connect. The gateway tries until then, or until it is closed."""

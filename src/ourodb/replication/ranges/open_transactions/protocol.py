@@ -48,6 +48,10 @@ LOAD: Final = 8
 """Cells: pairs of a distinct key and its value or null, all of one new space. Writes them at once, not atomically."""
 LEVEL: Final = 9
 """Answers with the cluster's feature level in ``moment``."""
+SIZE: Final = 10
+"""Cell: a space, or a shorter prefix for its live spaces without the catalog. Answers in ``moment`` with the bytes of
+their keys and values, those of each space rounded up to a multiple of ``count``. The next request cancels it.
+"""
 
 # Moments
 

@@ -31,6 +31,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     OK,
     REQUEST,
     SCAN,
+    SIZE,
     SPACE_BYTES,
     STOPPING,
     UNLOCK,
@@ -160,6 +161,8 @@ class Session:
                 self._cancel_wait()
             elif self._verb == COMMIT:
                 self._cancel_commit()
+            elif self._verb == SIZE:
+                self._verb = IDLE
             # A cancelled client leaves its answer unread, and must not keep its locks for that.
             if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
                 return
@@ -212,6 +215,8 @@ class Session:
             self._commit(fates_of(cells, self._count), keys, values)
         elif verb == LOAD:
             self._load(cells_of(request, size))
+        elif verb == SIZE:
+            self._measure(keys_of(cells_of(request, size)))
         else:
             raise Refused(f"no request has the verb {verb} and the mode {mode}")
 
@@ -291,6 +296,26 @@ class Session:
         """Whether the transaction has loaded the key's space, which it then sees whatever its moment."""
         return bool(self._loader.building) and key[:SPACE_BYTES] in self._loader.building
 
+    # Sizes
+
+    def _measure(self, prefixes: list[bytes]) -> None:
+        if len(prefixes) != 1 or len(prefixes[0]) > SPACE_BYTES or not self._count:
+            raise Refused("a size needs the prefix of some spaces, and a unit")
+        work = self._measuring(self._number, prefixes[0], self._count)
+        self._ranges.client.fetches.writes.slicer.add(work, partial(self._not_measured, self._number))
+
+    def _awaits_size(self, number: int) -> bool:
+        return self._verb == SIZE and self._number == number and not self._is_closed
+
+    def _measuring(self, number: int, prefix: bytes, unit: int) -> SlicedWork[None]:
+        size = yield from self._context.sizes.measure(prefix, unit, partial(self._awaits_size, number))
+        if self._awaits_size(number):
+            self._reply(OK, size, ())
+
+    def _not_measured(self, number: int, error: Exception) -> None:
+        if self._awaits_size(number):
+            self._refuse(error if isinstance(error, Refused) else Refused(f"the size is unknown: {error!r}"))
+
     # Writes
 
     def _open(self) -> Transaction:
@@ -353,12 +378,15 @@ class Session:
             values = [states[space] for space in stored] + values
         transaction, self._transaction = self._open(), None
         self._may_commit, self._attempts = bool(keys), transaction.attempts
+        self._keys = keys
         transaction.commit(keys, values, partial(self._committed, states))
 
     def _committed(
         self, states: dict[bytes, bytes | None], status: int, at_us: int, cells: Sequence[bytes | None]
     ) -> None:
         self._may_commit, self._attempts = False, None
+        if status == OK:
+            self._context.sizes.note(self._keys, states)
         if status == OK and states:
             self._loader.committed(states, at_us)
         self._reply(status, at_us, cells)

@@ -22,7 +22,7 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL } Verb;
+typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL, SIZE } Verb;
 typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL, FAILED, STOPPING } Status;
 
 enum { BACKWARD = 1, GIVE_UP = 16, MORE = 1 };
@@ -240,6 +240,12 @@ Moment gateway_moment(void) {
 int gateway_level(void) {
     Line *line = line_of(CONNECTION_MAIN);
     add_head(line, (Request){.verb = LEVEL});
+    return accepted(await_answer(line)).moment;
+}
+
+int64 gateway_size(Bytes prefix, int unit) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_request_of_keys(line, (Request){.verb = SIZE, .count = unit}, &(Pair){.key = prefix}, 1);
     return accepted(await_answer(line)).moment;
 }
 

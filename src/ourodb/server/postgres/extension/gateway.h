@@ -45,6 +45,9 @@ Moment gateway_moment(void);
 /* The cluster's feature level, for release.c. */
 int gateway_level(void);
 
+/* The bytes of a space, or of the live spaces under a shorter prefix, each rounded up to the unit. */
+int64 gateway_size(Bytes prefix, int unit);
+
 /* Fills in the values. Like gateway_scan, it replaces MOMENT_NEW by the moment that the gateway took. */
 void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count);
 

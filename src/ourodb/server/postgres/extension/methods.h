@@ -13,6 +13,7 @@ typedef struct {
     List *branches; /* Of a union, and the position of the one that runs. */
     int branch;
     Sample *sample;
+    double row_weight; /* For ANALYZE. */
 } TableScan;
 
 typedef struct {

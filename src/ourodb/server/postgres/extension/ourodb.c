@@ -9,8 +9,10 @@
 
 #include "catalog.h"
 #include "embargo.h"
+#include "pieces.h"
 #include "planner.h"
 #include "shapes.h"
+#include "sizes.h"
 #include "statement.h"
 #include "transaction.h"
 #include "unions.h"
@@ -50,4 +52,6 @@ void _PG_init(void) {
     RegisterSubXactCallback(on_subtransaction, NULL);
     catalog_init();
     index_method_init();
+    sizes_init();
+    pieces_init();
 }

@@ -10,6 +10,7 @@
 #include "ourodb.h"
 #include "planner.h"
 #include "refusals.h"
+#include "sizes.h"
 #include "statement.h"
 #include "unions.h"
 
@@ -199,24 +200,25 @@ static void report_vacuum(Relation table, VacuumParams *parameters, BufferAccess
     int64 rows = counts ? counts->live_tuples : 0;
     if (!AmAutoVacuumWorkerProcess() && !(parameters->options & VACOPT_ANALYZE)) {
         rows = count_rows(table);
-        vac_update_relstats(table, 1, rows, 0, 0, RelationGetIndexList(table) != NIL, InvalidTransactionId,
-                            InvalidMultiXactId, NULL, NULL, false);
+        vac_update_relstats(table, size_in_pages(table), rows, 0, 0, RelationGetIndexList(table) != NIL,
+                            InvalidTransactionId, InvalidMultiXactId, NULL, NULL, false);
     }
     pgstat_report_vacuum(RelationGetRelid(table), false, rows, 0, start);
 }
 
-/* To ANALYZE a table is one block, from whose rows it draws its sample. */
-static uint64 size_of_fork(Relation table, ForkNumber fork) { return fork == MAIN_FORKNUM ? BLCKSZ : 0; }
+static uint64 size_of_fork(Relation table, ForkNumber fork) {
+    return fork == MAIN_FORKNUM ? (uint64)size_in_pages(table) * BLCKSZ : 0;
+}
 
 static bool next_sample_block(TableScanDesc scan, ReadStream *blocks) {
-    BufferAccessStrategy strategy;
-    return BlockNumberIsValid(read_stream_next_block(blocks, &strategy));
+    ((TableScan *)scan)->row_weight = size_take_sample(scan->rs_rd, blocks);
+    return ((TableScan *)scan)->row_weight > 0;
 }
 
 static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead,
                             TupleTableSlot *slot) {
     if (!next_row(scan, ForwardScanDirection, slot)) return false;
-    *live += 1;
+    *live += ((TableScan *)scan)->row_weight;
     return true;
 }
 

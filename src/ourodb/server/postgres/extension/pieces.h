@@ -1,0 +1,5 @@
+/* Serves clients that copy a table out in ranges of pages, as DuckDB does once relpages exceeds a thousand. */
+
+#pragma once
+
+void pieces_init(void);
