@@ -14,7 +14,13 @@ from ourodb.cli.admin import client_of, names, number_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import console, fitted, news, print_report, sentence, size
 from ourodb.cli.output import say_result
+from ourodb.cli.relations import full_name, warnings_of
 from ourodb.client.admin import POLL_SECONDS, AdminClient
+
+ANSWER_SECONDS_MAX: Final = 20.0
+
+RELATIONS_SHOWN: Final = 10
+"""The largest of PostgreSQL's tables and indexes in each range."""
 
 ON_THEIR_WAY: Final = 16
 """Log entries by which a replica of a busy range may lag without being shown as behind."""
@@ -30,8 +36,9 @@ def ranges(
     as_json: AsJson = False,
 ) -> int:
     """Show the ranges of keyspaces with leaders: their size, their leader, and how far their replicas lag."""
-    asked = None if keyspace is None else {"keyspace": keyspace}
-    return print_report(client_of(admin, data).ask("/ranges", asked), rendered, as_json=as_json)
+    asked = {"relations": True, **({} if keyspace is None else {"keyspace": keyspace})}
+    report = client_of(admin, data).ask("/ranges", asked, timeout_s=ANSWER_SECONDS_MAX)
+    return print_report(report, rendered, as_json=as_json)
 
 
 def rendered(report: Mapping[str, Any], columns: int) -> RenderableType:
@@ -48,9 +55,11 @@ def rendered(report: Mapping[str, Any], columns: int) -> RenderableType:
             _table(ranges, report["nodes"], columns),
             Text(""),
         ]
+        if held := [row for one in ranges for row in _held(one)]:
+            parts += [fitted(held, columns, less_needed=(), right=("range", "size")), Text("")]
     if not parts:
         return sentence("no keyspace has leaders; one that is created with consistency = 'global' does")
-    bad = _bad_news(report)
+    bad = _bad_news(report) + warnings_of(report)
     return Group(*map(news, bad), *([Text("")] if bad else []), *parts[:-1])
 
 
@@ -102,6 +111,22 @@ def _row(one: Mapping[str, Any]) -> dict[str, Text]:
         "leader": Text("none", style="bold red") if leader is None else Text(str(leader)),
         "copies": copies,
     }
+
+
+def _held(one: Mapping[str, Any]) -> list[dict[str, Text]]:
+    """The rows for PostgreSQL's tables and indexes in a range. A primary key without entries lies in its table."""
+    parts = [
+        (full_name(part), part["bytes"])
+        for part in one.get("relations", ())
+        if part["kind"] != "primary key" or part["keys"]
+    ]
+    if rest := parts[RELATIONS_SHOWN:]:
+        parts[RELATIONS_SHOWN:] = [
+            (f"and {len(rest)} more; --json has all", sum(each or 0 for _, each in rest))
+        ]
+    return [
+        {"range": Text(str(one["id"])), "holds": Text(name), "size": Text(size(each))} for name, each in parts
+    ]
 
 
 def _location(one: Mapping[str, Any], nodes: Mapping[str, Any]) -> dict[str, Text]:
@@ -195,7 +220,10 @@ def split(
     number: Annotated[int, typer.Argument(metavar="RANGE", help="The range's number, from ouro ranges.")],
     at: Annotated[
         str | None,
-        typer.Option(help="The first key, or token, of the new range.", show_default="in the middle"),
+        typer.Option(
+            help="The first key, or token, of the new range; bare, or as ouro prints it.",
+            show_default="in the middle",
+        ),
     ] = None,
     admin: Admin = None,
     data: Data = None,

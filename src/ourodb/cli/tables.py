@@ -11,7 +11,8 @@ from rich.text import Text
 
 from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data
-from ourodb.cli.console import ago, fitted, print_report, size
+from ourodb.cli.console import ago, fitted, news, print_report, size
+from ourodb.cli.relations import full_name, parts_of_name, quoted, warnings_of
 
 ANSWER_SECONDS_MAX = 60.0
 """The timeout is long because a busy node measures thousands of tables between its other work."""
@@ -19,20 +20,27 @@ ANSWER_SECONDS_MAX = 60.0
 LESS_NEEDED: Final = ("changes", "due", "with TTL", "compared")
 """Columns that go into a second table where the terminal is narrow, in this order."""
 
+RANGES_SHOWN: Final = 4
+
 MANY_TOMBSTONES: Final = 0.5
 """A table is highlighted if tombstones exceed this share of its rows and tombstones."""
 
 
 def tables(
     name: Annotated[
-        str | None, typer.Argument(metavar="[KEYSPACE[.TABLE]]", help="Only this keyspace or table.")
+        str | None,
+        typer.Argument(
+            metavar="[KEYSPACE[.TABLE]]",
+            help="Only this keyspace or table, or PostgreSQL's DATABASE.SCHEMA.TABLE.",
+        ),
     ] = None,
     admin: Admin = None,
     data: Data = None,
     as_json: AsJson = False,
 ) -> int:
     """Show each table's size, rows, tombstones and last repair on a node."""
-    keyspace, _, table = (name or "").partition(".")
+    keyspace, *rest = parts_of_name(name or "") or [""]
+    table = ".".join(rest)
     asked = {key: value for key, value in (("keyspace", keyspace), ("table", table)) if value}
     report = client_of(admin, data).ask("/tables", asked or None, timeout_s=ANSWER_SECONDS_MAX)
     return print_report(report, partial(rendered, now_s=time.time()), as_json=as_json)
@@ -40,8 +48,40 @@ def tables(
 
 def rendered(report: Mapping[str, Any], columns: int, now_s: float) -> RenderableType:
     """Render the response of /tables for a terminal of this width."""
-    if not report["tables"]:
-        return Text("there are no tables; CREATE TABLE in ouro shell makes one")
+    relations = report.get("relations", [])
+    sections: list[RenderableType] = [*map(news, warnings_of(report))]
+    if report["tables"]:
+        sections.append(_of_node(report, columns, now_s))
+    if relations:
+        rows = [_relation_row(one) for one in relations]
+        sections += [
+            Text("PostgreSQL's tables: one copy of the live rows, on all nodes"),
+            fitted(rows, columns, less_needed=("first key", "ranges", "kind"), right=("size", "rows")),
+        ]
+    if not sections:
+        return Text(
+            f"there are no tables; CREATE TABLE in {'psql' if 'relations' in report else 'ouro shell'} makes one"
+        )
+    if any(one["is_counted"] is False for one in [*report["tables"], *relations]):
+        sections.append(Text("~ about: from some of the keys", style="dim"))
+    return Group(*[part for section in sections for part in (Text(""), section)][1:])
+
+
+def _relation_row(one: Mapping[str, Any]) -> dict[str, Text]:
+    is_table, keys, ranges = one["name"] == one["table"], one["keys"], one["ranges"]
+    names = {"table": full_name(one) if is_table else f"  {quoted(one['name'])}", "kind": one["kind"]}
+    figures = {
+        "size": size(one["bytes"]),
+        "rows": "?" if keys is None else _count(keys, is_counted=one["is_counted"]),
+        "ranges": ", ".join(map(str, ranges)) if len(ranges) <= RANGES_SHOWN else f"{len(ranges)} ranges",
+        "first key": one["first_key"],
+    }
+    if one["kind"] == "primary key" and keys == 0:
+        figures = dict.fromkeys(figures, "")
+    return {column: Text(text) for column, text in (names | figures).items()}
+
+
+def _of_node(report: Mapping[str, Any], columns: int, now_s: float) -> RenderableType:
     parts: list[RenderableType] = []
     if report["nodes"] > 1:
         parts += [Text(f"What node {report['node']} of {report['nodes']} has"), Text("")]
@@ -51,8 +91,6 @@ def rendered(report: Mapping[str, Any], columns: int, now_s: float) -> Renderabl
             row["changes"] = Text(_changes(one.get("changes"), now_s))
     right = ("size", "rows", "with TTL", "tombstones", "due")
     parts.append(fitted(rows, columns, less_needed=LESS_NEEDED, right=right))
-    if not all(one["is_counted"] for one in report["tables"]):
-        parts += [Text(""), Text("~ about: from some of the keys", style="dim")]
     return Group(*parts)
 
 

@@ -50,6 +50,7 @@ from ourodb.node.node import Node
 from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
+from ourodb.server.admin.activity import Activity
 from ourodb.server.admin.backup_routes import BackupRoutes
 from ourodb.server.admin.bodies import Scope
 from ourodb.server.admin.handover import Handovers
@@ -58,6 +59,7 @@ from ourodb.server.admin.operations import (
     healing_report,
 )
 from ourodb.server.admin.overview import Overview
+from ourodb.server.admin.reports import Reports
 from ourodb.server.admin.restore_routes import RestoreRoutes
 from ourodb.server.admin.routes import route_table
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
@@ -276,7 +278,9 @@ class Daemon:
             if not task.cancelled() and (error := task.exception()) and not self.ended.done():
                 self.ended.set_exception(error)
 
-        self._postgres = Supervisor(self.member, self._installation, self.calls, self.passes.arm)
+        self._postgres = Supervisor(
+            self.member, self._installation, self.calls, self._activity, self.passes.arm
+        )
         self._postgres.start().add_done_callback(on_done)
 
     def _build_node(self) -> Node:
@@ -315,6 +319,7 @@ class Daemon:
         self.passes.settle = node.settle
 
     def _build_admin(self, node: Member) -> None:
+        self._activity = Activity(node)
         self.overview = Overview(node)
         self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
         self.gate = Gate(node, self._secret, self.admin_port, asks_all=self.config.auth == "password")
@@ -328,8 +333,7 @@ class Daemon:
         self.routes = route_table(
             node,
             self.transport,
-            self.overview,
-            self.tables,
+            Reports(node, self.calls, self.overview, self.tables, self._activity),
             SnapshotRoutes(node, self.store, self._secret_file(), self._chosen),
             self.backups,
             self.restores,
@@ -342,6 +346,7 @@ class Daemon:
                 self.clients,
                 self.transport,
                 shutil.disk_usage(self.config.data_path),
+                self._activity,
                 None if self._postgres is None else self._postgres.local(),
             ),
             on_leave=self._note_leaving,

@@ -80,3 +80,14 @@ SIZE_KEPT_KEYS_PER_MS: Final = 10
 
 SIZES_KEPT_MAX: Final = 50_000
 """Spaces whose sizes a gateway keeps."""
+
+RELATIONS_REST_FACTOR: Final = 20
+RELATIONS_REST_OWED_MS_MAX: Final = 300_000
+"""A survey of PostgreSQL's tables owes a rest of this multiple of its time. None begins while more is owed."""
+
+RELATIONS_TABLES_SECONDS_MAX: Final = 20
+RELATIONS_RANGES_SECONDS_MAX: Final = 5
+POSTGRES_PAGE_SECONDS_MAX: Final = 1
+"""How long ``ouro tables``, ``ouro ranges`` and the page wait for it; the page also for the server's rates."""
+
+RELATIONS_ON_PAGE_MAX: Final = 300

@@ -6,9 +6,10 @@ value only when the old one is off by more than an eighth.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
-from ourodb.base.observe.metrics import Tallies
+from ourodb.base.observe.metrics import Tallies, Tally
 from ourodb.base.ports import Clock
 from ourodb.cluster.gossip.state import ANSWER, REQUESTS
 from ourodb.query.session.admission import Admission
@@ -28,10 +29,12 @@ class RequestRate:
     Attributes:
         requests_per_s: the approximate recent rate.
         answer_us: the mean time from a request's arrival to its response; 0 without requests.
+        of_postgres: returns the statements of the node's PostgreSQL, which count as requests.
     """
 
     def __init__(self, clock: Clock, admission: Admission, tallies: Tallies) -> None:
         self.requests_per_s = self.answer_us = 0
+        self.of_postgres: Callable[[], Tally] = Tally
         self._clock = clock
         self._admission = admission
         self._tallies = tallies
@@ -48,7 +51,8 @@ class RequestRate:
         return {REQUESTS: self.requests_per_s, ANSWER: self.answer_us}
 
     def _note(self, now_ns: int, passed_ns: int) -> None:
-        seen = self._admission.requests, self._tallies.total_ns
+        postgres = self.of_postgres()
+        seen = self._admission.requests + sum(postgres.counts), self._tallies.total_ns + postgres.total_ns
         count, taken_ns = seen[0] - self._seen[0], seen[1] - self._seen[1]
         self._seen, self._looked_ns = seen, now_ns
         self._rate += (count * SECOND_NS / passed_ns - self._rate) * WEIGHT

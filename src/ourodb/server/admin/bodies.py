@@ -34,6 +34,8 @@ class Ranges(Struct):
     keyspace: str | None = None
     range: int | None = None
     """Only this one, and without its size."""
+    relations: bool = False
+    """Add the tables and indexes of PostgreSQL that lie in each."""
 
 
 class Lead(Struct):

@@ -77,7 +77,7 @@ class LastHour:
 
     def _count(self) -> Tally:
         """Return the sum of all the node's tallies since its start."""
-        whole = Tally()
+        whole = self._node.request_rate.of_postgres()
         for tally in tallies_of(self._node).values():
             whole.take(tally)
         return whole

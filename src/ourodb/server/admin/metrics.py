@@ -24,10 +24,12 @@ from ourodb.base.ports import MICROS, MS_NS, NodeId
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
 from ourodb.replication.detours import broken_links
+from ourodb.server.admin.activity import Activity
 from ourodb.server.admin.backups import is_overdue
 from ourodb.server.admin.postgres import LocalServer, candidates
 from ourodb.server.net.clients import ClientServer
 from ourodb.server.net.peers import PeerTransport
+from ourodb.server.postgres.activity_file import COMMANDS, ERRORS, OUTCOMES, WAITS
 from ourodb.storage.engine.inventory import DataFile
 from ourodb.storage.engine.rocks import RocksStore
 
@@ -47,6 +49,7 @@ STEPS_OF_TABLES: Final = range(FIRST_STEP, LAST_STEP + 1, 2)
 
 OF_VERBS: Final = "ouro_request_duration_seconds"
 OF_TABLES: Final = "ouro_table_request_duration_seconds"
+OF_POSTGRES: Final = "ouro_postgres_statement_duration_seconds"
 
 
 class Family(NamedTuple):
@@ -73,6 +76,7 @@ def exposition(
     clients: ClientServer,
     transport: PeerTransport,
     disk: tuple[int, int, int],
+    activity: Activity,
     postgres: LocalServer | None = None,
 ) -> Callable[[], bytes]:
     """Collect the current numbers, and return a function that formats them on any thread.
@@ -90,6 +94,8 @@ def exposition(
         *_postgres(node, postgres or LocalServer("", "")),
     ]
     collected += _change_indexes(node)
+    statements = activity.tally()
+    collected += _activity(activity)
     tallies = tallies_of(node)
     tables_max = node.config.tables_measured
 
@@ -98,6 +104,10 @@ def exposition(
         from prometheus_client.exposition import generate_latest
 
         requests, errors = _requests(tallies)
+        requests += (
+            f"# HELP {OF_POSTGRES} Latency of PostgreSQL's statements, failed ones included.\n"
+            f"# TYPE {OF_POSTGRES} histogram\n"
+        ) + _histogram(OF_POSTGRES, {}, statements.counts, statements.total_ns, STEPS_OF_VERBS)
         ours = _converted([*collected, errors, _table_sizes(store, schema, tables_max)])
         families = [*ours, *ProcessCollector(registry=None).collect()]
         # All that it needs of a registry is this method.
@@ -172,10 +182,11 @@ def _histogram(
     """
     named = ",".join(f'{label}="{escaped(value)}"' for label, value in labels.items())
     sums = list(accumulate(counts))
-    start = f'{name}_bucket{{{named},le="'
+    start = f'{name}_bucket{{{named}{"," if named else ""}le="'
+    named = named and f"{{{named}}}"
     return (
         "".join([f'{start}{BOUNDS[step]}"}} {sums[step]}\n' for step in steps])
-        + f'{start}+Inf"}} {sums[-1]}\n{name}_count{{{named}}} {sums[-1]}\n{name}_sum{{{named}}} {total_ns / NS}\n'
+        + f'{start}+Inf"}} {sums[-1]}\n{name}_count{named} {sums[-1]}\n{name}_sum{named} {total_ns / NS}\n'
     )
 
 
@@ -326,6 +337,31 @@ def _postgres(node: Member, server: LocalServer) -> list[Family]:
             "ouro_postgres_connections",
             "Connections of PostgreSQL's backends to this node.",
             server.connections,
+        ),
+    ]
+
+
+def _activity(activity: Activity) -> list[Family]:
+    counts = activity.counts
+    waited: dict[Labels, float] = {(cause,): counts["waits_us", cause] / MICROS for cause in WAITS}
+
+    def counted(group: str, meaning: str, label: str, names: Labels) -> Family:
+        return Family(
+            "counter",
+            f"ouro_postgres_{group}",
+            meaning,
+            (label,),
+            {(one,): counts[group, one] for one in names},
+        )
+
+    return [
+        counted("statements", "Statements of PostgreSQL's clients that succeeded.", "command", COMMANDS),
+        counted("errors", "Statements of PostgreSQL's clients that failed.", "error", ERRORS),
+        counted("transactions", "Commits and aborts of PostgreSQL's clients.", "outcome", OUTCOMES),
+        counted("waits", "Ended waits of PostgreSQL's sessions for the store.", "cause", WAITS),
+        Family("counter", "ouro_postgres_wait_seconds", "Time of the ended waits.", ("cause",), waited),
+        _gauge(
+            "ouro_postgres_blocked", "Sessions that wait for another transaction's row.", activity.blocked
         ),
     ]
 

@@ -95,7 +95,7 @@ class Overview:
         }
         if asked.keyspaces:
             found["keyspaces"] = self._keyspaces()
-            found["slow"] = self._slow()
+            found["slow"] = distinct_slow(node.processor.journal.slow)
         if asked.last_hour:
             found["last_hour"] = self._last_hour.report()
         name = asked.keyspace
@@ -150,16 +150,6 @@ class Overview:
         if self._lacking[0] != state:
             self._lacking = state, warnings_of_keyspaces(node)
         return self._lacking[1]
-
-    def _slow(self) -> list[Item]:
-        """Return the distinct recent slow statements, newest first, with count, longest duration and last time."""
-        found: dict[str, Item] = {}
-        for entry in reversed(self._node.processor.journal.slow):
-            text = entry["statement"][:SLOW_CHARACTERS_MAX]
-            one = found.setdefault(text, {"text": text, "count": 0, "ms": 0.0, "time_us": entry["time_us"]})
-            one["count"] += 1
-            one["ms"] = max(one["ms"], entry["ms"])
-        return list(found.values())[:SLOW_SHOWN]
 
     def _splits(self) -> list[Item]:
         """Return the most recent range splits, newest first."""
@@ -231,6 +221,17 @@ class Overview:
         """After an error the old sizes stay: a table was dropped meanwhile, or the store failed and has logged that."""
         self._measured_ns = self._node.ports.clock.monotonic_ns()
         self._is_measuring = False
+
+
+def distinct_slow(entries: Sequence[Item]) -> list[Item]:
+    """Return the distinct recent slow statements, newest first, with count, longest duration and last time."""
+    found: dict[str, Item] = {}
+    for entry in reversed(entries):
+        text = entry["statement"][:SLOW_CHARACTERS_MAX]
+        one = found.setdefault(text, {"text": text, "count": 0, "ms": 0.0, "time_us": entry["time_us"]})
+        one["count"] += 1
+        one["ms"] = max(one["ms"], entry["ms"])
+    return list(found.values())[:SLOW_SHOWN]
 
 
 def _of_users(node: Member) -> list[Keyspace]:

@@ -5,6 +5,7 @@ It serves ``ouro ranges``, ``lead``, ``move``, ``split`` and ``merge``, and retu
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -18,8 +19,9 @@ from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
 from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
-from ourodb.cql.types.text import BLOB
+from ourodb.cql.types.text import BLOB, BlobType
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum
@@ -326,7 +328,18 @@ def _bound_of(text: str, keyspace: Keyspace) -> bytes:
         if bound is None:
             raise ValueError("nothing comes after it")
         return bound
-    return type_.encode_ordered(type_.parse(text))
+    if keyspace.name == CLOSED_KEYSPACE:
+        text = text.removesuffix("...")
+    return type_.encode_ordered(printed_value(type_, text))
+
+
+def printed_value(type_: CqlType, text: str) -> bytes:
+    """Parse a key's value, bare or as reports print it: in quotes, or with 0x. Raises as ``CqlType.parse``."""
+    if isinstance(type_, BlobType) and text[:2].lower() == "0x":
+        text = text[2:]
+    elif re.fullmatch("'(?:[^']|'')*'", text):
+        text = text[1:-1].replace("''", "'")
+    return type_.parse(text)
 
 
 def _watch(node: Member, number: int, heir: NodeId, until_ms: int, done: OnAnswer) -> None:

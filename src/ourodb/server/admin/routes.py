@@ -17,10 +17,9 @@ from ourodb.server.admin import bodies, operations, ranges, repair, status, upgr
 from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Probe, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
 from ourodb.server.admin.handover import Handovers
-from ourodb.server.admin.overview import Overview
+from ourodb.server.admin.reports import Reports
 from ourodb.server.admin.restore_routes import RestoreEnd, RestoreRoutes
 from ourodb.server.admin.snapshot_routes import SnapshotRoutes
-from ourodb.server.admin.tables import Tables
 from ourodb.server.net import page
 from ourodb.server.net.admin import Kind, Reply, Route, answered
 from ourodb.server.net.gate import LOGIN, MONITOR, NOTHING, OPERATE, READ, READY, RESTORE, SUPERUSER
@@ -32,8 +31,7 @@ PAGE: Final = [Route("GET", path, MONITOR, None, page.serve, Kind.RAW) for path 
 def route_table(
     node: Member,
     transport: PeerTransport,
-    overview: Overview,
-    tables: Tables,
+    reports: Reports,
     snapshots: SnapshotRoutes,
     backups: BackupRoutes,
     restores: RestoreRoutes,
@@ -58,9 +56,9 @@ def route_table(
         Route("GET", "/metrics", MONITOR, None, metrics, Kind.METRICS),
         Route("GET POST", "/status", MONITOR, bodies.Scope, report_status),
         Route("GET POST", "/ring", MONITOR, bodies.Lookup, partial(status.ring_report, node)),
-        Route("GET POST", "/ranges", MONITOR, bodies.Ranges, _awaited(ranges.ranges_report, node)),
-        Route("GET POST", "/tables", MONITOR, bodies.Scope, _awaited(tables.report)),
-        Route("GET POST", "/overview", MONITOR, bodies.Extras, overview.report),
+        Route("GET POST", "/ranges", MONITOR, bodies.Ranges, reports.ranges),
+        Route("GET POST", "/tables", MONITOR, bodies.Scope, reports.tables),
+        Route("GET POST", "/overview", MONITOR, bodies.Extras, reports.overview),
         Route("GET", "/gossip", MONITOR, None, partial(status.gossip_report, node)),
         Route("GET", "/metadata", MONITOR, None, partial(status.metadata_report, node)),
         Route("GET", "/moves", MONITOR, None, partial(status.moves_report, node)),
@@ -70,7 +68,7 @@ def route_table(
         Route("GET", "/upgrade", MONITOR, None, partial(upgrade.upgrade_report, node)),
         Route("GET", "/repair", MONITOR, None, partial(repair.repairs_report, node)),
         Route("GET", "/snapshots", MONITOR, None, snapshots.report),
-        Route("GET", "/slow", READ, None, lambda: {"statements": list(node.processor.journal.slow)[::-1]}),
+        Route("GET", "/slow", READ, None, reports.slow),
         Route("GET", "/changes", LOGIN, None, partial(changes, node), Kind.STREAM),
         Route("POST", "/handover", OPERATE, bodies.Handover, handovers.begin),
         Route("POST", "/lead", OPERATE, bodies.Lead, _awaited(ranges.lead, node)),

@@ -18,6 +18,7 @@ from ourodb.cluster.topology.placement import Placement, TokenRange
 from ourodb.cql.schema.keyspaces import LOCAL, SIMPLE
 from ourodb.cql.schema.model import Keyspace, Replication, Table
 from ourodb.cql.schema.names import CLOSED_KEYSPACE, is_system_keyspace
+from ourodb.cql.types.base import CqlType
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum, replicas
@@ -28,7 +29,7 @@ from ourodb.server.admin.backups import backups_report
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
 from ourodb.server.admin.postgres import postgres_report
-from ourodb.server.admin.ranges import space_text
+from ourodb.server.admin.ranges import printed_value, space_text
 from ourodb.server.admin.upgrade import warnings_of_upgrade
 from ourodb.server.admin.vitals import vitals_of
 from ourodb.storage.tokens import token_of
@@ -331,10 +332,18 @@ def key_values(table: Table, key: Any) -> list[bytes]:
     values = []
     for column, text in zip(columns, texts, strict=True):
         try:
-            values.append(column.type.parse(str(text)))
+            values.append(_key_value(column.type, str(text)))
         except (ValueError, NotImplementedError) as error:
             raise InvalidRequest(f"{text!r} is no {column.type.cql_name}: {error}") from error
     return values
+
+
+def _key_value(type_: CqlType, text: str) -> bytes:
+    """A key of text is taken as it is, since it may have quotes of its own."""
+    try:
+        return type_.parse(text)
+    except (ValueError, InvalidRequest):
+        return printed_value(type_, text)
 
 
 def _range(node: Member, one: TokenRange) -> dict[str, Any]:

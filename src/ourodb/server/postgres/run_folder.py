@@ -23,6 +23,7 @@ class RunFolder:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.socket = path / "gateway"
+        self.activity = path / "gateway.activity"
         self.library = path / "ourodb.so"
         self.defaults = path / "postgresql.conf"
         self.trial = path / "trial.sh"

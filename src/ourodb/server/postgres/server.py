@@ -14,8 +14,10 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.children import child_command
+from ourodb.server.admin.activity import Activity
 from ourodb.server.net.tls import Pems
 from ourodb.server.postgres import warden
+from ourodb.server.postgres.activity_file import initial_content
 from ourodb.server.postgres.gateway_socket import GatewaySocket
 from ourodb.server.postgres.installation import Installation
 from ourodb.server.postgres.run_folder import RunFolder
@@ -36,7 +38,13 @@ class Server:
     """
 
     def __init__(
-        self, installation: Installation, seat: int, socket: GatewaySocket, *, is_password_agreed: bool
+        self,
+        installation: Installation,
+        seat: int,
+        socket: GatewaySocket,
+        activity: Activity,
+        *,
+        is_password_agreed: bool,
     ) -> None:
         self.seat = seat
         self.socket = socket
@@ -47,6 +55,7 @@ class Server:
         self.warning = ""
         self._is_password_agreed = is_password_agreed
         self._installation = installation
+        self._activity = activity
         self._tls = installation.tls
         self._pems: Pems | None = None
         self._orders: asyncio.StreamWriter | None = None
@@ -59,7 +68,11 @@ class Server:
         except OSError as error:
             return f"{error}; TMPDIR names another place for its folder"
         try:
-            await self._run_warden(folder, on_ready)
+            account = self._installation.account
+            folder.write(folder.activity, initial_content(self._installation.config.slow_ms), account)
+            account.give(folder.activity, 0o600)
+            with self._activity.following(folder.activity):
+                await self._run_warden(folder, on_ready)
         except OSError as error:
             return f"{error}, in {folder.path}; TMPDIR names another place for that folder"
         finally:

@@ -27,6 +27,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
 from ourodb.replication.ranges.open_transactions.session import CLIENT_LEFT
+from ourodb.server.admin.activity import Activity
 from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.server.admin.postgres import (
     FAILED,
@@ -52,10 +53,16 @@ log = structlog.get_logger()
 
 class Supervisor:
     def __init__(
-        self, node: Member, installation: Installation, calls: Calls, arm: Callable[[], None]
+        self,
+        node: Member,
+        installation: Installation,
+        calls: Calls,
+        activity: Activity,
+        arm: Callable[[], None],
     ) -> None:
         self._node = node
         self._installation = installation
+        self._activity = activity
         self._arm = arm
         config = installation.config
         self._address = format_address(config.advertise or config.listen, config.postgres)
@@ -109,6 +116,7 @@ class Supervisor:
             self._installation,
             self._node.view.seat.number,
             socket,
+            self._activity,
             is_password_agreed=passwords_agree(self._node),
         )
         self._announce(STARTING)

@@ -160,14 +160,16 @@ class Journal:
             self._note(kind, session, error, statement=text, ms=ms)
         if text and took_ns > self._slow_ns:
             entry = self._entry("slow", session, error, statement=text, ms=ms)
-            self.slow.append(entry)
-            now_ms = self._clock.monotonic_ns() // MS_NS
-            if now_ms - self._logged_ms >= SLOW_LOG_MS:
-                self._logged_ms = now_ms
-                said = {
-                    name: entry[name] for name in ("statement", "ms", "user", "client", "request", "keyspace")
-                }
-                log.warning("slow statement", **said)
+            self.keep_slow(entry, ("request", "keyspace"))
+
+    def keep_slow(self, entry: dict[str, Any], logged: tuple[str, str]) -> None:
+        """Keep a slow statement's entry. The node's log gets the usual fields, and those in ``logged``."""
+        self.slow.append(entry)
+        now_ms = self._clock.monotonic_ns() // MS_NS
+        if now_ms - self._logged_ms >= SLOW_LOG_MS:
+            self._logged_ms = now_ms
+            said = {name: entry[name] for name in ["statement", "ms", "user", "client", *logged]}
+            log.warning("slow statement", **said)
 
     def _note(self, kind: str, session: Session, error: RequestError | None, **said: object) -> None:
         if self._is_on:

@@ -4,6 +4,7 @@
 
 const LIVE_MS = 2_000;
 const SLOW_MS = 15_000; // Ranges, sizes of tables, and the last hour.
+const HELD_SHOWN = 3;
 const COLOURS = 8; // More nodes than that have none of their own.
 
 const $ = (id) => document.getElementById(id);
@@ -49,6 +50,7 @@ async function look() {
       const isMeasured = answer.keyspaces.every((one) => one.tables.every((table) => table.size));
       keyspaces = answer.keyspaces;
       showKeyspaces();
+      showRelations(answer);
       showSlow(answer.slow);
       showHour(answer);
       slowAt = answeredAt + (isFirst && !isMeasured ? 0 : SLOW_MS);
@@ -72,9 +74,9 @@ async function look() {
 
 // Only the copies of a range know for sure who leads, and how much it has to do. The others don't wait for them.
 async function askLeaders(keyspace) {
-  const answer = await ask({ keyspace }, "/ranges").catch(() => null);
+  const answer = await ask({ keyspace, relations: true }, "/ranges").catch(() => null);
   if (!answer || $("keyspace").value !== keyspace) return;
-  led = new Map(answer.ranges.map(({ id, leader, bytes, requests_per_s, why_not_led }) => [id, { leader, bytes, requests_per_s, why_not_led }]));
+  led = new Map(answer.ranges.map(({ id, leader, bytes, requests_per_s, why_not_led, relations }) => [id, { leader, bytes, requests_per_s, why_not_led, relations }]));
   ranges = ranges.map((range) => ({ ...range, ...led.get(range.id) }));
   show();
 }
@@ -232,6 +234,60 @@ function showPostgres(postgres) {
   const command = $("postgres").querySelector("pre");
   const text = `psql '${postgres.url}'`;
   if (command.textContent !== text) command.textContent = text;
+  showActivity(postgres.activity);
+}
+
+const WAITS = { read: "reads", lock: "row locks", transaction: "other transactions", commit: "commits", load: "loads" };
+
+function showActivity(activity) {
+  $("activity").hidden = $("waits").hidden = !activity;
+  if (!activity) return;
+  const figures = [
+    ["Statements/s", numbers.format(activity.statements_per_s)],
+    ["A statement takes", milliseconds(activity.statement_ms)],
+    ["Commits/s", numbers.format(activity.commits_per_s)],
+    ["Aborts/s", numbers.format(activity.aborts_per_s)],
+    ["Errors/s", numbers.format(activity.errors_per_s)],
+    ["Waiting for a row", numbers.format(activity.blocked)],
+  ];
+  fill($("activity"), ...figures.map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, value))));
+  const waits = Object.entries(activity.waits)
+    .filter(([, { ms }]) => ms != null)
+    .map(([cause, { waits_per_s, ms }]) => `${WAITS[cause] ?? cause} (${numbers.format(waits_per_s)} a second, ${milliseconds(ms)} each)`);
+  fill($("waits"), waits.length ? `Sessions have waited for ${listed.format(waits)}.` : "No wait has ended in the last seconds.");
+}
+
+const fullName = ({ database, schema, name }) => `${database}.${schema}.${name}`;
+const liesInTable = ({ kind, keys }) => kind === "primary key" && !keys;
+
+function showRelations({ relations, relation_count: count, relations_problem: problem }) {
+  $("relations").hidden = !relations;
+  if (!relations) return;
+  const notes = [
+    count ? "One copy of the live rows, the largest table first." : problem ? "" : "None yet.",
+    count > relations.length ? `\`ouro tables\` has all ${numbers.format(count)}.` : "",
+    problem ? `Some may be missing or outdated: ${problem}.` : "",
+  ];
+  fill($("relations").querySelector("p"), ...withCommands(notes.join(" ")));
+  const cell = (text, className = "number") => make("td", { className, textContent: text });
+  const rows = relations.filter((one) => !liesInTable(one)).map((one) =>
+    make(
+      "tr",
+      {},
+      one.name === one.table ? cell(fullName(one), "") : cell(one.name, "index"),
+      cell(one.keys == null ? "?" : one.is_counted ? numbers.format(one.keys) : `~${precise.format(one.keys)}`),
+      cell(bytes(one.bytes)),
+      cell(numbers.format(one.ranges.length), "number spare"),
+    ),
+  );
+  fill($("relations").querySelector("tbody"), ...rows);
+}
+
+// The largest of PostgreSQL's tables and indexes in a range.
+function heldIn({ relations = [] }) {
+  const names = relations.filter((one) => !liesInTable(one)).map((one) => `${fullName(one)} (${bytes(one.bytes)})`);
+  if (names.length > HELD_SHOWN) names.splice(HELD_SHOWN, Infinity, `${names.length - HELD_SHOWN} more`);
+  return names.length ? [make("div", { className: "quiet" }, listed.format(names))] : [];
 }
 
 function showBackups(texts) {
@@ -447,7 +503,7 @@ function showRanges() {
       "tr",
       {},
       make("td", { className: "number", textContent: range.id }),
-      make("td", { textContent: keys(range) }),
+      make("td", {}, keys(range), ...heldIn(range)),
       make("td", { className: "number spare", textContent: range.requests_per_s == null ? "?" : numbers.format(range.requests_per_s) }),
       make("td", { className: "number spare", textContent: bytes(range.bytes) }),
       make("td", { className: range.why_not_led ? "bad" : "short", textContent: leaderOf(range) }),

@@ -8,6 +8,8 @@
 
 #include "farewell.h"
 
+#include "activity.h"
+
 #include "access/subtrans.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
@@ -34,6 +36,7 @@ typedef struct {
     bool is_broken;
     bool is_committing;
     uint32 number;              /* Of the last request. */
+    Verb verb;                  /* The same. */
     SubTransactionId savepoint; /* The highest that has locked or loaded, if one has. */
     StringInfoData outbox;
     StringInfoData inbox;
@@ -97,7 +100,7 @@ static void send_outbox(Line *line) {
 static void add_head(Line *line, Request request) {
     pq_sendint32(&line->outbox, REQUEST_HEAD_BYTES + request.cell_bytes);
     pq_sendint32(&line->outbox, ++line->number);
-    pq_sendint8(&line->outbox, request.verb);
+    pq_sendint8(&line->outbox, line->verb = request.verb);
     pq_sendint8(&line->outbox, request.mode);
     pq_sendint16(&line->outbox, request.flags);
     pq_sendint32(&line->outbox, request.count);
@@ -194,11 +197,23 @@ static int error_code_of(Status status) {
     }
 }
 
+static Wait wait_of(Verb verb) {
+    switch (verb) {
+    case LOCK_KEYS: return WAIT_LOCK;
+    case COMMIT: return WAIT_COMMIT;
+    case LOAD: return WAIT_LOAD;
+    default: return WAIT_READ;
+    }
+}
+
 /* Sends the outbox, and returns the next answer to the last request. */
 static Answer await_answer(Line *line) {
+    activity_wait(wait_of(line->verb));
     send_outbox(line);
     Answer answer = receive(line);
     while (answer.number != line->number) answer = receive(line);
+    if (answer.status == WAITING) activity_wait(WAIT_TRANSACTION);
+    else activity_end_wait();
     return answer;
 }
 

@@ -7,6 +7,7 @@
 
 #include "ourodb.h"
 
+#include "activity.h"
 #include "catalog.h"
 #include "embargo.h"
 #include "pieces.h"
@@ -54,4 +55,5 @@ void _PG_init(void) {
     index_method_init();
     sizes_init();
     pieces_init();
+    activity_init();
 }

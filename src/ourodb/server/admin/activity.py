@@ -1,0 +1,98 @@
+"""What the clients of this node's PostgreSQL servers have done, for the metrics, the page and ``/slow``.
+
+The node reads the present server's ``activity_file`` whenever it measures its request rate, and for each report.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from ourodb.base.observe.metrics import STEPS, Tally
+from ourodb.node.member import Member
+from ourodb.server.postgres.activity_file import ERRORS, WAITS, ActivityFile, Counts
+
+RATE_SAMPLES: Final = 5
+SAMPLE_MS: Final = 900
+"""Rates are means over so many samples, which lie at least this far apart."""
+
+
+class Activity:
+    """The sums over all servers since the node's start.
+
+    Attributes:
+        counts: as of the last ``refresh``.
+        blocked: the backends that then waited for another transaction's row.
+    """
+
+    def __init__(self, node: Member) -> None:
+        self.counts: Counts = Counter()
+        self.blocked = 0
+        self._node = node
+        self._file: ActivityFile | None = None
+        self._of_former: Counts = Counter()
+        self._samples = deque([(node.peers.now_ms(), self.counts)], maxlen=RATE_SAMPLES)
+        if node.config.postgres:
+            node.request_rate.of_postgres = self.tally
+
+    @contextmanager
+    def following(self, path: Path) -> Iterator[None]:
+        """Read a server's file while that server runs."""
+        with path.open("rb") as file:
+            self._file = ActivityFile(file.fileno())
+            try:
+                yield
+            finally:
+                self.refresh()
+                self._file, self._of_former, self.blocked = None, self.counts, 0
+
+    def refresh(self) -> None:
+        if self._file is None:
+            return
+        counts, self.blocked, slow = self._file.read()
+        self.counts = self._of_former + counts
+        for entry in slow:
+            self._node.processor.journal.keep_slow(entry, ("database", "pid"))
+        now_ms = self._node.peers.now_ms()
+        if now_ms - self._samples[-1][0] >= SAMPLE_MS:
+            self._samples.append((now_ms, self.counts))
+
+    def tally(self) -> Tally:
+        """Refresh, and return the times of all statements."""
+        self.refresh()
+        tally = Tally()
+        tally.counts = [self.counts["steps", step] for step in range(STEPS)]
+        tally.total_ns = self.counts["statements_us", ""] * 1000
+        return tally
+
+    def rates(self) -> dict[str, Any]:
+        """Refresh, and return the rates and mean times of the last seconds."""
+        self.refresh()
+        since_ms, before = self._samples[0]
+        seconds, new = max(self._node.peers.now_ms() - since_ms, SAMPLE_MS) / 1000, self.counts - before
+
+        def rate(count: int) -> float:
+            return round(count / seconds, 1)
+
+        def mean_ms(total_us: int, count: int) -> float | None:
+            return round(total_us / count / 1000, 3) if count else None
+
+        statements = sum(new["steps", step] for step in range(STEPS))
+        return {
+            "statements_per_s": rate(statements),
+            "statement_ms": mean_ms(new["statements_us", ""], statements),
+            "commits_per_s": rate(new["transactions", "commit"]),
+            "aborts_per_s": rate(new["transactions", "abort"]),
+            "errors_per_s": rate(sum(new["errors", error] for error in ERRORS)),
+            "blocked": self.blocked,
+            "waits": {
+                cause: {
+                    "waits_per_s": rate(new["waits", cause]),
+                    "ms": mean_ms(new["waits_us", cause], new["waits", cause]),
+                }
+                for cause in WAITS
+            },
+        }

@@ -1,0 +1,166 @@
+"""Lists PostgreSQL's tables and indexes with their sizes and ranges, at any member, also while no server runs.
+
+The node reads the ranges as a gateway does, and writes nothing. It runs one survey at a time, and only on request. A
+caller waits for a bounded time, and then gets what is known.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
+from ourodb.node.member import Member
+from ourodb.replication.consistency import quorum
+from ourodb.replication.ranges.open_transactions.clock import SeatClock
+from ourodb.replication.ranges.open_transactions.read_requests import SeatRanges
+from ourodb.replication.ranges.open_transactions.requests import Refused
+from ourodb.replication.ranges.open_transactions.rows import position_of
+from ourodb.replication.ranges.open_transactions.sizes import Scales, parts_of, scan_newest
+from ourodb.replication.ranges.open_transactions.weighing import Page, Scanner, Size, total
+from ourodb.server.postgres.stored_names import Relation, read_databases, read_relations
+
+UNFINISHED: Final = "the node is still measuring them"
+TAKEN_OVER: Final = "PostgreSQL has just started anew"
+
+
+@dataclass(slots=True)
+class Measured:
+    """A relation, the ranges in which its keys belong, and its last known size in each."""
+
+    relation: Relation
+    ranges: list[int]
+    sizes: dict[int, Size]
+
+    def report(self, in_range: int | None = None) -> dict[str, Any]:
+        whole = total(self.sizes.values()) if self.sizes else None
+        size = whole if in_range is None else self.sizes.get(in_range)
+        names = self.relation._asdict()
+        first_key = f"0x{names.pop('space').hex()}"
+        return names | {"first_key": first_key} | (size._asdict() if size else dict.fromkeys(Size._fields))
+
+
+class Relations:
+    """One node's list.
+
+    Attributes:
+        databases: the relations of each, by its name.
+    """
+
+    def __init__(self, node: Member) -> None:
+        self.databases: dict[str, list[Measured]] = {}
+        self._node = node
+        self._scales = Scales(node.peers.now_ms)
+        self._problem: str | None = None
+        self._survey_ended: asyncio.Event | None = None
+        self._rested_at_ms = 0
+
+    async def refresh(self, seconds_max: float) -> str | None:
+        """Begin a survey unless the last ones took long, and wait for it. Return why the list may be outdated."""
+        rest_ms = self._rested_at_ms - self._node.peers.now_ms() - limits.RELATIONS_REST_OWED_MS_MAX
+        if self._survey_ended is None and rest_ms > 0:
+            return (
+                self._problem or f"measuring takes long, so the node does it again in {rest_ms // 1000 + 1} s"
+            )
+        ended = self._survey_ended or self._begin()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(ended.wait(), seconds_max)
+        return self._problem if ended.is_set() else UNFINISHED
+
+    def report(self) -> list[dict[str, Any]]:
+        """The largest table first, and after each its indexes."""
+        found = [one.report() | {"ranges": one.ranges} for each in self.databases.values() for one in each]
+        together: Counter[tuple[str, ...]] = Counter()
+        for one in found:
+            together[_table_of(one)] += one["bytes"] or 0
+        return sorted(
+            found, key=lambda one: (-together[_table_of(one)], _table_of(one), one["name"] != one["table"])
+        )
+
+    def by_range(self) -> dict[int, list[dict[str, Any]]]:
+        """The parts in each range, the largest first."""
+        found: dict[int, list[dict[str, Any]]] = {}
+        for each in self.databases.values():
+            for one in each:
+                for number in one.ranges:
+                    found.setdefault(number, []).append(one.report(number))
+        return {
+            number: sorted(parts, key=lambda one: -(one["bytes"] or 0)) for number, parts in found.items()
+        }
+
+    def _begin(self) -> asyncio.Event:
+        node, context = self._node, self._node.open_transactions
+        self._survey_ended = ended = asyncio.Event()
+        self._problem, began_ms = None, node.peers.now_ms()
+
+        def end(problem: object = None) -> None:
+            ranges.is_closed, self._survey_ended = True, None
+            self._problem = str(problem) if problem else self._problem
+            now_ms = node.peers.now_ms()
+            # The wait for a range that has failed was no work.
+            took_ms = (
+                min(now_ms - began_ms, limits.GATEWAY_PATIENCE_MS) if self._problem else now_ms - began_ms
+            )
+            self._rested_at_ms = max(self._rested_at_ms, now_ms) + limits.RELATIONS_REST_FACTOR * took_ms
+            ended.set()
+
+        def surveying() -> SlicedWork[None]:
+            scan = partial(self._scan, ranges)
+            yield from self._list(ranges, scan)
+            yield from self._weigh(ranges, scan)
+            end()
+
+        clock, seat = SeatClock(context.clock.wall_us), node.view.seat.number
+        ranges = SeatRanges(context.client, context.read_server, seat, clock, lambda _: end(TAKEN_OVER))
+        node.slicer.add(surveying(), end)
+        return ended
+
+    def _scan(
+        self, ranges: SeatRanges, first: bytes, end: bytes, rows: int, is_backward: bool
+    ) -> SlicedWork[Page]:
+        """Fails at once where a read would wait in vain."""
+        one = ranges.at(position_of(first))
+        if sum(bool(self._node.peers.up.get(holder)) for holder in one.nodes) < quorum(len(one.nodes)):
+            raise Refused(f"most replicas of range {one.id} are down")
+        return (yield from scan_newest(ranges, lambda: True, first, end, rows, is_backward))
+
+    def _list(self, ranges: SeatRanges, scan: Scanner) -> SlicedWork[None]:
+        found: dict[str, list[Measured]] = {}
+        for oid, name in (yield from read_databases(scan)).items():
+            former = self.databases.get(name, [])
+            try:
+                relations = yield from read_relations(scan, oid, name)
+            except Refused as refusal:
+                self._problem, relations = str(refusal), [one.relation for one in former]
+            sizes, found[name] = {one.relation.space: one.sizes for one in former}, []
+            for relation in relations:
+                numbers = _numbers_of(ranges, parts_of(ranges, relation.space))
+                found[name].append(Measured(relation, numbers, sizes.get(relation.space, {})))
+                yield 1
+        self.databases = found
+
+    def _weigh(self, ranges: SeatRanges, scan: Scanner) -> SlicedWork[None]:
+        for each in self.databases.values():
+            for one in each:
+                parts = parts_of(ranges, one.relation.space)
+                one.ranges = _numbers_of(ranges, parts)
+                try:
+                    one.sizes = dict(
+                        zip(one.ranges, (yield from self._scales.weigh(scan, parts)), strict=True)
+                    )
+                except Refused as refusal:
+                    self._problem = str(refusal)
+                yield 1
+
+
+def _numbers_of(ranges: SeatRanges, parts: list[tuple[bytes, bytes]]) -> list[int]:
+    return [ranges.at(position_of(first)).id for first, _ in parts]
+
+
+def _table_of(one: dict[str, Any]) -> tuple[str, ...]:
+    return one["database"], one["schema"], one["table"]

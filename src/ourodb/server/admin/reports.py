@@ -1,0 +1,116 @@
+"""Answers ``/tables``, ``/ranges``, ``/overview`` and ``/slow``: this node's own report, and PostgreSQL's part of it.
+
+That part comes from other nodes, so each wait for it is bounded, and the report goes out without what is late.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+
+from ourodb.backup.calls import Calls
+from ourodb.base import limits
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.errors import OuroError
+from ourodb.node.member import Member
+from ourodb.server.admin import bodies
+from ourodb.server.admin.activity import Activity
+from ourodb.server.admin.answers import no_table
+from ourodb.server.admin.overview import Overview, distinct_slow
+from ourodb.server.admin.ranges import ranges_report
+from ourodb.server.admin.relations import Relations
+from ourodb.server.admin.tables import Tables
+from ourodb.server.net.admin import answered
+
+ACTIVITY: Final = "postgres_activity"
+"""The call that returns a server's ``rates`` and its ``slow`` statements. A node of 0.3.0 refuses it."""
+
+Report = dict[str, Any]
+
+
+class Reports:
+    def __init__(
+        self, node: Member, calls: Calls, overview: Overview, tables: Tables, activity: Activity
+    ) -> None:
+        self._node = node
+        self._calls = calls
+        self._overview = overview
+        self._tables = tables
+        self._activity = activity
+        self._relations = Relations(node)
+        calls.serve(ACTIVITY, type(None), self._own_activity)
+
+    def slow(self) -> Report:
+        self._activity.refresh()
+        return {"statements": list(self._node.processor.journal.slow)[::-1]}
+
+    async def tables(self, asked: bodies.Scope) -> Report:
+        """The keyspace may also be a database of PostgreSQL, and its table a schema, a table, or both."""
+        node, name = self._node, asked.keyspace
+        keyspaces = node.view.schema.keyspaces
+        if CLOSED_KEYSPACE not in keyspaces:
+            return await answered(self._tables.report, asked)
+        is_of_cql = name in keyspaces and name != CLOSED_KEYSPACE and name not in self._relations.databases
+        seconds_max = limits.POSTGRES_PAGE_SECONDS_MAX if is_of_cql else limits.RELATIONS_TABLES_SECONDS_MAX
+        problem = await self._relations.refresh(seconds_max)
+        relations = self._relations.report()
+        if name not in (None, CLOSED_KEYSPACE):
+            if name not in self._relations.databases:
+                return await answered(self._tables.report, asked)
+            of_database = [one for one in relations if one["database"] == name]
+            relations = [one for one in of_database if asked.table in (None, *_names_of(one))]
+            if asked.table is not None and not relations and name not in keyspaces:
+                raise no_table(name, asked.table, {one["table"] for one in of_database})
+        report: Report = {"node": node.peers.me, "nodes": len(node.view.members), "tables": []}
+        if name is None or (
+            name in keyspaces and (not relations or asked.table in (None, *keyspaces[name].tables))
+        ):
+            report = await answered(self._tables.report, asked)
+        return report | {"relations": relations, "relations_problem": problem}
+
+    async def ranges(self, asked: bodies.Ranges) -> Report:
+        report: Report = await answered(ranges_report, self._node, asked)
+        if asked.relations and CLOSED_KEYSPACE in report["keyspaces"]:
+            report["relations_problem"] = await self._relations.refresh(limits.RELATIONS_RANGES_SECONDS_MAX)
+            parts = self._relations.by_range()
+            for one in report["ranges"]:
+                if one["keyspace"] == CLOSED_KEYSPACE:
+                    one["relations"] = parts.get(one["id"], [])
+                    # A replica's own estimate misses most rows that aren't in data files yet.
+                    for field in ("keys", "bytes"):
+                        if one[field] is not None:
+                            one[field] = max(one[field], sum(part[field] or 0 for part in one["relations"]))
+        return report
+
+    async def overview(self, asked: bodies.Extras) -> Report:
+        self._activity.refresh()
+        node, report = self._node, self._overview.report(asked)
+        if serving := report.get("postgres", {}).get("node"):
+            node.ports.arm()
+            with suppress(OuroError, TimeoutError):
+                async with asyncio.timeout(limits.POSTGRES_PAGE_SECONDS_MAX):
+                    told: Report = await answered(self._calls.ask, serving, ACTIVITY, None, dict)
+                report["postgres"]["activity"] = told["rates"]
+                if asked.keyspaces and serving != node.peers.me:
+                    report["slow"] = sorted(report["slow"] + told["slow"], key=lambda one: -one["time_us"])
+        if asked.keyspaces and CLOSED_KEYSPACE in node.view.schema.keyspaces:
+            report["relations_problem"] = await self._relations.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
+            relations = self._relations.report()
+            report |= {
+                "relations": relations[: limits.RELATIONS_ON_PAGE_MAX],
+                "relation_count": len(relations),
+            }
+        return report
+
+    def _own_activity(self, _: None) -> Report:
+        rates = self._activity.rates()
+        return {
+            "rates": rates,
+            "slow": distinct_slow([one for one in self._node.processor.journal.slow if "database" in one]),
+        }
+
+
+def _names_of(relation: Report) -> tuple[str, ...]:
+    schema, table, name = relation["schema"], relation["table"], relation["name"]
+    return schema, table, name, f"{schema}.{table}", f"{schema}.{name}"

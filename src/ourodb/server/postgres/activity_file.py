@@ -1,0 +1,90 @@
+"""The file in which a server's backends count their work, and keep their latest slow statements.
+
+``extension/activity.c`` maps it, and has the same layout. The node only reads it, and its size is fixed, so no client
+decides how much work the node has with it.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections import Counter
+from typing import Any, Final
+
+from ourodb.base.observe.metrics import STEPS
+
+COMMANDS: Final = ("select", "insert", "update", "delete", "other")
+ERRORS: Final = (
+    "serialization",
+    "deadlock",
+    "lock_timeout",
+    "cancelled",
+    "constraint",
+    "resources",
+    "limit",
+    "other",
+)
+WAITS: Final = ("read", "lock", "transaction", "commit", "load")
+OUTCOMES: Final = ("commit", "abort")
+
+Counts = Counter[tuple[str, str | int]]
+"""By the names in ``COUNTERS``."""
+COUNTERS: Final[list[tuple[str, str | int]]] = [
+    *(("transactions", outcome) for outcome in OUTCOMES),
+    ("statements_us", ""),
+    *(("statements", command) for command in COMMANDS),
+    *(("errors", error) for error in ERRORS),
+    *((group, cause) for group in ("waits", "waits_us") for cause in WAITS),
+    *(("steps", step) for step in range(STEPS)),
+]
+HEAD: Final = struct.Struct(f"=16x2Q{len(COUNTERS)}Q")
+SLOW: Final = struct.Struct("=Q3q8s64s64s64s2048s")
+SLOW_SLOTS: Final = 100
+
+
+def initial_content(slow_ms: int) -> bytes:
+    """All of it is written, since a backend would crash at a hole that a full disk can't fill."""
+    return struct.pack("=q", slow_ms * 1000).ljust(HEAD.size + SLOW_SLOTS * SLOW.size, b"\0")
+
+
+class ActivityFile:
+    """Reads an open file."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._slow_written = 0
+        self._numbers = [0] * SLOW_SLOTS
+
+    def read(self) -> tuple[Counts, int, list[dict[str, Any]]]:
+        """Return the counts, the backends that wait for another's row, and the new slow statements, oldest first."""
+        written, blocked, *counts = HEAD.unpack(self._bytes_at(0, HEAD.size))
+        slow = self._new_slow() if written != self._slow_written else []
+        self._slow_written = written
+        return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, slow
+
+    def _bytes_at(self, offset: int, size: int) -> bytes:
+        return os.pread(self._descriptor, size, offset).ljust(size, b"\0")
+
+    def _new_slow(self) -> list[dict[str, Any]]:
+        found = {}
+        slots = SLOW.iter_unpack(self._bytes_at(HEAD.size, SLOW_SLOTS * SLOW.size))
+        for slot, (number, time_us, took_us, pid, *texts) in enumerate(slots):
+            if number > self._numbers[slot]:
+                self._numbers[slot] = number
+                state, user, database, client, text = (
+                    each.partition(b"\0")[0].decode(errors="replace") for each in texts
+                )
+                found[number] = {
+                    "time_us": time_us,
+                    "kind": "slow",
+                    "user": user,
+                    "client": client,
+                    "request": None,
+                    "keyspace": None,
+                    "database": database,
+                    "pid": pid,
+                    "statement": text.strip(),
+                    "ms": round(took_us / 1000, 1),
+                    "error": f"SQLSTATE {state}" if state else None,
+                }
+        return [found[number] for number in sorted(found)]

@@ -1,0 +1,208 @@
+/* The counters lie in a file that the node has made, and reads at its own pace (activity_file.py).
+ *
+ * This watches the messages that a backend sends to its client. So it sees no statement of a function or a worker, and
+ * the times include parsing, table locks and the commit. It runs after commits and inside the reports of errors, so
+ * nothing here may allocate or raise.
+ */
+
+#include "postgres.h"
+
+#include "activity.h"
+
+#include <fcntl.h>
+#include <math.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "gateway.h"
+#include "masking.h"
+
+#include "access/xact.h"
+#include "libpq/libpq.h"
+#include "libpq/protocol.h"
+#include "miscadmin.h"
+#include "port/atomics.h"
+#include "tcop/tcopprot.h"
+#include "utils/guc.h"
+#include "utils/timestamp.h"
+
+/* The starts of command tags and of SQLSTATEs, as in activity_file.py. The first that fits counts. */
+static const char *const COMMANDS[] = {"SELECT", "INSERT", "UPDATE", "DELETE", ""};
+static const char *const ERRORS[] = {"40001", "40P01", "55P03", "57014", "23", "53", "54", ""};
+
+enum { STEPS = 128, SLOW_SLOTS = 100, TEXT_BYTES = 2048 };
+
+typedef pg_atomic_uint64 Counter;
+
+typedef struct {
+    uint64 number; /* Counts from 1; 0 while the slot is written. */
+    int64 unix_us;
+    int64 took_us;
+    int64 pid;
+    char sqlstate[8];
+    char user[64];
+    char database[64];
+    char client[64];
+    char text[TEXT_BYTES];
+} Slow;
+
+static struct {
+    int64 slow_us; /* From the node; 0: no statement is slow. */
+    Counter slow_begun;
+    Counter slow_written;
+    Counter blocked; /* The backends in a WAIT_TRANSACTION. */
+    Counter commits;
+    Counter aborts;
+    Counter total_us;
+    Counter commands[lengthof(COMMANDS)];
+    Counter errors[lengthof(ERRORS)];
+    Counter waits[WAIT_NONE];
+    Counter waits_us[WAIT_NONE];
+    Counter steps[STEPS]; /* By the bit length of the squared nanoseconds. */
+    Slow slow[SLOW_SLOTS];
+} *shared;
+
+/* A statement is counted only at the next message, since its commit may follow its CommandComplete. */
+static struct {
+    bool is_complete;
+    int command;
+    int64 took_us;
+    TimestampTz commit_at; /* Of a commit that began after the last message. */
+    char text[TEXT_BYTES];
+} statement;
+
+static bool has_client;
+static TimestampTz timed_until;
+static Wait wait_cause = WAIT_NONE;
+static TimestampTz wait_since;
+static PQcommMethods methods;
+static const PQcommMethods *next_methods;
+
+static void add(Counter *counter, int64 count) { pg_atomic_fetch_add_u64(counter, count); }
+
+static int place_in(const char *const *starts, const char *text) {
+    int place = 0;
+    while (strncmp(text, starts[place], strlen(starts[place])) != 0) place++;
+    return place;
+}
+
+void activity_wait(Wait cause) {
+    if (!has_client || cause == wait_cause || wait_cause == WAIT_TRANSACTION) return;
+    if (wait_cause == WAIT_NONE) wait_since = GetCurrentTimestamp();
+    if (cause == WAIT_TRANSACTION) add(&shared->blocked, 1);
+    wait_cause = cause;
+}
+
+void activity_end_wait(void) {
+    if (wait_cause == WAIT_NONE) return;
+    if (wait_cause == WAIT_TRANSACTION) add(&shared->blocked, -1);
+    add(&shared->waits[wait_cause], 1);
+    add(&shared->waits_us[wait_cause], TimestampDifferenceMicroseconds(wait_since, GetCurrentTimestamp()));
+    wait_cause = WAIT_NONE;
+}
+
+static void note_slow(const char *sqlstate) {
+    /* With wrong syntax, a password may stand outside any string. */
+    if (strcmp(sqlstate, "42601") == 0) strcpy(statement.text, "?");
+    mask_literals(statement.text);
+    uint64 number = pg_atomic_add_fetch_u64(&shared->slow_begun, 1);
+    Slow *slow = &shared->slow[number % SLOW_SLOTS];
+    slow->number = 0;
+    pg_write_barrier();
+    slow->unix_us = timed_until + (POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE) * USECS_PER_DAY;
+    slow->took_us = statement.took_us;
+    slow->pid = MyProcPid;
+    strlcpy(slow->sqlstate, sqlstate, sizeof slow->sqlstate);
+    strlcpy(slow->user, MyProcPort->user_name, sizeof slow->user);
+    strlcpy(slow->database, MyProcPort->database_name, sizeof slow->database);
+    snprintf(slow->client, sizeof slow->client, "%s:%s", MyProcPort->remote_host, MyProcPort->remote_port);
+    strlcpy(slow->text, statement.text, sizeof slow->text);
+    pg_write_barrier();
+    slow->number = number;
+    add(&shared->slow_written, 1);
+}
+
+static void add_time_since(TimestampTz start) {
+    start = Max(start, timed_until);
+    timed_until = GetCurrentTimestamp();
+    statement.took_us += TimestampDifferenceMicroseconds(start, timed_until);
+}
+
+/* Counts the complete statement, if there is one. The SQLSTATE is empty after a success. */
+static void count_statement(const char *sqlstate) {
+    if (!statement.is_complete) return;
+    if (statement.commit_at && !debug_query_string) add_time_since(statement.commit_at);
+    int step;
+    frexp(1e6 * statement.took_us * statement.took_us, &step);
+    add(&shared->steps[Min(step, STEPS - 1)], 1);
+    add(&shared->total_us, statement.took_us);
+    add(sqlstate[0] ? &shared->errors[place_in(ERRORS, sqlstate)] : &shared->commands[statement.command], 1);
+    if (shared->slow_us > 0 && statement.took_us > shared->slow_us) note_slow(sqlstate);
+    statement.is_complete = false;
+    statement.took_us = statement.commit_at = 0;
+}
+
+/* Adds the time of the client's present message, so the pauses between its messages don't count. */
+static void end_step(void) {
+    count_statement("");
+    add_time_since(GetCurrentStatementStartTimestamp());
+}
+
+static void complete_statement(const char *tag) {
+    if (!debug_query_string) return;
+    end_step();
+    size_t length = strnlen(debug_query_string, TEXT_BYTES - 1);
+    memcpy(statement.text, debug_query_string, length);
+    statement.text[length] = '\0';
+    statement.command = place_in(COMMANDS, tag);
+    statement.is_complete = true;
+}
+
+static const char *sqlstate_in(const char *fields) {
+    while (*fields && *fields != PG_DIAG_SQLSTATE) fields += strlen(fields) + 1;
+    return *fields ? fields + 1 : "XX000";
+}
+
+static int on_message(char type, const char *body, size_t length) {
+    has_client |= type == PqMsg_ReadyForQuery;
+    switch (has_client ? type : 0) {
+    case PqMsg_ParseComplete:
+    case PqMsg_BindComplete: end_step(); break;
+    case PqMsg_CommandComplete: complete_statement(body); break;
+    case PqMsg_PortalSuspended: complete_statement("SELECT"); break;
+    case PqMsg_ReadyForQuery: count_statement(""); break;
+    case PqMsg_ErrorResponse:
+        complete_statement("");
+        count_statement(sqlstate_in(body));
+    }
+    return next_methods->putmessage(type, body, length);
+}
+
+static void on_transaction(XactEvent event, void *argument) {
+    if (!has_client) return;
+    activity_end_wait();
+    if (event == XACT_EVENT_PRE_COMMIT && statement.is_complete) statement.commit_at = GetCurrentTimestamp();
+    if (event == XACT_EVENT_COMMIT) add(&shared->commits, 1);
+    if (event == XACT_EVENT_ABORT) add(&shared->aborts, 1);
+}
+
+static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument) {
+    activity_end_wait();
+}
+
+void activity_init(void) {
+    if (!IsPostmasterEnvironment || !gateway_is_configured()) return;
+    int file = open(psprintf("%s.activity", GetConfigOption("ourodb.socket", false, false)), O_RDWR);
+    /* Only a server without a node has no such file. */
+    if (file < 0 && errno == ENOENT) return;
+    shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    if (shared == MAP_FAILED) ereport(FATAL, errmsg("could not map the file for the node's metrics: %m"));
+    if (lseek(file, 0, SEEK_END) != sizeof *shared) elog(FATAL, "the file for the node's metrics has another layout");
+    close(file);
+    next_methods = PqCommMethods;
+    methods = *next_methods;
+    methods.putmessage = on_message;
+    PqCommMethods = &methods;
+    RegisterXactCallback(on_transaction, NULL);
+    RegisterSubXactCallback(on_subtransaction, NULL);
+}

@@ -1,0 +1,15 @@
+/* Counts clients' statements, commits, aborts and waits for the node's metrics, and notes slow statements. */
+
+#pragma once
+
+/* WAIT_TRANSACTION is a WAIT_LOCK that has met the row's holder. */
+typedef enum { WAIT_READ, WAIT_LOCK, WAIT_TRANSACTION, WAIT_COMMIT, WAIT_LOAD, WAIT_NONE } Wait;
+
+/* Call it last: a commit's time runs from this part's callback on. */
+void activity_init(void);
+
+/* Begins a wait, or gives the present one another cause. */
+void activity_wait(Wait cause);
+
+/* An abort ends a wait, too. */
+void activity_end_wait(void);

@@ -1,0 +1,69 @@
+/* The tokens are those of PostgreSQL's scan.l. Where a token's end is in doubt, it takes the rest of the text. */
+
+#include "masking.h"
+
+#include <stdbool.h>
+#include <string.h>
+
+static bool is_digit(char c) { return c >= '0' && c <= '9'; }
+
+static bool is_letter(char c) { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' || (c & 0x80); }
+
+static char *after_word(char *at, char also) {
+    while (is_letter(*at) || is_digit(*at) || *at == also) at++;
+    return at;
+}
+
+static char *after_next(char *at, const char *closing, size_t length) {
+    while (*at && strncmp(at, closing, length) != 0) at++;
+    return *at ? at + length : at;
+}
+
+/* Whether a backslash escapes a quote depends on the string's prefix, and on a setting. */
+static char *after_string(char *at) {
+    while (*at == '\'') {
+        at = after_next(at + 1, "'", 1);
+        if (*at && at[-2] == '\\') return at + strlen(at);
+    }
+    return at;
+}
+
+static char *after_comment(char *at) {
+    int depth = 0;
+    do {
+        int step = (at[0] == '/' && at[1] == '*') - (at[0] == '*' && at[1] == '/');
+        depth += step;
+        at += step ? 2 : 1;
+    } while (*at && depth > 0);
+    return at;
+}
+
+/* Returns the end of a token, and what stands for it; 0: itself. */
+static char *after_token(char *at, char *mask) {
+    *mask = ' ';
+    if (at[0] == '-' && at[1] == '-') return at + strcspn(at, "\n\r");
+    if (at[0] == '/' && at[1] == '*') return after_comment(at);
+    *mask = '?';
+    if (*at == '\'') return after_string(at);
+    if (is_digit(*at)) return after_word(at, '.');
+    if (*at == '$' && !is_digit(at[1])) {
+        char *body = after_next(at + 1, "$", 1);
+        return after_next(body, at, body - at);
+    }
+    *mask = 0;
+    if (*at == '"') return after_next(at + 1, "\"", 1);
+    if (*at == '$') return after_word(at + 1, '_');
+    return is_letter(*at) ? after_word(at, '$') : at + 1;
+}
+
+void mask_literals(char *text) {
+    char *kept = text;
+    while (*text) {
+        char mask;
+        char *end = after_token(text, &mask);
+        if (mask) *kept++ = mask;
+        else kept = (char *)memmove(kept, text, end - text) + (end - text);
+        text = end;
+    }
+    *kept = '\0';
+}

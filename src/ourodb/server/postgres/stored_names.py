@@ -1,0 +1,94 @@
+"""Reads the names of tables and indexes from the stored catalog (``extension/catalog_keys.h``), without a server.
+
+It needs only the first columns of four catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
+of no single moment, so it leaves out a relation whose schema or table it hasn't seen.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any, Final, NamedTuple
+
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.ranges.open_transactions.spaces import end_of
+from ourodb.replication.ranges.open_transactions.weighing import Scanner
+from ourodb.server.postgres.folder import (
+    DATABASES_PREFIX,
+    FIRST_USER_OID,
+    HEADER_LENGTH_AT,
+    INITIAL_DATABASES,
+    ROW_DELETED,
+    SPACE,
+)
+
+PG_CLASS: Final = 1259
+PG_INDEX: Final = 2610
+PG_NAMESPACE: Final = 2615
+
+NAME: Final = struct.Struct("=4x64s")
+CLASS: Final = struct.Struct("=4x64sI16xI27xc")
+"""relname, relnamespace, relfilenode and relkind."""
+INDEX: Final = struct.Struct("=4xI6x?")
+"""indrelid and indisprimary."""
+
+INITIAL_SCHEMAS: Final = {2200: b"public"}
+KINDS: Final = {b"r": "table", b"m": "materialized view", b"i": "index"}
+
+
+class Relation(NamedTuple):
+    """A table or an index. ``table`` is its own name, or that of an index's table."""
+
+    database: str
+    schema: str
+    name: str
+    kind: str
+    table: str
+    space: bytes
+
+
+def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
+    """By their OIDs."""
+    return (yield from _names(scan, DATABASES_PREFIX, INITIAL_DATABASES))
+
+
+def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWork[list[Relation]]:
+    """Those of one database that have a space."""
+    prefix = SPACE.pack(database, 0) + b"r"
+    classes = yield from _rows(scan, prefix + PG_CLASS.to_bytes(4), CLASS, {})
+    indexes = yield from _rows(scan, prefix + PG_INDEX.to_bytes(4), INDEX, {})
+    schemas = yield from _names(scan, prefix + PG_NAMESPACE.to_bytes(4), INITIAL_SCHEMAS)
+    found = []
+    for oid, (name, schema, storage, kind) in classes.items():
+        table, is_primary = indexes.get(oid, (oid, False))
+        if oid >= FIRST_USER_OID and kind in KINDS and schema in schemas and table in classes:
+            names = database_name, schemas[schema], _text(name)
+            called = "primary key" if is_primary else KINDS[kind]
+            found.append(Relation(*names, called, _text(classes[table][0]), SPACE.pack(database, storage)))
+        yield 1
+    return found
+
+
+def _names(scan: Scanner, prefix: bytes, of_image: dict[int, bytes]) -> SlicedWork[dict[int, str]]:
+    rows = yield from _rows(scan, prefix, NAME, {oid: (name,) for oid, name in of_image.items()})
+    return {oid: _text(name) for oid, (name,) in rows.items()}
+
+
+def _rows(
+    scan: Scanner, prefix: bytes, columns: struct.Struct, of_image: dict[int, tuple[Any, ...]]
+) -> SlicedWork[dict[int, tuple[Any, ...]]]:
+    rows = dict(of_image)
+    first: bytes | None = prefix
+    while first is not None:
+        cells, first = yield from scan(first, end_of(prefix), limits.GATEWAY_SCAN_KEYS_MAX, False)
+        for key, row in zip(cells[::2], cells[1::2], strict=True):
+            oid = int.from_bytes(key[len(prefix) :])
+            if row == ROW_DELETED:
+                rows.pop(oid, None)
+            else:
+                rows[oid] = columns.unpack_from(row, row[HEADER_LENGTH_AT])
+    return rows
+
+
+def _text(name: bytes) -> str:
+    return name.partition(b"\0")[0].decode(errors="backslashreplace")
