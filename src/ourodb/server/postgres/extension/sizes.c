@@ -99,9 +99,10 @@ static int64 stored_bytes(Oid oid, int parts) {
     return bytes;
 }
 
+/* A local file of less than a page is only a note of this extension. */
 static Datum with_relation(FunctionCallInfo fcinfo, PGFunction original, int parts) {
     int64 local = DatumGetInt64(original(fcinfo));
-    PG_RETURN_INT64(fcinfo->isnull ? 0 : local + stored_bytes(PG_GETARG_OID(0), parts));
+    PG_RETURN_INT64(fcinfo->isnull ? 0 : local / BLCKSZ * BLCKSZ + stored_bytes(PG_GETARG_OID(0), parts));
 }
 
 static Datum relation_size(PG_FUNCTION_ARGS) {
