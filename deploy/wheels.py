@@ -204,7 +204,7 @@ def postgres_extension(target: Target) -> Path | None:
 
     try:
         if target.machine == platform.machine():
-            prefix = programs.fetch_programs().parent
+            prefix = programs.fetch([programs.PACKAGE], programs.cache_folder() / "postgresql")
         else:
             folder = WORK / f"postgresql-{target.machine}"
             prefix = programs.fetch([programs.PACKAGE], folder, MACHINES[target.machine].conda)

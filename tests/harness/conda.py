@@ -10,9 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from ourodb.server.postgres.programs import INSTALLED, PACKAGE, cache_folder, fetch
+from ourodb.server.postgres.programs import (
+    INSTALLED,
+    PACKAGE,
+    added_packages,
+    cache_folder,
+    fetch,
+    fetch_programs,
+)
 
 PACKAGES = {"postgresql": [PACKAGE], "mysql": ["mysql-server=9", "mysql-client=9"]}
+EXTENSIONS = ["pgvector", "postgis"]
 FOLDER = cache_folder()
 
 
@@ -23,6 +31,12 @@ def programs(server: str) -> Path:
     return FOLDER / server / "bin"
 
 
+def need_extension(package: str) -> None:
+    if package not in added_packages(FOLDER / "postgresql"):
+        pytest.skip(f"needs {package}: run `python -m tests.harness.conda`")
+
+
 if __name__ == "__main__":
     for name, packages in PACKAGES.items():
         fetch(packages, FOLDER / name)
+    fetch_programs(EXTENSIONS)

@@ -98,8 +98,9 @@ def test_databases_are_copied_renamed_and_dropped(own_node, connect):
     own_node.psql("CREATE EXTENSION citext", "CREATE SEQUENCE numbers START 7", url=template)
     own_node.psql("CREATE DATABASE copied", "CREATE DATABASE dropped")
     own_node.psql("CREATE TABLE t AS SELECT 1", url=own_node.postgres_url("dropped"))
-    with pytest.raises(psycopg2.errors.FeatureNotSupported, match="templates with tables"):
-        rows(connect(own_node.postgres_url()), "CREATE DATABASE refused TEMPLATE dropped")
+    # An empty template0 must not stand in for it.
+    with pytest.raises(psycopg2.errors.InvalidParameterValue, match="template database"):
+        rows(connect(own_node.postgres_url()), "CREATE DATABASE refused LOCALE 'en_US.UTF-8'")
     own_node.psql(
         "DROP DATABASE dropped",
         "ALTER DATABASE template1 IS_TEMPLATE false",

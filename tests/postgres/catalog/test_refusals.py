@@ -27,12 +27,9 @@ REFUSED = {
     "ALTER SYSTEM SET archive_mode = on": "ALTER SYSTEM",
     "SET track_counts = off": "track_counts",
     "SET allow_system_table_mods = on": "allow_system_table_mods",
-    "CREATE EXTENSION pageinspect": 'the extension "pageinspect"',
     "CREATE FUNCTION h(internal) RETURNS table_am_handler LANGUAGE internal AS 'heap_tableam_handler';"
     "CREATE ACCESS METHOD m TYPE TABLE HANDLER h": "other access methods",
     "CREATE DATABASE d OID 70000": "choosing a database's OID",
-    "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'de'": "databases with a locale",
-    "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C.UTF-8'": "databases with a locale",
     "CREATE TEMP SEQUENCE s; CREATE TABLE t (a int DEFAULT nextval('s'))": "lasting objects that depend",
 }
 # A value to store, and what holds for it.
@@ -77,9 +74,8 @@ def test_login_is_refused(options, postgres_node):
         psycopg2.connect(postgres_node.postgres_url(), **options)
 
 
-def test_each_listed_extension_works_on_the_next_server(postgres_node, url, connect):
+def test_common_extensions_work_on_the_next_server(postgres_node, url, connect):
     session = connect(url)
-    assert refusal(session, "CREATE EXTENSION vector").message_hint == f"It supports {', '.join(EXTENSIONS)}."
     for name, (stored, _) in EXTENSIONS.items():
         rows(
             session,

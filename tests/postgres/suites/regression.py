@@ -15,6 +15,8 @@ from tests.postgres.suites.servers import PROGRAMS, Server, on_plain
 from tests.postgres.suites.statements import KINDS, ORDER, PLAN, SAME, Statement, compare
 from tests.postgres.suites.verdicts import Outcomes, Verdict
 
+from ourodb.server.postgres.collations import FREE_OIDS
+
 SHARE_MIN = 0.99
 SCRIPT_S = 900
 LINES_SHOWN_MAX = 24
@@ -58,6 +60,9 @@ def _build_functions(folder: Path) -> None:
 
 def run(server: Server, only: Sequence[str]) -> Outcomes:
     server.renew("regression")
+    # Scripts choose what they run by the collations, and a plain server has only those of its machine.
+    added = f"oid >= {FREE_OIDS.start} AND oid < {FREE_OIDS.stop}"
+    server.execute(f"DELETE FROM pg_collation WHERE {added}", "regression")
     outcomes = {}
     with tempfile.TemporaryDirectory(prefix="ouro-regression-") as scratch:
         # The server writes files there, as another user.

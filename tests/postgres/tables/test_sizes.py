@@ -92,7 +92,6 @@ def test_what_the_store_cannot_do_is_refused(url, connect):
     assert outcome(one, "SELECT k FROM t WHERE ctid BETWEEN '(0,0)' AND '(1000,0)'") == "0A000"
     assert run(one, "SELECT k FROM t WHERE ctid BETWEEN '(0,0)' AND '(4294967295,0)'") == [("x",)]
     assert run(one, "DELETE FROM t WHERE ctid > (SELECT min(ctid) FROM t)") == 0
-    assert outcome(one, 'CREATE INDEX ON t (lower(v COLLATE "en-x-icu"))') == "0A000"
 
 
 def test_an_older_cursor_never_sees_a_later_build_or_load(url, connect):

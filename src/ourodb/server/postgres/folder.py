@@ -25,6 +25,7 @@ from ourodb.client.keys import KeyClient
 from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.errors import OuroError
 from ourodb.replication.ranges.open_transactions.protocol import LEVEL
+from ourodb.server.postgres import collations
 
 FIRST_FORMAT: Final = 1
 FORMAT: Final = 2
@@ -33,6 +34,8 @@ FORMAT: Final = 2
 SPACE: Final = struct.Struct(">II")
 FORMAT_KEY: Final = SPACE.pack(0, 1) + b"format"
 IMAGE_PREFIX: Final = SPACE.pack(0, 1) + b"image"
+GLIBC_KEY: Final = SPACE.pack(0, 1) + b"locale"
+"""Has the version of the image's collations (``extension/locales.h``)."""
 DATABASES_PREFIX: Final = SPACE.pack(0, 2) + b"r" + (1262).to_bytes(4)
 """Of the rows of pg_database."""
 OID_CEILING_KEY: Final = SPACE.pack(0, 3)
@@ -181,13 +184,15 @@ def _image(store: KeyClient, programs: Path, scratch: Path, options: Mapping[str
         IMAGE_PREFIX + start.to_bytes(4): image[start : start + IMAGE_PIECE_BYTES]
         for start in range(0, len(image), IMAGE_PIECE_BYTES)
     }
+    if collations.GLIBC_VERSION:
+        pieces[GLIBC_KEY] = collations.GLIBC_VERSION.encode()
     store.commit({FORMAT_KEY: json.dumps(own).encode(), **pieces})
     return image
 
 
 def _first_image(programs: Path, scratch: Path, options: Mapping[str, str]) -> bytes:
     _run(programs / "initdb", *INITDB_OPTIONS, scratch)
-    _run_alone(programs, scratch, {}, ACCESS_METHODS)
+    _run_alone(programs, scratch, {}, collations.adding_statement() + ACCESS_METHODS)
     omitted = re.compile(r"base/[45]|pg_wal/0|pg_stat/|postmaster|.*\.(conf|init)$")
     image = io.BytesIO()
     with zipfile.ZipFile(image, "w", zipfile.ZIP_DEFLATED) as archive:

@@ -22,7 +22,7 @@ from ourodb.server.postgres.account import find_account
 from ourodb.server.postgres.launch import Launch
 from ourodb.server.postgres.library import find_library, sanitizer_environment
 from ourodb.server.postgres.password import fingerprint
-from ourodb.server.postgres.programs import find_programs
+from ourodb.server.postgres.programs import find_programs, locale_environment
 from ourodb.server.postgres.run_folder import RunFolder
 from ourodb.server.postgres.settings import (
     DEFAULTS,
@@ -67,7 +67,7 @@ class Installation:
             raise ConfigurationProblem(f"--postgres {config.postgres} is one of the node's other ports")
         bind(config.listen, config.postgres, "--postgres").close()
         self._library = find_library(self.programs)
-        self._environment |= sanitizer_environment()
+        self._environment |= sanitizer_environment() | locale_environment()
         if self._chosen:
             # A node without room for the trial still serves its replicas.
             with suppress(OSError):

@@ -1,4 +1,4 @@
-"""Finds the programs of PostgreSQL, or fetches conda-forge's build of them."""
+"""Finds the programs of PostgreSQL, or fetches conda-forge's build of them, with extensions and locales."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -24,6 +25,11 @@ SYSTEM_FOLDERS: Final = (f"/usr/lib/postgresql/{MAJOR}/bin", f"/usr/pgsql-{MAJOR
 """Debian and Red Hat keep the server off the PATH."""
 INSTALLED: Final = ".installed"
 """Marks a folder that was fetched to the end."""
+USUAL_EXTENSION: Final = "pgvector"
+PACKAGE_NAME: Final = re.compile(r"[a-z0-9][a-z0-9_.-]*")
+LOCALES_PACKAGE: Final = "sysroot_linux-64=2.28"
+"""It has all locales of glibc, compiled. Later versions of glibc read them too, on every little-endian machine."""
+LOCALES: Final = Path("locales", "locale-archive")
 HOW_TO_FETCH: Final = "`ouro install-postgres` fetches conda-forge's build"
 HOW_TO_GET_EXTRA: Final = "pip install '.[postgres]' in OuroDB's folder"
 
@@ -87,9 +93,67 @@ def locked(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def fetch_programs() -> Path:
-    """Fetch PostgreSQL to where ``find_programs`` looks first, and return its programs' folder. Raises as ``fetch``."""
-    return fetch([PACKAGE], cache_folder() / "postgresql") / "bin"
+def locale_environment() -> dict[str, str]:
+    """Tells ``extension/locale_files.c`` where the fetched locales are, or will be."""
+    return {"OURODB_LOCALE_ARCHIVES": f"{cache_folder().absolute() / LOCALES}:{MACHINE_CACHE / LOCALES}"}
+
+
+def _tell_stderr(line: str) -> None:
+    sys.stderr.write(f"{line}\n")
+
+
+def fetch_programs(extensions: Sequence[str] = (), tell: Callable[[str], None] = _tell_stderr) -> Path:
+    """Fetch what is missing of PostgreSQL to where ``find_programs`` looks first, and return its programs' folder.
+
+    pgvector and glibc's locales come along if they can. Raises as ``fetch``.
+
+    Args:
+        extensions: further packages of conda-forge.
+        tell: gets a line before each of these downloads, and after one that was given up.
+    """
+    for name in extensions:
+        if not PACKAGE_NAME.fullmatch(name):
+            raise ConfigurationProblem(f"{name!r} isn't the name of a package, such as pgvector or postgis")
+    prefix = fetch([PACKAGE], cache_folder() / "postgresql")
+    for name in extensions:
+        _add(name, prefix, tell)
+    with _optional(USUAL_EXTENSION, tell):
+        _add(USUAL_EXTENSION, prefix, tell)
+    with _optional("the locales that this machine lacks", tell):
+        _fetch_locales(cache_folder() / LOCALES, tell)
+    return prefix / "bin"
+
+
+def added_packages(prefix: Path) -> list[str]:
+    """The extensions that ``fetch_programs`` has installed to the end."""
+    return sorted(path.name.removeprefix(f"{INSTALLED}-") for path in prefix.glob(f"{INSTALLED}-*"))
+
+
+@contextmanager
+def _optional(what: str, tell: Callable[[str], None]) -> Iterator[None]:
+    try:
+        yield
+    except ConfigurationProblem as problem:
+        tell(f"PostgreSQL works without {what}, and `ouro install-postgres` tries again: {problem}")
+
+
+def _add(package: str, prefix: Path, tell: Callable[[str], None]) -> None:
+    with _fetching(package, prefix):
+        if package not in added_packages(prefix):
+            tell(f"Fetching {package}")
+            _install([package], prefix)
+            (prefix / f"{INSTALLED}-{package}").touch()
+
+
+def _fetch_locales(archive: Path, tell: Callable[[str], None]) -> None:
+    with _fetching("glibc's locales", archive.parent):
+        if not archive.exists():
+            tell("Fetching glibc's locales")
+            with tempfile.TemporaryDirectory(dir=archive.parent) as scratch:
+                _install([LOCALES_PACKAGE], Path(scratch, "root"))
+                (fetched,) = Path(scratch).glob("root/*/sysroot/usr/lib64/locale/locale-archive.tmpl")
+                fetched.chmod(0o644)
+                fetched.replace(archive)
 
 
 def fetch(packages: Sequence[str], prefix: Path, platform: str | None = None) -> Path:
@@ -100,35 +164,50 @@ def fetch(packages: Sequence[str], prefix: Path, platform: str | None = None) ->
     Raises:
         ConfigurationProblem: they can't be fetched or written.
     """
+    with _fetching(packages[0], prefix):
+        if not (prefix / INSTALLED).exists():
+            _install(packages, prefix, platform)
+            (prefix / INSTALLED).touch()
+    return prefix
+
+
+@contextmanager
+def _fetching(what: str, prefix: Path) -> Iterator[None]:
     # The server's user must be able to read them.
     mask = os.umask(0o022)
     try:
         with locked(prefix):
-            if not (prefix / INSTALLED).exists():
-                with tempfile.TemporaryDirectory(dir=prefix.parent) as downloads:
-                    asyncio.run(_install(packages, prefix, platform, Path(downloads)))
-                (prefix / INSTALLED).touch()
+            yield
     except ImportError as error:
         raise ConfigurationProblem(f"the package py-rattler is missing: {HOW_TO_GET_EXTRA}") from error
     except Exception as error:
         # The errors of rattler have no base class of their own.
         raise ConfigurationProblem(
-            f"can't fetch {packages[0]} from conda-forge into {prefix}: {' '.join(str(error).split())}"
+            f"can't fetch {what} from conda-forge into {prefix}: {' '.join(str(error).split())}"
         ) from error
     finally:
         os.umask(mask)
-    return prefix
 
 
-async def _install(packages: Sequence[str], prefix: Path, platform: Any, downloads: Path) -> None:
+def _install(packages: Sequence[str], prefix: Path, platform: Any = None) -> None:
     import rattler
 
     target = rattler.Platform(platform) if platform else rattler.Platform.current()
-    records = await rattler.solve(
-        ["conda-forge"],
-        packages,
-        gateway=rattler.Gateway(cache_dir=downloads),
-        platforms=[target, rattler.Platform("noarch")],
-        virtual_packages=rattler.VirtualPackage.detect(),
-    )
-    await rattler.install(records, prefix, cache_dir=downloads, platform=target, show_progress=os.isatty(2))
+    # Servers may be running from this folder, so each package that it has stays as it is.
+    kept = [rattler.PrefixRecord.from_path(path) for path in sorted(prefix.glob("conda-meta/*.json"))]
+
+    async def solve_and_link(downloads: Path) -> None:
+        records = await rattler.solve(
+            ["conda-forge"],
+            [*packages, *(record.name.normalized for record in kept)],
+            pinned_packages=kept,
+            gateway=rattler.Gateway(cache_dir=downloads),
+            platforms=[target, rattler.Platform("noarch")],
+            virtual_packages=rattler.VirtualPackage.detect(),
+        )
+        await rattler.install(
+            records, prefix, cache_dir=downloads, platform=target, show_progress=os.isatty(2)
+        )
+
+    with tempfile.TemporaryDirectory(dir=prefix.parent) as downloads:
+        asyncio.run(solve_and_link(Path(downloads)))

@@ -4,12 +4,16 @@
 
 #include "births.h"
 #include "catalog_keys.h"
+#include "libraries.h"
+#include "locales.h"
+#include "methods.h"
 #include "sequences.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_database.h"
 #include "miscadmin.h"
@@ -84,7 +88,7 @@ static void delete_replaced_rows(const Adoption *adoption, Relation catalog) {
     systable_endscan(scan);
 }
 
-/* The file of a table or an index stays empty. */
+/* The file of a table or an index holds no data. */
 static void create_file(const Adoption *adoption, Form_pg_class relation) {
     RelFileLocator locator = {MyDatabaseTableSpace, MyDatabaseId, relation->relfilenode};
     SMgrRelation file = smgropen(locator, INVALID_PROC_NUMBER);
@@ -94,6 +98,7 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
         if (!state) elog(ERROR, "the store has no value of the sequence \"%s\"", NameStr(relation->relname));
         sequence_adopt(file, state->value);
     }
+    index_method_begin_file(file, relation->relam);
     smgrclose(file);
     Pair *birth = find_pair(adoption, catalog_key(adoption->database, KEY_BIRTH, relation->relfilenode));
     if (birth) birth_adopt(locator, birth->value);
@@ -153,6 +158,12 @@ void adopt_catalog(Oid database) {
         if (next < list_length(pairs) && catalog_of_key(((Pair *)list_nth(pairs, next))->key) == catalog) continue;
         adopt_rows(&adoption, catalog, rows);
         rows = NIL;
+    }
+    if (OidIsValid(database)) {
+        CommandCounterIncrement();
+        libraries_note();
+    } else {
+        locales_adopt();
     }
     PopActiveSnapshot();
 }

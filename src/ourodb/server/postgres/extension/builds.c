@@ -9,6 +9,7 @@
 
 #include "births.h"
 #include "claims.h"
+#include "collations.h"
 #include "entries.h"
 #include "keys.h"
 #include "oids.h"
@@ -24,10 +25,8 @@
 #include "commands/defrem.h"
 #include "commands/trigger.h"
 #include "miscadmin.h"
-#include "nodes/nodeFuncs.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/tuplesort.h"
@@ -188,25 +187,6 @@ static void rekey(Build *build) {
     MemoryContextSwitchTo(caller);
 }
 
-static bool compares_bytes(Oid function, void *context) {
-    return function == F_TEXTEQ || function == F_TEXTNE || function == F_BPCHAREQ || function == F_BPCHARNE ||
-           function == F_TEXTCAT;
-}
-
-/* Another version of ICU or of the C library could compute other entries for the same rows. */
-static bool refuse_foreign_locales(Node *node, void *context) {
-    if (!node) return false;
-    List *collations =
-        IsA(node, RowCompareExpr) ? ((RowCompareExpr *)node)->inputcollids : list_make1_oid(exprInputCollation(node));
-    foreach_oid(collation, collations) {
-        if (collation_is_built_in(collation)) continue;
-        if (get_collation_isdeterministic(collation) && check_functions_in_node(node, compares_bytes, NULL)) continue;
-        refuse(psprintf("collation \"%s\" in an expression of an index", get_collation_name(collation)),
-               "Use a built-in collation, such as pg_unicode_fast.");
-    }
-    return expression_tree_walker(node, refuse_foreign_locales, context);
-}
-
 static bool is_untouched(const Space *space) {
     return space_is_private(space) && !space->last_loaded.data && !space->head->next[0];
 }
@@ -236,7 +216,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
         return build.counts;
     }
     scratch_begin();
-    refuse_foreign_locales((Node *)list_make2(info->ii_Expressions, info->ii_Predicate), NULL);
+    collations_prepare_index(info);
     build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
     Space *space = buffer_space(relation_space(index));

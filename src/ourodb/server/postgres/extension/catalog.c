@@ -12,8 +12,12 @@
 #include "builtins.h"
 #include "catalog_changes.h"
 #include "catalog_keys.h"
+#include "collations.h"
 #include "databases.h"
+#include "extensions.h"
 #include "large_objects.h"
+#include "libraries.h"
+#include "locales.h"
 #include "oids.h"
 #include "refusals.h"
 #include "sequences.h"
@@ -43,7 +47,10 @@ void catalog_init(void) {
     builtins_init();
     refusals_init();
     databases_init();
+    extensions_init();
     large_objects_init();
+    libraries_check();
+    locales_init();
     sequences_init();
     snapshots_init();
     utility_init();
@@ -102,6 +109,7 @@ static bool publish_rows(HTAB *answers, Oid oid) {
     foreach_ptr(HeapTupleData, row, changes.added) {
         if (is_local(answers, catalog, row)) continue;
         if (oid == RelationRelationId) add_relation(catalog, (Form_pg_class)GETSTRUCT(row));
+        collations_note_row(oid, row);
         if (oid == DependRelationId) temporary_check_dependency(answers, row);
         transaction_put(catalog_row_key(MyDatabaseId, catalog, row), catalog_row_encode(catalog, row));
         has_changed = true;

@@ -1,5 +1,7 @@
 /* PostgreSQL's own index methods, which turn to the store if the index's table is there. So the catalog, dumps and
- * clients see plain btree indexes with their usual operator classes. An index's own file stays empty.
+ * clients see plain btree indexes with their usual operator classes. An index's own file holds no entries.
+ *
+ * The methods of extensions take the same way. Like GIN, they index nothing of a stored table.
  */
 
 #include "methods.h"
@@ -10,14 +12,19 @@
 #include "entries.h"
 #include "ourodb.h"
 #include "refusals.h"
+#include "release.h"
 #include "statement.h"
 #include "unions.h"
 
 #include "access/amapi.h"
+#include "access/gist_private.h"
 #include "access/relation.h"
+#include "catalog/pg_am.h"
+#include "commands/defrem.h"
 #include "pgstat.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
 
 typedef struct {
     Oid oid;
@@ -31,11 +38,22 @@ static Method methods[] = {
     {.oid = F_SPGHANDLER, .handler = spghandler},   {.oid = F_BRINHANDLER, .handler = brinhandler},
 };
 
-static Method *method_of(Oid handler) {
+static List *methods_of_extensions;
+
+static Method *find_method(Oid handler) {
     for (size_t i = 0; i < lengthof(methods); i++) {
         if (methods[i].oid == handler) return &methods[i];
     }
-    refuse("an alias of an index handler", "Name the built-in handler.");
+    foreach_ptr(Method, method, methods_of_extensions) {
+        if (method->oid == handler) return method;
+    }
+    return NULL;
+}
+
+static Method *method_of(Oid handler) {
+    Method *method = find_method(handler);
+    if (!method) refuse("an alias of an index handler", "Name the built-in handler.");
+    return method;
 }
 
 static IndexAmRoutine *original(Relation index) { return &method_of(index->rd_amhandler)->original; }
@@ -44,8 +62,27 @@ static bool reads_store(IndexScanDesc scan) {
     return scan->heapRelation ? table_is_stored(scan->heapRelation) : index_is_stored(scan->indexRelation);
 }
 
+/* PostGIS reads the root for ST_EstimatedExtent, and takes the statistics if that is empty. */
+void index_method_begin_file(SMgrRelation file, Oid method) {
+    if (method != GIST_AM_OID || smgrnblocks(file, MAIN_FORKNUM) > 0) return;
+    PGIOAlignedBlock root;
+    gistinitpage(root.data, F_LEAF);
+    smgrextend(file, MAIN_FORKNUM, GIST_ROOT_BLKNO, root.data, true);
+}
+
+static void check_method_of_extension(Relation index) {
+    char *method = psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam));
+    if (index->rd_index->indisunique || index->rd_index->indisexclusion)
+        refuse(psprintf("constraints with %s", method), "Use btree or gist.");
+    require_release_5(method);
+}
+
 static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
-    return table_is_stored(table) ? build_index(table, index, info) : original(index)->ambuild(table, index, info);
+    if (!table_is_stored(table)) return original(index)->ambuild(table, index, info);
+    if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
+    IndexBuildResult *counts = build_index(table, index, info);
+    index_method_begin_file(RelationGetSmgr(index), index->rd_rel->relam);
+    return counts;
 }
 
 static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,
@@ -56,6 +93,10 @@ static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid,
     bool is_alone = entry_insert(table, index, values, nulls, ctid_row(table, ctid), check);
     scratch_end();
     return is_alone;
+}
+
+static void end_inserts(Relation index, IndexInfo *info) {
+    if (!index_is_stored(index)) original(index)->aminsertcleanup(index, info);
 }
 
 static IndexBulkDeleteResult *delete_many(IndexVacuumInfo *info, IndexBulkDeleteResult *result,
@@ -167,12 +208,26 @@ Datum index_handler(PG_FUNCTION_ARGS) {
     routine->amvacuumcleanup = clean_up;
     routine->ambeginscan = begin_scan;
     routine->amrescan = rescan;
-    routine->amgetbitmap = fill_bitmap;
     routine->amendscan = end_scan;
+    if (routine->aminsertcleanup) routine->aminsertcleanup = end_inserts;
+    if (routine->amgetbitmap) routine->amgetbitmap = fill_bitmap;
     if (routine->amgettuple) routine->amgettuple = next_entry;
     if (routine->amcanreturn) routine->amcanreturn = can_return;
     if (routine->amgettreeheight) routine->amgettreeheight = tree_height;
     PG_RETURN_POINTER(routine);
+}
+
+Datum index_method_wrap(PGFunction handler, FunctionCallInfo fcinfo) {
+    Method *method = find_method(fcinfo->flinfo->fn_oid);
+    if (!method) {
+        MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+        method = palloc0_object(Method);
+        methods_of_extensions = lappend(methods_of_extensions, method);
+        MemoryContextSwitchTo(caller);
+    }
+    method->oid = fcinfo->flinfo->fn_oid;
+    method->handler = handler;
+    return index_handler(fcinfo);
 }
 
 /* These functions would read the index's file. On a stored table they have nothing to do. */

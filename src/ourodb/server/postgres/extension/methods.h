@@ -21,5 +21,11 @@ typedef struct {
     const Row *found; /* By the index scan, if the fetch belongs to one. */
 } IndexFetch;
 
+/* Calls the handler of an extension's index method, and keeps its callbacks away from stored tables. */
+Datum index_method_wrap(PGFunction handler, FunctionCallInfo fcinfo);
+
+/* Gives the local file of a stored index what other extensions expect there. */
+void index_method_begin_file(SMgrRelation file, Oid method);
+
 /* Replaces the functions that maintain GIN and BRIN indexes. */
 void index_method_init(void);

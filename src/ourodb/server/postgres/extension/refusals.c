@@ -3,6 +3,8 @@
 #include "refusals.h"
 
 #include "builtins.h"
+#include "libraries.h"
+#include "release.h"
 
 #include "access/xact.h"
 #include "nodes/parsenodes.h"
@@ -15,8 +17,8 @@
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
 #define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
 
-/* These keep nothing in the data folder that must last, and a test uses each. */
-static const char *const EXTENSIONS[] = {
+/* Those that a server of 0.3.0 can take over. */
+static const char *const FIRST_EXTENSIONS[] = {
     "bloom",   "btree_gin", "btree_gist", "citext",    "cube",     "earthdistance", "fuzzystrmatch",
     "hstore",  "intarray",  "isn",        "ltree",     "pg_stat_statements",
     "pg_trgm", "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
@@ -27,12 +29,11 @@ void refuse(const char *what, const char *hint) {
 }
 
 static void check_extension(const char *name) {
-    StringInfo names = makeStringInfo();
-    for (size_t i = 0; i < lengthof(EXTENSIONS); i++) {
-        if (strcmp(name, EXTENSIONS[i]) == 0) return;
-        appendStringInfo(names, "%s%s", i ? ", " : "", EXTENSIONS[i]);
+    for (size_t i = 0; i < lengthof(FIRST_EXTENSIONS); i++) {
+        if (strcmp(name, FIRST_EXTENSIONS[i]) == 0) return;
     }
-    refuse(psprintf("the extension \"%s\"", name), psprintf("It supports %s.", names->data));
+    require_release_5(psprintf("the extension \"%s\"", name));
+    libraries_check_available(name);
 }
 
 void refusals_check_statement(Node *statement) {

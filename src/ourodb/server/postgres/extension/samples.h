@@ -2,7 +2,7 @@
 
 #pragma once
 
-#include "rows.h"
+#include "cursor.h"
 
 #include "access/htup_details.h"
 #include "nodes/execnodes.h"
@@ -15,7 +15,11 @@ typedef struct {
     bool is_chosen[MaxHeapTuplesPerPage];
     BlockNumber offered_count; /* The method chooses among so many pages. */
     BlockNumber chosen_page;   /* Its latest choice, or InvalidBlockNumber after the last. */
+    Bitmapset *chosen_rows;    /* By an extension's method, for which each row is a page. */
 } Sample;
+
+/* Before the first row. An extension's method must know the table's size, so this counts the cursor's rows. */
+void sample_begin(Sample *sample, SampleScanState *node, const Cursor *cursor);
 
 /* Takes each row of the scan in turn. */
 bool sample_includes(Sample *sample, SampleScanState *node, Row row);

@@ -80,6 +80,7 @@ static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot
 static bool start_tablesample(TableScanDesc scan, SampleScanState *node) {
     if (((TableScan *)scan)->cursor->view.moment) return false;
     start_scan(scan);
+    sample_begin(((TableScan *)scan)->sample, node, ((TableScan *)scan)->cursor);
     return true;
 }
 
@@ -222,7 +223,7 @@ static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *li
     return true;
 }
 
-/* The built-in index methods never get here (index_method.c). */
+/* No index method gets here through its handler (index_method.c). */
 static double refuse_index_method(Relation table, Relation index, IndexInfo *info, bool syncs, bool takes_any,
                                   bool reports, BlockNumber first, BlockNumber count, IndexBuildCallback callback,
                                   void *state, TableScanDesc scan) {

@@ -1,0 +1,18 @@
+/* Where databases, columns and indexes come to depend on a locale. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "access/htup.h"
+#include "nodes/execnodes.h"
+#include "nodes/parsenodes.h"
+
+/* Stores the locales that the statement names, and adds the options that an ordinary server's templates would give. */
+void collations_prepare_database(CreatedbStmt *statement);
+
+/* Stores the locale of a catalog's new row, if that is a column or a type. */
+void collations_note_row(Oid catalog, HeapTuple row);
+
+/* Before an index is built: stores the locales of its expressions and predicate. */
+void collations_prepare_index(const IndexInfo *info);

@@ -1,0 +1,75 @@
+/* The program calls such a function through a slot that the dynamic linker has filled. The postmaster overwrites the
+ * slot, and the backends inherit it.
+ *
+ * Source: the Linux manual's elf(5) and dl_iterate_phdr(3).
+ */
+
+#include "imports.h"
+
+#include <link.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+typedef struct dl_phdr_info Program;
+
+#if SIZEOF_VOID_P == 8
+#define SYMBOL_NUMBER ELF64_R_SYM
+#else
+#define SYMBOL_NUMBER ELF32_R_SYM
+#endif
+
+static int take_first(Program *object, size_t size, void *program) {
+    memcpy(program, object, Min(size, sizeof *object));
+    return true;
+}
+
+static ElfW(Phdr) segment(const Program *program, ElfW(Word) type) {
+    for (int i = 0; i < program->dlpi_phnum; i++) {
+        if (program->dlpi_phdr[i].p_type == type) return program->dlpi_phdr[i];
+    }
+    return (ElfW(Phdr)){0};
+}
+
+static uintptr_t dynamic_value(const Program *program, int tag) {
+    const ElfW(Dyn) *entry = (void *)(program->dlpi_addr + segment(program, PT_DYNAMIC).p_vaddr);
+    while (entry->d_tag != DT_NULL && entry->d_tag != tag) entry++;
+    return entry->d_tag == tag ? entry->d_un.d_val : 0;
+}
+
+/* Only some linkers add the program's base. */
+static const void *dynamic_table(const Program *program, int tag) {
+    uintptr_t address = dynamic_value(program, tag);
+    return (void *)(address < program->dlpi_addr ? program->dlpi_addr + address : address);
+}
+
+static void overwrite(const Program *program, uintptr_t offset, pg_funcptr_t replacement) {
+    size_t page_bytes = sysconf(_SC_PAGESIZE);
+    ElfW(Phdr) sealed = segment(program, PT_GNU_RELRO);
+    bool is_sealed = offset >= sealed.p_vaddr && offset < TYPEALIGN_DOWN(page_bytes, sealed.p_vaddr + sealed.p_memsz);
+    void *page = (void *)TYPEALIGN_DOWN(page_bytes, program->dlpi_addr + offset);
+    if (is_sealed && mprotect(page, page_bytes, PROT_READ | PROT_WRITE) != 0)
+        elog(FATAL, "the server's table of imports can't be changed: %m");
+    *(volatile pg_funcptr_t *)(program->dlpi_addr + offset) = replacement;
+    if (is_sealed) mprotect(page, page_bytes, PROT_READ);
+}
+
+void import_replace(const char *name, pg_funcptr_t replacement) {
+    Program program;
+    dl_iterate_phdr(take_first, &program);
+    const ElfW(Sym) *symbols = dynamic_table(&program, DT_SYMTAB);
+    const char *names = dynamic_table(&program, DT_STRTAB);
+    /* A relocation with an addend begins like one without. */
+    size_t step = dynamic_value(&program, DT_RELA) ? sizeof(ElfW(Rela)) : sizeof(ElfW(Rel));
+    const int tables[][2] = {{DT_JMPREL, DT_PLTRELSZ}, {DT_RELA, DT_RELASZ}, {DT_REL, DT_RELSZ}};
+    bool is_found = false;
+    for (size_t i = 0; i < lengthof(tables); i++) {
+        const char *table = dynamic_table(&program, tables[i][0]);
+        for (size_t at = 0, size = dynamic_value(&program, tables[i][1]); at < size; at += step) {
+            const ElfW(Rel) *slot = (const void *)(table + at);
+            if (strcmp(names + symbols[SYMBOL_NUMBER(slot->r_info)].st_name, name) != 0) continue;
+            overwrite(&program, slot->r_offset, replacement);
+            is_found = true;
+        }
+    }
+    if (!is_found) elog(FATAL, "incompatible library \"ourodb\": the server doesn't import %s", name);
+}

@@ -1,0 +1,8 @@
+/* Replaces functions that the server's program takes from the C library, for which PostgreSQL has no hook. */
+
+#pragma once
+
+#include "postgres.h"
+
+/* Only at the server's start. The extension and other libraries still call the original by its name. */
+void import_replace(const char *name, pg_funcptr_t replacement);
