@@ -71,13 +71,17 @@ ON_OTHER_ROWS = (
     ),
     (
         "BEFORE INSERT",
-        "BEGIN INSERT INTO t (id, v) VALUES (900 + NEW.v, NEW.v);\n"
-        "EXCEPTION WHEN unique_violation THEN NEW.n := 9; END",
+        (
+            "BEGIN INSERT INTO t (id, v) VALUES (900 + NEW.v, NEW.v);\n"
+            "EXCEPTION WHEN unique_violation THEN NEW.n := 9; END"
+        ),
     ),
     (
         "BEFORE INSERT OR UPDATE",
-        "BEGIN UPDATE t SET n = n + 1 WHERE id = NEW.id - 1; PERFORM NEW.s::int;\n"
-        "EXCEPTION WHEN data_exception THEN NULL; END",
+        (
+            "BEGIN UPDATE t SET n = n + 1 WHERE id = NEW.id - 1; PERFORM NEW.s::int;\n"
+            "EXCEPTION WHEN data_exception THEN NULL; END"
+        ),
     ),
 )
 ON_OWN_ROW = (
@@ -117,9 +121,11 @@ class Schema:
         made = [f"CREATE TABLE t ({columns}, {self.second_key})"]
         if self.is_partitioned:
             made = [
-                f"CREATE TABLE t ({columns}) PARTITION BY RANGE (id);\n"
-                "CREATE TABLE t1 PARTITION OF t (UNIQUE (k)) FOR VALUES FROM (0) TO (MAXVALUE);\n"
-                "CREATE TABLE t2 PARTITION OF t (UNIQUE (k)) DEFAULT"
+                (
+                    f"CREATE TABLE t ({columns}) PARTITION BY RANGE (id);\n"
+                    "CREATE TABLE t1 PARTITION OF t (UNIQUE (k)) FOR VALUES FROM (0) TO (MAXVALUE);\n"
+                    "CREATE TABLE t2 PARTITION OF t (UNIQUE (k)) DEFAULT"
+                )
             ]
         return [*made, "CREATE TABLE c (parent int, w int)", "CREATE TABLE log (what name, a int, b int)"]
 

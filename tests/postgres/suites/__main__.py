@@ -10,7 +10,7 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from tests.harness.authorities import hide_authorities
-from tests.postgres.suites import django, isolation, regression, sqlalchemy
+from tests.postgres.suites import django, isolation, regression, short_regression, sqlalchemy
 from tests.postgres.suites.servers import SANITIZING_COMPILER, Server, three_nodes
 
 from ourodb.server.postgres.programs import fetch_programs
@@ -27,7 +27,9 @@ def arguments() -> argparse.Namespace:
     server = parser.add_mutually_exclusive_group()
     server.add_argument("--url", help="a superuser's, of a server for tests: suites drop databases and roles")
     server.add_argument("--sanitizers", action="store_true", help="build the extension with ASan and UBSan")
-    parser.add_argument("--tiny", action="store_true", help="make the inner bounds of the nodes tiny")
+    parser.add_argument(
+        "--tiny", action="store_true", help="tiny inner bounds, and short tables for regression"
+    )
     given = parser.parse_args()
     if given.tiny and given.url:
         parser.error("--tiny needs nodes of its own, so it can't go with --url")
@@ -39,7 +41,7 @@ def arguments() -> argparse.Namespace:
 
 
 def holds(name: str, given: argparse.Namespace) -> bool:
-    suite = SUITES[name]
+    suite = short_regression if given.tiny and name == "regression" else SUITES[name]
     folder = REPORTS / (name + "-sanitizers" * given.sanitizers + "-tiny" * given.tiny)
     folder.mkdir(parents=True, exist_ok=True)
     plain = suite.baseline(given.only)

@@ -7,7 +7,7 @@ import itertools
 import re
 import tempfile
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.postgres.packages import cached, call, postgres_tests
@@ -41,13 +41,17 @@ def scheduled(schedule: Path, only: Sequence[str]) -> list[str]:
     return [name for name in names if not only or name in only]
 
 
+def originals() -> Path:
+    return postgres_tests() / "regress"
+
+
 def _scripts(only: Sequence[str]) -> list[str]:
-    names = scheduled(postgres_tests() / "regress" / "parallel_schedule", only and ["test_setup", *only])
+    names = scheduled(originals() / "parallel_schedule", only and ["test_setup", *only])
     return [name for name in names if name not in NOT_RUN]
 
 
-def _script(name: str) -> Path:
-    return postgres_tests() / "regress" / "sql" / f"{name}.sql"
+def _script(folder: Path, name: str) -> Path:
+    return folder / "sql" / f"{name}.sql"
 
 
 def _build_functions(folder: Path) -> None:
@@ -55,10 +59,10 @@ def _build_functions(folder: Path) -> None:
     (folder / "xlocale.h").touch()
     includes = call(PROGRAMS / "pg_config", "--includedir-server", "--includedir").splitlines()
     options = ["-shared", "-fPIC", "-fwrapv", "-D_GNU_SOURCE", *(f"-I{one}" for one in [*includes, folder])]
-    call("cc", *options, postgres_tests() / "regress" / "regress.c", "-o", folder / "regress.so")
+    call("cc", *options, originals() / "regress.c", "-o", folder / "regress.so")
 
 
-def run(server: Server, only: Sequence[str]) -> Outcomes:
+def run(server: Server, only: Sequence[str], files: Callable[[], Path] = originals) -> Outcomes:
     server.renew("regression")
     # Scripts choose what they run by the collations, and a plain server has only those of its machine.
     added = f"oid >= {FREE_OIDS.start} AND oid < {FREE_OIDS.stop}"
@@ -71,20 +75,21 @@ def run(server: Server, only: Sequence[str]) -> Outcomes:
         Path(scratch, "results").chmod(0o777)
         variables = STYLES | {
             "PGDATABASE": "regression",
-            "PG_ABS_SRCDIR": str(postgres_tests() / "regress"),
+            "PG_ABS_SRCDIR": str(files()),
             "PG_ABS_BUILDDIR": scratch,
             "PG_LIBDIR": str(cached("regression-functions", _build_functions)),
             "PG_DLSUFFIX": ".so",
         }
         for name in _scripts(only):
             variables["PGAPPNAME"] = f"pg_regress/{name}"
-            transcript = server.client(name, PSQL, variables, SCRIPT_S, script=_script(name))
+            transcript = server.client(name, PSQL, variables, SCRIPT_S, script=_script(files(), name))
             outcomes[name] = transcript.replace(scratch, "SCRATCH")
     return outcomes
 
 
-def baseline(only: Sequence[str]) -> Outcomes:
-    return on_plain("regression", _scripts(only), lambda server: run(server, only), autovacuum="on")
+def baseline(only: Sequence[str], files: Callable[[], Path] = originals) -> Outcomes:
+    selection = [files().name, *_scripts(only)]
+    return on_plain("regression", selection, lambda server: run(server, only, files), autovacuum="on")
 
 
 def difference(plain: str, ours: str) -> list[str]:
@@ -96,11 +101,12 @@ def _described(name: str, statement: Statement) -> str:
     return "\n".join([f"=== {statement.kind} {name}:{statement.line}", statement.text, *lines])
 
 
-def judge(plain: Outcomes, ours: Outcomes) -> Verdict:
+def judge(plain: Outcomes, ours: Outcomes, files: Callable[[], Path] = originals) -> Verdict:
     """The report also has the rows that differ in order despite an ORDER BY; only ties may cause that."""
     counts, differences = Counter(), []
     for name, transcript in plain.items():
-        for statement in compare(_script(name).read_bytes().decode(errors="replace"), transcript, ours[name]):
+        script = _script(files(), name).read_bytes().decode(errors="replace")
+        for statement in compare(script, transcript, ours[name]):
             counts[statement.kind] += 1
             is_unordered = statement.kind == ORDER and "order by" not in statement.text.lower()
             if statement.kind not in (SAME, PLAN) and not is_unordered:
