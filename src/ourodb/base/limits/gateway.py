@@ -82,8 +82,9 @@ SIZES_KEPT_MAX: Final = 50_000
 """Spaces whose sizes a gateway keeps."""
 
 RELATIONS_REST_FACTOR: Final = 20
-RELATIONS_REST_OWED_MS_MAX: Final = 300_000
-"""A survey of PostgreSQL's tables owes a rest of this multiple of its time. None begins while more is owed."""
+"""A survey of PostgreSQL's tables owes a rest of this multiple of its time. A caller begins none while more is owed
+than this multiple of its own wait, so an open page leaves ``ouro tables`` its turn.
+"""
 
 RELATIONS_TABLES_SECONDS_MAX: Final = 20
 RELATIONS_RANGES_SECONDS_MAX: Final = 5

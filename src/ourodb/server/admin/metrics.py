@@ -25,11 +25,11 @@ from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
 from ourodb.replication.detours import broken_links
 from ourodb.server.admin.activity import Activity
+from ourodb.server.admin.activity_file import COMMANDS, ERRORS, OUTCOMES, WAITS
 from ourodb.server.admin.backups import is_overdue
 from ourodb.server.admin.postgres import LocalServer, candidates
 from ourodb.server.net.clients import ClientServer
 from ourodb.server.net.peers import PeerTransport
-from ourodb.server.postgres.activity_file import COMMANDS, ERRORS, OUTCOMES, WAITS
 from ourodb.storage.engine.inventory import DataFile
 from ourodb.storage.engine.rocks import RocksStore
 

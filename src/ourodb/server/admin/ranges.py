@@ -328,15 +328,13 @@ def _bound_of(text: str, keyspace: Keyspace) -> bytes:
         if bound is None:
             raise ValueError("nothing comes after it")
         return bound
-    if keyspace.name == CLOSED_KEYSPACE:
-        text = text.removesuffix("...")
     return type_.encode_ordered(printed_value(type_, text))
 
 
 def printed_value(type_: CqlType, text: str) -> bytes:
     """Parse a key's value, bare or as reports print it: in quotes, or with 0x. Raises as ``CqlType.parse``."""
     if isinstance(type_, BlobType) and text[:2].lower() == "0x":
-        text = text[2:]
+        text = text[2:].removesuffix("...")
     elif re.fullmatch("'(?:[^']|'')*'", text):
         text = text[1:-1].replace("''", "'")
     return type_.parse(text)

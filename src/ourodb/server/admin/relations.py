@@ -23,7 +23,7 @@ from ourodb.replication.ranges.open_transactions.requests import Refused
 from ourodb.replication.ranges.open_transactions.rows import position_of
 from ourodb.replication.ranges.open_transactions.sizes import Scales, parts_of, scan_newest
 from ourodb.replication.ranges.open_transactions.weighing import Page, Scanner, Size, total
-from ourodb.server.postgres.stored_names import Relation, read_databases, read_relations
+from ourodb.server.admin.stored_names import Relation, read_databases, read_relations
 
 UNFINISHED: Final = "the node is still measuring them"
 TAKEN_OVER: Final = "PostgreSQL has just started anew"
@@ -62,7 +62,8 @@ class Relations:
 
     async def refresh(self, seconds_max: float) -> str | None:
         """Begin a survey unless the last ones took long, and wait for it. Return why the list may be outdated."""
-        rest_ms = self._rested_at_ms - self._node.peers.now_ms() - limits.RELATIONS_REST_OWED_MS_MAX
+        credit_ms = round(1000 * seconds_max * limits.RELATIONS_REST_FACTOR)
+        rest_ms = self._rested_at_ms - self._node.peers.now_ms() - credit_ms
         if self._survey_ended is None and rest_ms > 0:
             return (
                 self._problem or f"measuring takes long, so the node does it again in {rest_ms // 1000 + 1} s"

@@ -25,6 +25,13 @@ from ourodb.client.keys import KeyClient
 from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.errors import OuroError
 from ourodb.replication.ranges.open_transactions.protocol import LEVEL
+from ourodb.server.admin.stored_names import (
+    DATABASES_PREFIX,
+    FIRST_USER_OID,
+    HEADER_LENGTH_AT,
+    INITIAL_DATABASES,
+    ROW_DELETED,
+)
 from ourodb.server.postgres import collations
 
 FIRST_FORMAT: Final = 1
@@ -36,17 +43,10 @@ FORMAT_KEY: Final = SPACE.pack(0, 1) + b"format"
 IMAGE_PREFIX: Final = SPACE.pack(0, 1) + b"image"
 GLIBC_KEY: Final = SPACE.pack(0, 1) + b"locale"
 """Has the version of the image's collations (``extension/locales.h``)."""
-DATABASES_PREFIX: Final = SPACE.pack(0, 2) + b"r" + (1262).to_bytes(4)
-"""Of the rows of pg_database."""
 OID_CEILING_KEY: Final = SPACE.pack(0, 3)
-ROW_DELETED: Final = b"-"
 IMAGE_PIECE_BYTES: Final = 128 << 10
 
-FIRST_USER_OID: Final = 16384
 SHARED_CATALOGS: Final = 0
-INITIAL_DATABASES: Final = {1: b"template1", 4: b"template0", 5: b"postgres"}
-HEADER_LENGTH_AT: Final = 22
-"""In a heap tuple. After the header, a row of pg_database has its OID and its name."""
 
 MISFIT: Final = re.compile(
     r'(?:incompatible library "[^"]*": |could not load library .*: (?=undefined symbol))(.*)'

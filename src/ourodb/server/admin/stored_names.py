@@ -13,14 +13,14 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.ranges.open_transactions.spaces import end_of
 from ourodb.replication.ranges.open_transactions.weighing import Scanner
-from ourodb.server.postgres.folder import (
-    DATABASES_PREFIX,
-    FIRST_USER_OID,
-    HEADER_LENGTH_AT,
-    INITIAL_DATABASES,
-    ROW_DELETED,
-    SPACE,
-)
+
+DATABASES_PREFIX: Final = (2).to_bytes(8) + b"r" + (1262).to_bytes(4)
+"""Of the rows of pg_database."""
+ROW_DELETED: Final = b"-"
+FIRST_USER_OID: Final = 16384
+INITIAL_DATABASES: Final = {1: b"template1", 4: b"template0", 5: b"postgres"}
+HEADER_LENGTH_AT: Final = 22
+"""In a heap tuple. After the header, a row of pg_database has its OID and its name."""
 
 PG_CLASS: Final = 1259
 PG_INDEX: Final = 2610
@@ -54,7 +54,7 @@ def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
 
 def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWork[list[Relation]]:
     """Those of one database that have a space."""
-    prefix = SPACE.pack(database, 0) + b"r"
+    prefix = database.to_bytes(4) + bytes(4) + b"r"
     classes = yield from _rows(scan, prefix + PG_CLASS.to_bytes(4), CLASS, {})
     indexes = yield from _rows(scan, prefix + PG_INDEX.to_bytes(4), INDEX, {})
     schemas = yield from _names(scan, prefix + PG_NAMESPACE.to_bytes(4), INITIAL_SCHEMAS)
@@ -64,7 +64,7 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
         if oid >= FIRST_USER_OID and kind in KINDS and schema in schemas and table in classes:
             names = database_name, schemas[schema], _text(name)
             called = "primary key" if is_primary else KINDS[kind]
-            found.append(Relation(*names, called, _text(classes[table][0]), SPACE.pack(database, storage)))
+            found.append(Relation(*names, called, _text(classes[table][0]), prefix[:4] + storage.to_bytes(4)))
         yield 1
     return found
 
