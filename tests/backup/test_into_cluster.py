@@ -56,7 +56,9 @@ def test_one_node_to_three_and_back(source: Source, tmp_path: Path) -> None:
         one_by_one = ("--keyspace", "single=again", "--replication", "3", "--consistency", "ONE", "--json")
         for number, snapshot in enumerate(snapshots):
             merge = ["--merge"] if number else []
-            report = answer(ouro_here("restore", snapshot, *into(target), *one_by_one, *merge))
+            done = ouro_here("restore", snapshot, *into(target), *one_by_one, *merge)
+            report = json.loads(done.stdout)
+            assert (done.returncode, report["incomplete"]) == (1, ["again"])
             assert any(re.match(r"\d+% of the rows of keyspace single", one) for one in report["warnings"])
         assert_same(source.view, view(session, "again", ConsistencyLevel.ONE))
         # The deletions have come as well.

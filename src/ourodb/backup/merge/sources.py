@@ -67,11 +67,14 @@ def merge_snapshots(sender: Sender) -> dict[str, Any]:
                 )
         manifests = [copy.manifest for copy in copies]
         made_us = max(manifest.created_us for manifest in manifests)
+        incomplete = []
         for choice in choices:
             saved = newest.schema.keyspaces[choice.source]
-            warnings += snapshots.gaps(saved, manifests)
+            if gaps := list(snapshots.gaps(saved, manifests)):
+                warnings += gaps
+                incomplete.append(choice.name)
             sender.add(choice, saved, made_us, partial(snapshots.scans, copies, saved, warnings))
-        return sender.run(partial(snapshots.is_of, manifests[0]))
+        return sender.run(partial(snapshots.is_of, manifests[0])) | {"incomplete": incomplete}
 
 
 def _can_merge(sender: Sender, choice: Selection, choices: int) -> bool:

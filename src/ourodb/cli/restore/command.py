@@ -165,7 +165,7 @@ def restore(
         if cancel:
             reports.cancel(options, addresses, as_json=json)
         elif is_merge or not of_backups:
-            reports.merge(options, addresses, of_backups=of_backups, as_json=json)
+            return reports.merge(options, addresses, of_backups=of_backups, as_json=json)
         else:
             reports.load(options, addresses, as_json=json)
     except (RestoreError, AdminError, LayoutError, OuroError, OSError) as error:

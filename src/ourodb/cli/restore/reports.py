@@ -67,7 +67,8 @@ def cancel(options: RestoreOptions, addresses: Sequence[str], *, as_json: bool) 
     say_result({"cancelled": running.id, "target": running.target}, text, as_json=as_json)
 
 
-def merge(options: RestoreOptions, addresses: Sequence[str], *, of_backups: bool, as_json: bool) -> None:
+def merge(options: RestoreOptions, addresses: Sequence[str], *, of_backups: bool, as_json: bool) -> int:
+    """Return the exit code: 1 if the snapshots lack a part of a keyspace."""
     with _stage_bars() as progress:
         sender = Sender(options, addresses, progress)
         if of_backups:
@@ -81,7 +82,10 @@ def merge(options: RestoreOptions, addresses: Sequence[str], *, of_backups: bool
     read = f"{report['records']:,} records, {size(report['bytes'])}"
     text = f"restored {names}: sent {report['sent']:,} of {read}, in {report['seconds']:.1f} s"
     warnings = [f"! {warning}" for warning in report["warnings"]]
+    if incomplete := report.get("incomplete"):
+        text += f"\nthat is only a part of {listed(incomplete)}; add the other nodes' snapshots with --merge"
     say_result(report, *warnings, *_moments(found, "read"), text, as_json=as_json)
+    return 1 if incomplete else 0
 
 
 def into_folder(path: str, data: str, *, as_json: bool) -> None:
