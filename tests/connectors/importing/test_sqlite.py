@@ -250,3 +250,13 @@ def test_mistakes_are_named(database: Callable[[str], Database], tmp_path: Path)
     db.run("ALTER TABLE t DROP COLUMN v")
     with pytest.raises(ImportProblem, match="no such column: v"):
         db.read("t")
+
+
+def test_each_generated_column_has_its_own_formula(database: Callable[[str], Database]) -> None:
+    db = database(
+        "CREATE TABLE t (n INT CHECK (n > 0), a INT GENERATED ALWAYS AS (abs(n)) STORED, [as (] TEXT"
+        " generated always as /* ( */ (n || ')'), c AS(CAST(n AS CHAR(3))), CHECK (n < 9))"
+    )
+    assert {one.detail: one.name for one in db.description.leftovers} == {
+        "abs(n)": "a", "n || ')'": "as (", "CAST(n AS CHAR(3))": "c", "n > 0": "", "n < 9": "",
+    }  # fmt: skip

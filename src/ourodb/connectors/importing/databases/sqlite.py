@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +29,10 @@ from ourodb.connectors.importing.source import (
 from ourodb.connectors.problems import ImportProblem
 
 _ROWID: Final = "rowid"
+_TOKEN: Final = re.compile(
+    r"""(?P<comment>--[^\n]*|/\*.*?\*/)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|[\w$\x80-\U0010ffff]+|\S""",
+    re.DOTALL,
+)
 _SHADOWS: Final = {
     "fts3": ("content", "segments", "segdir", "stat"),
     "fts4": ("content", "segments", "segdir", "stat", "docsize"),
@@ -89,7 +94,10 @@ class SqliteSource:
                 f"These have keys of their own, so their rowids aren't imported: {', '.join(keyed)}."
             )
         leftovers = (
-            *reflected.leftovers,
+            *(
+                replace(one, detail=self._formulas(one.table)[one.name]) if one.kind == "generated" else one
+                for one in reflected.leftovers
+            ),
             *(Leftover("sequence", column, table) for table, column in aliases.items()),
             *(Leftover("trigger", name, table) for name, table in triggers),
             *(
@@ -105,6 +113,20 @@ class SqliteSource:
             options=units | self._units | rowids,
             notes=tuple(notes),
         )
+
+    def _formulas(self, table: str) -> dict[str, str]:
+        """Of the generated columns. SQLAlchemy's pattern misses the short form, and runs on to the end of a line."""
+        [(text,)] = self._file.ask("SELECT sql FROM sqlite_master WHERE type = 'table' AND name = ?", table)
+        formulas, depth, start = [], 0, 0
+        for before, token in pairwise(one for one in _TOKEN.finditer(text) if not one["comment"]):
+            depth += {"(": 1, ")": -1}.get(token[0], 0)
+            if (depth, before[0].upper(), token[0]) == (2, "AS", "("):
+                start = token.end()
+            elif start and depth == 1:
+                formulas.append(text[start : token.start()])
+                start = 0
+        names = self._file.ask("SELECT name FROM pragma_table_xinfo(?) WHERE hidden > 1 ORDER BY cid", table)
+        return {name: formula for (name,), formula in zip(names, formulas, strict=True)}
 
     def _surveyed(self, table: SourceTable, units: dict[str, str], notes: list[str]) -> SourceTable:
         """Give the columns their types, by the first rows."""
