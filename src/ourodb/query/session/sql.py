@@ -34,6 +34,7 @@ from ourodb.errors import (
     Unauthorized,
 )
 from ourodb.query.analysis.restrictions.statement import NEEDS_FILTERING
+from ourodb.query.coordinator import paging
 from ourodb.query.coordinator.moments import ReadMoments
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.compiler import Compiler, is_long
@@ -157,6 +158,9 @@ class SqlStatements:
         query = decode_query(version, body)
         parameters = query.parameters
         keyspace = parameters.keyspace or session.keyspace
+        if parameters.paging_state and parameters.paging_state[0] == paging.VERSION:
+            # CQL gave the earlier pages, and the schema has changed since. SQL's states begin with a zero.
+            return False
         if not self.takes(query.statement, keyspace, error):
             return False
         refusal = _meant_as_cql(query.statement, error)
