@@ -23,8 +23,10 @@ from ourodb.cql.wire import codes
 from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import (
+    AlreadyExists,
     ConfigurationException,
     CqlSyntaxError,
+    FunctionFailure,
     InvalidRequest,
     ProtocolError,
     RequestError,
@@ -34,7 +36,15 @@ from ourodb.errors import (
 VERSION: Final = 4
 """Of the protocol. It has no checksums to compute, and every server since Cassandra 2.2 speaks it."""
 
-REFUSALS: Final = (InvalidRequest, CqlSyntaxError, Unauthorized, ConfigurationException, ProtocolError)
+REFUSALS: Final = (
+    InvalidRequest,
+    CqlSyntaxError,
+    Unauthorized,
+    ConfigurationException,
+    ProtocolError,
+    AlreadyExists,
+    FunctionFailure,
+)
 """Errors that another try won't change."""
 
 _HANDSHAKE_SECONDS: Final = 5

@@ -68,7 +68,8 @@ def test_pandas_and_duckdb_read_every_type(every_type, table, ending, capsys):
         "csv": lambda path: pd.read_csv(path, dtype=str),
         "jsonl": lambda path: pd.read_json(path, lines=True, dtype=False),
     }
-    assert read[ending](path).shape == (count, 1 + len(NAMES))
+    spelled = sum("its own spelling" in note for note in report["notes"])
+    assert read[ending](path).shape == (count, 1 + len(NAMES) + spelled)
     # DuckDB takes the fields a and A of an object for the same.
     source = "read_json('it''s.jsonl', maximum_depth = 1)" if ending == "jsonl" else f"'it''s.{ending}'"
     assert duckdb.sql(f"SELECT count(DISTINCT hash(file)) FROM {source} file").fetchall() == [(count,)]
@@ -108,7 +109,7 @@ def test_late_values_choose_the_types_too(numbers):
     outcome = run(f"{numbers.name}.late", Target(Path("a.parquet"), "parquet"), numbers.access, display)
     assert (outcome.rows, len(display.said)) == (19, 1)
     assert rows_of("a.parquet") == [
-        (0, c, "1.5" + "0" * (c == 18), 0.25 if c == 9 else None) for c in range(19)
+        (0, c, 1.5, 0.25 if c == 9 else None, "1.5" + "0" * (c == 18)) for c in range(19)
     ]
 
 
@@ -224,6 +225,21 @@ def test_the_export_goes_on_when_its_node_dies(frail_ring):
     run(f"{keyspace.name}.numbers", Target(Path("a.parquet"), "parquet"), keyspace.access, display)
     assert not victim.alive()
     assert sorted(rows_of("a.parquet")) == NUMBERS
+
+
+@pytest.mark.parametrize("source", ["ks.numbers", "SELECT id, n FROM ks.numbers"])
+def test_a_column_that_is_dropped_between_two_pages_is_named(node, source, monkeypatch, capsys):
+    keyspace, page = Keyspace(node, "").with_numbers(12), Client.page
+
+    def after_the_drop(link, statement, parameters):
+        if statement.startswith("SELECT id, n") and parameters.paging_state:
+            keyspace.cql("ALTER TABLE ks.numbers DROP n")
+        return page(link, statement, parameters)
+
+    monkeypatch.setattr(Client, "page", after_the_drop)
+    assert keyspace.ouro("export", source, "a.csv") == 2
+    assert "columns have changed meanwhile" in " ".join(capsys.readouterr().err.split())
+    assert files() == []
 
 
 def test_a_table_that_is_made_anew_fails_the_export(node):

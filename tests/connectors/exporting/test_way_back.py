@@ -1,7 +1,10 @@
 """If this fails, a table that was exported and imported has other values, types or keys than before."""
 
 import gzip
+import subprocess
+import sys
 from contextlib import closing
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
@@ -119,3 +122,60 @@ def test_a_changed_file_is_surveyed(every_type):
     lines, parquet = (open_source(name).describe() for name in ("a.csv", "a.parquet"))
     assert [one.tables[0].columns[0].cql_type for one in (lines, parquet)] == ["decimal", "double"]
     assert "changed since it was exported" in lines.notes[0]
+
+
+@pytest.mark.parametrize(
+    ("texts", "kind", "more"),
+    [
+        (["-7.5", "-12.125", "100", "0"], Decimal, []),
+        (["3.0", "0.0", "0.0000000012"], Decimal, []),
+        (["1E+3", "1.0E+4", "25"], Decimal, []),
+        (["1.5", "1.50", "0.000"], Decimal, ["x_text_2", "xs_text"]),
+        (["9" * 36, "-0.25", "8" * 35 + ".5"], Decimal, []),
+        (["9" * 37, "-0.25"], str, []),
+    ],
+)
+def test_decimals_are_numbers_in_parquet_and_return_with_their_places(every_type, texts, kind, more):
+    import pyarrow.parquet as pq
+
+    table, other = new_name(), new_name()
+    every_type.cql(
+        f'CREATE TABLE ks.{table} (x decimal PRIMARY KEY, "X_text" int, xs list<decimal>)',
+        *(f"INSERT INTO ks.{table} (x, xs) VALUES ({text}, [{text}])" for text in texts),
+    )
+    assert every_type.ouro("export", f"ks.{table}", "a.parquet") == 0
+    columns = pq.read_table("a.parquet").to_pydict()
+    assert (sorted(columns["x"]), list(columns)[3:]) == (sorted(map(kind, texts)), more)
+    assert every_type.ouro("import", "a.parquet", "--into", f"ks.{other}", "--yes") == 0
+    assert contents(every_type, every_type.name, other) == contents(every_type, every_type.name, table)
+
+
+@pytest.mark.thorough
+def test_the_nested_values_of_cqlsh_return(node):
+    values = {
+        "set<text>": "{'', 'it''s, {a}: \"b\"', 'null', 'c\\n\nö'}",
+        "list<text>": "['b', 'a', 'b']",
+        "map<time, date>": "{'01:02:03.000000004': '2024-02-29'}",
+        "map<int, frozen<set<boolean>>>": "{10: {true, false}, -2: {}}",
+        "list<timestamp>": "[1700000000123]",
+        "list<blob>": "[0x00ff, 0x]",
+        "map<uuid, inet>": "{d2177dd0-eaa2-11de-a572-001b779c76e3: '::1'}",
+        "list<double>": "[NaN, -Infinity, 1e30, 0.1]",
+        "tuple<decimal, text, duration>": "(1.50, ')', 1y2d)",
+        "list<frozen<place>>": "[{zip: 7}, {\"Town\": 'Wels'}]",
+        "place": "{zip: 1, \"Town\": ''}",
+    }
+    keyspace, names = Keyspace(node, ""), [f"c{number}" for number in range(len(values))]
+    columns = ", ".join(map("{} {}".format, names, values))
+    keyspace.cql(
+        'CREATE TYPE ks.place (zip int, "Town" text)',
+        *(f"CREATE TABLE ks.{table} (id int PRIMARY KEY, {columns})" for table in "ab"),
+        f"INSERT INTO ks.a (id, {', '.join(names)}) VALUES (1, {', '.join(values.values())})",
+        "INSERT INTO ks.a (id) VALUES (2)",
+    )
+    copy = f"COPY {keyspace.name}.a TO 'a.csv' WITH HEADER = true AND NUMPROCESSES = 1"
+    subprocess.run(
+        [Path(sys.executable).with_name("cqlsh"), node.host, str(node.port), "-e", copy], check=True
+    )
+    assert keyspace.ouro("import", "a.csv", "--into", "ks.b", "--yes") == 0
+    assert contents(keyspace, keyspace.name, "b") == contents(keyspace, keyspace.name, "a")

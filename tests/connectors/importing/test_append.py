@@ -2,13 +2,16 @@
 
 import io
 import json
+import re
 import sys
 from pathlib import Path
 
+import duckdb
 import pytest
 from tests.connectors.importing.imports import Import, Lines, new_name
 
 from ourodb.base import limits
+from ourodb.cli.exporting import export
 from ourodb.cli.importing import import_
 from ourodb.connectors.importing import plan_file
 from ourodb.connectors.importing.plan import Plan
@@ -29,6 +32,10 @@ class Keyspace(Import):
         code = import_([name], hosts=f"{host}:{port}", **wishes | flags)
         self.said = " ".join("".join(self.capsys.readouterr()).split())
         return code
+
+    def export(self, source, name):
+        [(host, port)] = self.access.hosts
+        assert export(source.replace("ks.", f"{self.plan.keyspace}."), name, hosts=f"{host}:{port}") == 0
 
     def rows(self, columns="*"):
         return sorted(tuple(row.values()) for row in self.cql(f"SELECT JSON {columns} FROM ks.t"))
@@ -175,3 +182,115 @@ def test_standard_input_leaves_nothing_behind(shop, monkeypatch, tmp_path):
     assert json.loads(shop.said)["is_whole"]
     assert shop.rows() == [(1, "Rex"), (2, "Tom")]
     assert not list(tmp_path.iterdir())
+
+
+VISITS = "kind,n\nx,1\nx,1\ny,2\ny,3\n"
+
+
+@pytest.mark.parametrize(
+    ("ending", "recognized"), [("csv", 2), ("csv", 1000), ("jsonl", 1000), ("parquet", 1000)]
+)
+def test_the_file_that_made_a_table_without_a_key_adds_nothing(shop, monkeypatch, ending, recognized):
+    monkeypatch.setattr(limits, "FILE_RECOGNIZED_ROWS_MAX", recognized)
+    Path("visits.txt").write_text(VISITS)
+    for name in "at":
+        duckdb.sql(f"COPY (FROM read_csv('visits.txt')) TO '{name}.{ending}'")
+    assert [shop.load(f"t.{ending}", into=""), shop.load(f"t.{ending}"), len(shop.rows())] == [0, 0, 4]
+    assert [shop.load(f"*.{ending}"), shop.load(f"*.{ending}", mend=True), len(shop.rows())] == [0, 0, 8]
+    assert [shop.load("short.csv", "kind,n\nx,1\nx,1\n"), len(shop.rows())] == [0, 10]
+
+
+def test_the_operator_decides_about_a_file_that_resembles_the_first(shop):
+    assert shop.load("t.csv", VISITS, into="") == 0
+    assert shop.load("copy.csv", VISITS) == 2
+    same, new = re.findall(r"row_base=\d+", shop.said)
+    assert [shop.load("copy.csv", option=[new]), len(shop.rows())] == [0, 8]
+    assert shop.load("t.csv", VISITS + "z,4\n") == 2
+    assert [shop.load("t.csv", option=[same]), len(shop.rows())] == [0, 9]
+    shop.cql("UPDATE ks.t SET n = 7 WHERE ouro_row = 1")
+    assert shop.load("t.csv") == 2
+
+
+@pytest.mark.parametrize(("name", "rows"), [("day", 4), ("order_no", 3)])
+def test_only_a_name_makes_the_key_of_a_series(shop, name, rows):
+    assert shop.load("a.csv", f"{name},n\n1,5\n2,6\n") == 0
+    assert shop.load("b.csv", f"{name},n\n1,5\n3,7\n") == 0
+    assert len(shop.rows()) == rows
+
+
+@both_kinds
+def test_a_time_without_microseconds_replaces_those_of_the_table(shop):
+    assert (
+        shop.load("a.csv", "id,at,at_us\n" + "".join(f"{n},2020-01-01 00:00:00.000007,9\n" for n in range(3)))
+        == 0
+    )
+    assert shop.load("b.csv", "id,at,at_us\n0,2020-01-01 00:00:00,9\n") == 1
+    assert shop.load("b.csv", "id,at,at_us\n0,2020-01-01,9\n1,,9\n", mend=True) == 0
+    assert shop.rows("id, at_us, at_us_2") == [(0, 9, None), (1, 9, None), (2, 9, 7)]
+    assert shop.load("c.csv", "id,at\n1,2020-01-01 00:00:00.000007\n", into="u") == 0
+    shop.export("SELECT id, at FROM ks.u", "d.jsonl")
+    assert shop.load("d.jsonl", into="u", mend=True) == 0, shop.said
+    assert shop.cql("SELECT JSON at_us FROM ks.u") == [{"at_us": None}]
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl", "a.parquet", "exported.csv"])
+def test_a_blob_takes_no_text_of_an_unknown_spelling(shop, name):
+    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, b blob)")
+    if name == "exported.csv":
+        shop.load("a.csv", "id,b\n1,cafe\n", into="u")
+        shop.export("ks.u", name)
+    else:
+        duckdb.sql(f"COPY (SELECT 1 AS id, 'cafe' AS b) TO '{name}'")
+    assert (shop.load(name), shop.rows()) == (1, [])
+    assert "b.bytes=base64" in shop.said
+    for spelling, stored in [("base64", "0x71a7de"), ("hex", "0xcafe"), ("text", "0x63616665")]:
+        assert (shop.load(name, option=[f"b.bytes={spelling}"], mend=True), shop.rows()) == (0, [(1, stored)])
+
+
+def test_blobs_inside_values_and_in_a_plan_of_release_4(shop):
+    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, l list<blob>, m map<text, blob>)")
+    assert (shop.load("a.jsonl", '{"id": 1, "l": ["/w=="]}\n{"id": 2, "m": {"k": "_w"}}\n'), shop.rows()) == (
+        1,
+        [],
+    )
+    assert shop.load("a.jsonl", option=["bytes=base64"]) == 0
+    assert shop.rows() == [(1, ["0xff"], None), (2, None, {"k": "0xff"})]
+    shop.cql("ALTER TABLE ks.t ADD b blob")
+    shop.load("b.csv", "id,b\n1,A\n2,0x01\n", yes=False, plan="old.toml")
+    Path("old.toml").write_text(Path("old.toml").read_text().replace('bytes = "prefixed"', ""))
+    assert (shop.load("old.toml", mend=True), shop.rows("id, b")) == (0, [(1, "0x41"), (2, "0x01")])
+
+
+def test_a_broken_literal_is_rejected(shop):
+    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, m map<text, frozen<tuple<int, int>>>)")
+    cells = [
+        "{'a':(1,null)}",
+        "{}",
+        "{a: (1, 2)}",
+        "{'a': (1)}",
+        "{'a': (1, 2.5)}",
+        "{} x",
+        "{'a': (1, 2), 'a': (3, 4)}",
+    ]
+    assert shop.load("a.csv", "id,m\n" + "".join(f'{n},"{cell}"\n' for n, cell in enumerate(cells))) == 1
+    assert shop.rows() == [(0, {"a": [1, None]}), (1, None)]
+
+
+def test_the_report_calls_only_text_text(shop):
+    shop.cql("CREATE TABLE ks.t (id int PRIMARY KEY, n int, m map<text, int>, j text)")
+    rows = [{"id": at, "n": n, "m": {"a": 1}, "j": {"a": 1}} for at, n in enumerate([1, 2, "many"])]
+    shop.load("a.jsonl", "\n".join(map(json.dumps, rows)), yes=False)
+    assert (shop.said.count("stays text"), shop.said.count("as JSON")) == (0, 1)
+    assert "'many'" in shop.said
+
+
+def test_a_view_is_refused(shop):
+    shop.cql("CREATE TABLE ks.base (id int PRIMARY KEY, n int)")
+    shop.cql(
+        "CREATE MATERIALIZED VIEW ks.t AS SELECT * FROM ks.base WHERE id IS NOT NULL AND n IS NOT NULL"
+        " PRIMARY KEY (n, id)"
+    )
+    for into in ("t", ""):
+        assert shop.load("t.csv", "id,n\n1,2\n", into=into) == 2
+        assert f"gets its rows from {shop.plan.keyspace}.base" in shop.said
+    assert shop.load("t.csv", keyspace="") == 2

@@ -33,6 +33,8 @@ FILE_MISFITS_MAX: Final = 100
 
 FILE_KEYS_TRIED_MAX: Final = 3
 FILE_KEY_CHARACTERS_MAX: Final = 1_000
+FILE_RECOGNIZED_ROWS_MAX: Final = 1_000
+"""So many first rows of a file tell whether a table without a key was made from it."""
 
 FILE_COMPRESSED_PARTS_MAX: Final = 16
 """Each part of a compressed file unpacks what lies before it."""

@@ -5,6 +5,9 @@ without writing, and learns the types for a second one.
 
 A column has a type of its own if that keeps all values, and else holds their text. A value counts as kept only if
 pandas and DuckDB can read it too. So years are 1 to 9999, and times have microseconds.
+
+Decimals get the greatest scale of their column. But 1.5 and 1.50 are two partition keys, so an import needs the places
+of each. Mostly one number in the manifest tells them all; otherwise a further column has the text.
 """
 
 from __future__ import annotations
@@ -16,16 +19,19 @@ from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from itertools import chain, islice, takewhile
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import duckdb
+import msgspec
 import nanoarrow
 import numpy as np
 from nanoarrow.c_array_stream import CArrayStream
 from nanoarrow.ipc import InputStream, StreamWriter
+from numpy.typing import NDArray
 
 from ourodb.base import limits
-from ourodb.connectors.importing.manifest import PARQUET_KEY
+from ourodb.connectors.importing.manifest import PARQUET_KEY, Manifest
+from ourodb.connectors.importing.names import unused
 from ourodb.connectors.importing.spelled import text_writer
 from ourodb.cql.types import TEXT, CqlType, MapType, UserType
 from ourodb.cql.types.base import quote_string
@@ -47,21 +53,48 @@ _SETTINGS: Final = {
 
 
 class ParquetFile:
-    def __init__(self, path: str, columns: Mapping[str, CqlType], manifest: str) -> None:
+    def __init__(self, path: str, columns: Mapping[str, CqlType], manifest: Manifest) -> None:
         self._columns = [ParquetColumn(name, type_) for name, type_ in columns.items()]
         self._is_outdated = False
         self._rows = 0
-        self._statement = (
-            f"COPY exported TO {quote_string(path)} (FORMAT parquet, USE_TMP_FILE false, ROW_GROUP_SIZE_BYTES"
-            f" {limits.EXPORT_ROW_GROUP_BYTES}, KV_METADATA {{{PARQUET_KEY}: {quote_string(manifest)}}})"
-        )
+        self._path = path
+        self._manifest = manifest
 
     def notes(self) -> list[str]:
         return [
-            f"{one.name} is written as text, since it has {one.misfit}."
-            for one in self._columns
-            if one.misfit
+            *(
+                f"{one.name} is written as text, since it has {one.misfit}."
+                for one in self._columns
+                if one.misfit
+            ),
+            *(
+                f"{one.name} is padded to one number of decimal places; {name} has its own spelling, for an import."
+                for name, one in self._spelled().items()
+            ),
         ]
+
+    def _spelled(self) -> dict[str, ParquetColumn]:
+        """The columns that need their text too, by its name. DuckDB ignores the case of names."""
+        own = {one.name.lower() for one in self._columns}
+        spelled: dict[str, ParquetColumn] = {}
+        for one in self._columns:
+            if one.form.is_spelled:
+                spelled[unused(f"{one.name.lower()}_text", own | spelled.keys())] = one
+        return spelled
+
+    def _statement(self) -> str:
+        manifest = msgspec.structs.replace(
+            self._manifest,
+            places_min={
+                one.name: one.form.places_min for one in self._columns if one.form.places_min is not None
+            },
+            spelled=tuple(one.name for one in self._spelled().values()),
+        )
+        metadata = quote_string(msgspec.json.encode(manifest).decode())
+        return (
+            f"COPY exported TO {quote_string(self._path)} (FORMAT parquet, USE_TMP_FILE false, ROW_GROUP_SIZE_BYTES"
+            f" {limits.EXPORT_ROW_GROUP_BYTES}, KV_METADATA {{{PARQUET_KEY}: {metadata}}})"
+        )
 
     def write(self, pages: Iterable[Page]) -> bool:
         """Return whether the file is whole; if not, it needs all pages again. Raises OSError."""
@@ -74,7 +107,7 @@ class ParquetFile:
         with ThreadPoolExecutor(1) as pool:
             # The pipe breaks if DuckDB fails, and the result has the cause.
             with suppress(BrokenPipeError), os.fdopen(sink, "wb") as pipe:
-                copied = pool.submit(self._copy, source)
+                copied = pool.submit(self._copy, source, self._statement())
                 pipe.writelines(self._messages(fitting))
             if (rows := copied.result()) != self._rows:
                 raise OSError(errno.EIO, f"DuckDB has written {rows:,} of {self._rows:,} rows")
@@ -88,16 +121,18 @@ class ParquetFile:
         return batch
 
     def _messages(self, batches: Iterable[Batch]) -> Iterator[bytes]:
-        schema = nanoarrow.c_schema(nanoarrow.struct({one.name: one.arrow_type() for one in self._columns}))
+        types, spelled = {one.name: one.arrow_type() for one in self._columns}, self._spelled()
+        schema = nanoarrow.c_schema(nanoarrow.struct(types | dict.fromkeys(spelled, arrow.arrow_type(TEXT))))
         yield _message(schema, [])
         for batch in batches:
             self._rows += batch.rows
             arrays = [column.array(batch.columns[column.name]) for column in self._columns]
+            arrays += [column.texts(batch.columns[column.name]) for column in spelled.values()]
             yield _message(
                 schema, [nanoarrow.c_array_from_buffers(schema, batch.rows, [None], children=arrays)]
             )
 
-    def _copy(self, source: int) -> int:
+    def _copy(self, source: int, statement: str) -> int:
         try:
             with (
                 os.fdopen(source, "rb") as pipe,
@@ -106,7 +141,7 @@ class ParquetFile:
             ):
                 database.execute("SET enable_progress_bar = false")
                 database.register("exported", stream.__arrow_c_stream__())
-                return int(database.execute(self._statement).fetchone()[0])
+                return int(database.execute(statement).fetchone()[0])
         except duckdb.Error as error:
             # DuckDB wraps the system's words in its own, which name the hidden file.
             causes = [os.strerror(code) for code in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)]
@@ -133,6 +168,15 @@ _KEYS: Final = (*WHOLE, *STRINGS, "boolean", "uuid", "timeuuid", "inet", "varint
 """DuckDB would take other keys of a map for equal, such as 0.0 and -0.0."""
 
 
+class Form(NamedTuple):
+    """How the file holds a column. ``Manifest`` explains the last two."""
+
+    is_text: bool = False
+    scale: int = 0
+    places_min: int | None = None
+    is_spelled: bool = False
+
+
 class ParquetColumn:
     """Attributes:
     misfit: the values that made it text, if any did.
@@ -142,24 +186,36 @@ class ParquetColumn:
         self.name = name
         self.misfit = ""
         self._type = type_
-        self._is_text = not _has_counterpart(type_)
-        self._scale: int | None = None
+        self.form = Form(is_text=not _has_counterpart(type_))
+        self._ends_in_zero: dict[int, bool] = {}
+        """For each scale of its decimals, whether one of them does."""
+        self._whole_digits = 0
 
     def adapt(self, cells: Cells) -> bool:
-        """Make room for these cells too; return whether that changes the column's type in the file."""
-        if self._is_text:
+        """Make room for these cells too; return whether that changes the column's form."""
+        if (before := self.form).is_text:
             return False
-        scale = self._scale or 0
         self.misfit = self._misfit(self._type, cells)
-        self._is_text = bool(self.misfit)
-        return self._is_text or scale != (self._scale or 0)
+        self.form = Form(is_text=True) if self.misfit else self._form_of_decimals()
+        return self.form != before
+
+    def _form_of_decimals(self) -> Form:
+        least, scale = min(self._ends_in_zero, default=0), max([0, *self._ends_in_zero])
+        if any(has_zero for own, has_zero in self._ends_in_zero.items() if own > least):
+            return Form(scale=scale, is_spelled=True)
+        return Form(scale=scale, places_min=least if least < scale else None)
 
     def arrow_type(self) -> Any:
-        return arrow.arrow_type(TEXT if self._is_text else self._type, self._scale or 0)
+        return arrow.arrow_type(TEXT if self.form.is_text else self._type, self.form.scale)
 
     def array(self, cells: Cells) -> Any:
-        if not self._is_text:
-            return arrow.column(self._type, cells, self.name, self._scale or 0)
+        return (
+            self.texts(cells)
+            if self.form.is_text
+            else arrow.column(self._type, cells, self.name, self.form.scale)
+        )
+
+    def texts(self, cells: Cells) -> Any:
         write = text_writer(self._type)
         texts = [None if cell is None else write(cell).encode() for cell in cells.listed()]
         return arrow.column(TEXT, Cells.of(texts), self.name)
@@ -179,21 +235,29 @@ class ParquetColumn:
         return next(filter(None, map(self._misfit, type_.parts, arrow.inside(type_, cells))), "")
 
     def _misfit_of_numbers(self, cells: Cells, *, has_scales: bool) -> str:
-        skipped = 4 * has_scales
-        if has_scales:
-            scales = cells.scales()[cells.lengths > 0]
-            self._scale = int(scales[0]) if self._scale is None else self._scale
-            if (scales != self._scale).any():
-                return "different numbers of decimal places"
-            if not 0 <= self._scale <= DIGITS_MAX:
-                return "numbers with exponents"
-        if cells.lengths.max() - skipped > arrow.SHORT_BYTES_MAX and any(
-            abs(int.from_bytes(cell[skipped:], signed=True)) >= 10**DIGITS_MAX
-            for cell in cells.listed()
-            if cell
-        ):
-            return f"numbers of more than {DIGITS_MAX} digits"
+        skipped, too_long = 4 * has_scales, f"numbers of more than {DIGITS_MAX} digits"
+        cells = cells.where(cells.lengths > 0)
+        numbers = cells.varints(skipped)
+        if numbers is None:
+            numbers = np.array(
+                [int.from_bytes(cell[skipped:], signed=True) for cell in cells.listed() if cell], object
+            )
+        if _magnitude(numbers) >= 10**DIGITS_MAX:
+            return too_long
+        if not has_scales:
+            return ""
+        scales = cells.scales()
+        for scale in np.unique(scales).tolist():
+            own = numbers[scales == scale]
+            self._ends_in_zero[scale] = self._ends_in_zero.get(scale) or not (own % 10).all()
+            self._whole_digits = max(self._whole_digits, len(str(_magnitude(own))) - scale)
+            if self._whole_digits + max(0, *self._ends_in_zero) > DIGITS_MAX:
+                return f"{too_long}, once all have the same decimal places"
         return ""
+
+
+def _magnitude(numbers: NDArray[Any]) -> int:
+    return max(int(numbers.max()), -int(numbers.min()))
 
 
 def _has_counterpart(type_: CqlType) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import shutil
 import stat
@@ -13,13 +14,14 @@ from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import IO
+from typing import IO, Final
 
 import msgspec
 import xxhash
 from msgspec.structs import replace
 
 from ourodb.base.secret import sync_folder
+from ourodb.connectors import own_postgres
 from ourodb.connectors.cluster import Access, Refused
 from ourodb.connectors.exporting import csv_fields
 from ourodb.connectors.exporting.scan import Nodes, scan
@@ -36,6 +38,9 @@ from ourodb.cql.wire.client_messages import Page
 from ourodb.cql.wire.column_types import type_of
 from ourodb.cql.wire.columns import ColumnSpec
 from ourodb.query.feed.json_values import object_template, spelling_of
+
+_NOT_FOUND: Final = re.compile(r"does not exist|No keyspace has been specified")
+_CHANGED: Final = "the table's columns have changed meanwhile; export it again"
 
 
 @dataclass(frozen=True)
@@ -78,6 +83,8 @@ def run(source: str, target: Target, access: Access, display: Display) -> Outcom
             cause = refusal.error.message if refusal.error else str(refusal)
             if nodes.moment_ms and "history_seconds" in cause:
                 cause = f"the export takes longer than the keyspace keeps its history. {cause}"
+            if _NOT_FOUND.search(cause) and own_postgres.is_offered(nodes):
+                cause = f"{cause}. {own_postgres.WAY_OUT}"
             raise ExportProblem(cause) from None
         except BrokenPipeError:
             raise
@@ -136,14 +143,24 @@ class _Export:
         meter = Meter(self._display, "exporting", 0, self._selection.rows)
         # Pages without metadata cost less. But a query's * may get a column meanwhile, and a user type a field.
         is_fixed = table is not None and not any(column_type(one.type).has(UserType) for one in table.columns)
-        with closing(scan(self._nodes, self._selection.statements, skips_metadata=is_fixed)) as pages:
+        with closing(self._scan(skips_metadata=is_fixed)) as pages:
             for page in pages:
                 self._specs = self._specs or page.specs
                 if page.specs not in ((), self._specs):
-                    raise ExportProblem("the table's columns have changed meanwhile; export it again")
+                    raise ExportProblem(_CHANGED)
                 yield page
                 meter.add(table.name if table else "the query", page.rows)
         self._outcome.rows = meter.done
+
+    def _scan(self, *, skips_metadata: bool) -> Generator[Page, None, None]:
+        try:
+            yield from scan(self._nodes, self._selection.statements, skips_metadata=skips_metadata)
+        except Refused as refusal:
+            self._selection.check_table(self._nodes)
+            was_valid = self._specs or self._selection.table
+            if was_valid and refusal.error and refusal.error.message.startswith("Undefined column"):
+                raise ExportProblem(f"{refusal.error.message}: {_CHANGED}") from None
+            raise
 
     def _describe(self) -> Manifest:
         """The first page has arrived."""
@@ -183,7 +200,7 @@ class _Export:
                 f"Parquet needs the package {error.name}: pip install '.[import]' in OuroDB's folder."
                 " CSV and JSON lines need none"
             ) from None
-        parquet = ParquetFile(path, self._columns, msgspec.json.encode(manifest).decode())
+        parquet = ParquetFile(path, self._columns, manifest)
         is_whole = parquet.write(pages)
         while not is_whole:
             self._display.say("Later rows need other types in Parquet than the first did; reading all again.")

@@ -10,6 +10,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.client.readers import token_ranges, within
+from ourodb.connectors import own_postgres
 from ourodb.connectors.cluster import Refused, listed
 from ourodb.connectors.exporting.scan import Nodes
 from ourodb.connectors.importing import layouts
@@ -59,7 +60,8 @@ def select(nodes: Nodes, source: str) -> Selection:
             nodes, *(unquote_name(one) if one[0] == '"' else one.lower() for one in named.groups())
         )
     if not _QUERY.match(source):
-        raise ExportProblem(f"{source!r:.80} is neither KEYSPACE.TABLE nor a SELECT")
+        advice = f". {own_postgres.WAY_OUT}" if own_postgres.is_offered(nodes) else ""
+        raise ExportProblem(f"{source!r:.80} is neither KEYSPACE.TABLE nor a SELECT{advice}")
     return Selection([_at_one_moment(nodes, source)])
 
 

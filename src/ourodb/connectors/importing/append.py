@@ -115,7 +115,7 @@ class _Check:
                     conflicts += 1
                     reason = (
                         f"the table has this key with another value of {one.conflict}, and keeps it;"
-                        " --overwrite replaces such rows"
+                        " --overwrite replaces such rows, and only a table with another key keeps both"
                     )
                     origin = f"conflicts of {origin_of(number)}"
                     rejected.append(rejection(self.table, one.row, reason, origin, conflicts))

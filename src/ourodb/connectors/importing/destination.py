@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from ourodb.connectors import own_postgres
 from ourodb.connectors.cluster import Cluster
 from ourodb.connectors.importing import names, plan_file
 from ourodb.connectors.importing.files.options import Options
-from ourodb.connectors.importing.layouts import layout_of
+from ourodb.connectors.importing.layouts import consistency_of, layout_of
 from ourodb.connectors.importing.plan import Column, Table
 from ourodb.connectors.importing.source import ROW_NUMBER, SourceTable
 from ourodb.connectors.importing.state import State
-from ourodb.connectors.importing.tables import difference, has_rows
+from ourodb.connectors.importing.tables import difference, has_rows, view_in_the_way
 from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.schema.names import is_system_keyspace, qualified
 
@@ -29,11 +31,28 @@ def keyspace_with(cluster: Cluster, table: str) -> str:
     """
     own = names.keyspace_name(table)
     tables = cluster.texts("SELECT keyspace_name, table_name FROM system_schema.tables")
+    tables += cluster.texts("SELECT keyspace_name, view_name FROM system_schema.views")
     found = [keyspace for keyspace, name in tables if name == table and not is_system_keyspace(keyspace)]
     if found not in ([], [own]):
         choices = " or ".join(qualified(keyspace, table) for keyspace in found)
         raise ImportProblem(f"name the keyspace too: --into {choices}")
     return own
+
+
+def check_reachable(cluster: Cluster, keyspace: str, table: str) -> None:
+    """Raise ImportProblem if ``--into`` names something that the import can't fill."""
+    name = qualified(keyspace, table)
+    if refusal := view_in_the_way(cluster, keyspace, table):
+        raise ImportProblem(refusal)
+    if (
+        keyspace in own_postgres.USUAL_NAMES
+        and not consistency_of(cluster, keyspace)
+        and own_postgres.is_offered(cluster)
+    ):
+        raise ImportProblem(
+            f"{name} looks like a table of PostgreSQL. {own_postgres.way_in(qualified('public', table))}\n"
+            f"For a table of CQL, name another keyspace, or create the keyspace {keyspace} first"
+        )
 
 
 def prepared(cluster: Cluster, keyspace: str, tables: Sequence[Table], path: Path) -> dict[str, Destination]:
@@ -83,18 +102,12 @@ class Destination:
     def table_for(self, source: SourceTable) -> Table:
         """Raises ImportProblem if a column of the files has no place, or the files lack a column of the key."""
         layout, columns = self.layout, self._matched(source)
-        finer = {one.name for one in source.columns if one.has_microseconds}
         for spare in [one for one in layout.columns if one.name not in columns]:
-            moment, is_key = columns.get(spare.name.removesuffix("_us")), spare.name in layout.primary_key
             if spare.name == ROW_NUMBER:
                 columns[spare.name] = spare
-            elif (
-                moment
-                and (moment.type, spare.type) == ("timestamp", "smallint")
-                and (is_key or moment.source in finer)
-            ):
+            elif moment := _timestamp_of(spare, columns):
                 columns[spare.name] = replace(spare, source=moment.source, holds="microseconds")
-            elif is_key:
+            elif spare.name in layout.primary_key:
                 raise ImportProblem(
                     f"{spare.name} is in the primary key of {self._name}, and the files have no such column; add it"
                     " to them"
@@ -141,6 +154,15 @@ class Destination:
         if not has_header:
             text += f"\n  {flag('columns', ','.join(own))}, in the file's order, if the file has no header"
         return text
+
+
+def _timestamp_of(spare: Column, columns: Mapping[str, Column]) -> Column | None:
+    """The column whose microseconds it holds. Its name has a number if the files have a NAME_us of their own."""
+    found = re.fullmatch(r"((.+)_us)(_[0-9]+)?", spare.name)
+    if not found or (found[3] and not (found[1] in columns and columns[found[1]].holds == "value")):
+        return None
+    moment = columns.get(found[2])
+    return moment if moment and (moment.type, spare.type) == ("timestamp", "smallint") else None
 
 
 def _spelled(name: str) -> str:

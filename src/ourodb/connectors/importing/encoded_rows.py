@@ -121,6 +121,8 @@ def _column_cells(
         loop = _LOOPS.get((column.type, classes.pop()))
         if loop is not None and (cells := loop(values)) is not None:
             return cells
+    if column.holds == "microseconds":
+        return list(map(encode, values))
     return [value if type(value) is Cell else encode(value) for value in values]
 
 

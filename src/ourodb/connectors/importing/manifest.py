@@ -23,6 +23,9 @@ class Manifest(Struct, frozen=True):
     table: its columns are in the file's order. That of a query has no key.
     types: as ``Plan.types``.
     checksum: of the file beside it; the manifest says nothing about other bytes.
+    places_min: Parquet pads a column's decimals to one scale. Those of these columns had no zeros at their ends, but
+        to fill so many places.
+    spelled: the other padded columns. Their texts follow the table's columns, in this order.
     """
 
     format: Format
@@ -32,6 +35,8 @@ class Manifest(Struct, frozen=True):
     has_header: bool = False
     checksum: str = ""
     version: Literal[1] = 1
+    places_min: dict[str, int] = {}
+    spelled: tuple[str, ...] = ()
 
 
 def path_beside(path: Path) -> Path:

@@ -107,6 +107,13 @@ def make(
         if mistake.key == "keyspace":
             raise ImportProblem(f"--{mistake}")
     report = report_of(plan, description, proposals, parsed)
+    if cluster and wishes.into in existing:
+        from ourodb.connectors.importing.files.numbering import first_file
+
+        if found := first_file(cluster, plan, address.paths, wishes.options):
+            option, note = found
+            plan.options[option] = "0"
+            report.notes.append(note)
     plan_file.write(path, plan, comments_of(report))
     return Planned(path, plan_file.read(path), report, is_new=True)
 
@@ -116,6 +123,7 @@ def _for_one_table(address: Address, wishes: Wishes, cluster: Cluster) -> Wishes
     from ourodb.connectors.importing.files.source import FileSource
 
     keyspace = wishes.keyspace or destination.keyspace_with(cluster, wishes.into)
+    destination.check_reachable(cluster, keyspace, wishes.into)
     options = {**wishes.options, "into": wishes.into}
     if wishes.tables:
         with closing(FileSource(address.paths, options)) as source:

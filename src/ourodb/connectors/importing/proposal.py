@@ -157,7 +157,7 @@ class _Proposer:
         if key == (ROW_NUMBER,):
             return key, (), f"the source has no key, so {ROW_NUMBER} counts its rows"
         if len(key) == 1:
-            return key, (), "the source's key"
+            return key, (), self._source.why_key or "the source's key"
         beginnings = [key[:length] for length in range(1, len(key))]
         referring = [one.columns for one in self._source.foreign_keys if set(one.columns) < set(key)]
         for partition in (*beginnings, *referring):

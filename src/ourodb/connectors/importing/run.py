@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from ourodb.base.ports import Address
-from ourodb.connectors import addresses
+from ourodb.connectors import addresses, own_postgres
 from ourodb.connectors.cluster import Access, Cluster
 from ourodb.connectors.importing import accounts, append, log_replay, switchover, tables
 from ourodb.connectors.importing.additions import additions, advice
@@ -28,6 +28,7 @@ from ourodb.connectors.importing.bulk_copy import copy
 from ourodb.connectors.importing.comparison import Mend, compare, written_since
 from ourodb.connectors.importing.connections import Setup
 from ourodb.connectors.importing.job import Compared, Display, Job, Outcome
+from ourodb.connectors.importing.layouts import table_id
 from ourodb.connectors.importing.plan import Plan, Table
 from ourodb.connectors.importing.source import Log
 from ourodb.connectors.importing.state import State
@@ -60,6 +61,7 @@ def run(
     with closing(Cluster(access)) as cluster:
         connect(cluster)
         members = cluster.members()
+        may_mean_postgres = _may_mean_postgres(cluster, plan)
     setup = Setup(plan, replace(access, hosts=tuple(cluster.hosts)), password, is_patient=mode == "follow")
     waiting = (lambda: display.show("waiting for the running import to end")) if mode == "switch" else None
     try:
@@ -70,6 +72,10 @@ def run(
             finally:
                 _mention_slot(job)
             _account_for_lines(job, outcome)
+            if may_mean_postgres:
+                outcome.notes.append(
+                    f"The rows are in the CQL keyspace {plan.keyspace}. {own_postgres.way_in()}"
+                )
             outcome.rejected = state.count_rejected()
             outcome.rejected_file = str(state.rejected_file) if outcome.rejected else ""
             outcome.first_rejected = state.first_rejected(_REJECTED_SHOWN)
@@ -87,6 +93,12 @@ def connect(cluster: Cluster) -> None:
         "start it with ouro up, or name it with --hosts"
         + ("" if cluster.access.trust.ca else ". If it speaks TLS, write ouro --tls-ca FILE import"),
     )
+
+
+def _may_mean_postgres(cluster: Cluster, plan: Plan) -> bool:
+    """An operator who names tables that CQL has already means those."""
+    is_new = not all(table_id(cluster, plan.keyspace, table.name) for table in plan.tables)
+    return (is_new or plan.keyspace in own_postgres.USUAL_NAMES) and own_postgres.is_offered(cluster)
 
 
 def _run(job: Job, mode: Mode, *, accepts_loss: bool) -> Outcome:

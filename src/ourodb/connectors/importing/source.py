@@ -60,6 +60,7 @@ class SourceTable:
     key: the primary key, else a unique key without nulls, else ``ROW_NUMBER``, which is then among the columns.
     layout: a source that speaks CQL gives its table as it is.
     types, consistency: of an exported file: the user types that it needs, and the kind of its former keyspace.
+    why_key: for the report, if the source doesn't declare the key.
     """
 
     name: str
@@ -72,6 +73,7 @@ class SourceTable:
     layout: Table | None = None
     types: tuple[str, ...] = ()
     consistency: str = ""
+    why_key: str = ""
 
 
 @dataclass(frozen=True)

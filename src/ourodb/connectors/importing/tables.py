@@ -120,11 +120,21 @@ def _squeezed(text: str) -> str:
     return "".join(text.split())
 
 
+def view_in_the_way(cluster: Cluster, keyspace: str, name: str) -> str:
+    """Return the refusal if a materialized view has this name, else ""."""
+    statement = "SELECT base_table_name FROM system_schema.views WHERE keyspace_name = ? AND view_name = ?"
+    return "".join(
+        f"{qualified(keyspace, name)} is a materialized view, which gets its rows from {qualified(keyspace, base)};"
+        " import into that table, or choose another name"
+        for (base,) in cluster.texts(statement, keyspace, name)
+    )
+
+
 def _obstacle(job: Job, table: Table) -> str:
     """Say why the import can't use the table of this name, or return ""."""
     found = _id(job, table)
     if not found:
-        return ""
+        return view_in_the_way(job.cluster, job.plan.keyspace, table.name)
     name, known = qualified(job.plan.keyspace, table.name), job.state.known(table.name)
     drop = f"ouro shell -e {shlex.quote(f'DROP TABLE {name}')}"
     mismatch = _mismatch(job, table)
@@ -211,7 +221,8 @@ def _is_empty(job: Job, table: Table) -> bool:
 def _digest(job: Job, table: Table) -> str:
     """The options hold the checksums of files, so a file that has changed is appended from its start."""
     plain = msgspec.structs.replace(table, indexes=())
-    options = sorted(job.plan.options.items())
+    # A plan of 0.3.0 lacks this default, and its import goes on when the same command makes the plan anew.
+    options = sorted(job.plan.options.items() - {("bytes", "prefixed")})
     return hashlib.sha256(msgspec.json.encode([plain, options] if table.append else plain)).hexdigest()
 
 

@@ -140,7 +140,7 @@ class Converter:
             for place, encode in steps:
                 value = row[place]
                 if value is not None:
-                    if type(value) is not Cell:
+                    if type(value) is not Cell or self.columns[len(cells)].holds == "microseconds":
                         value = encode(value)
                     if value:
                         size += len(value)
@@ -441,7 +441,7 @@ def _timestamp(zone: tzinfo, value: Any) -> bytes:
 
 
 def _microseconds(encode: Encode, is_key: bool, value: Any) -> bytes | None:
-    micros = _moment(value).microsecond % 1000
+    micros = 0 if type(value) is Cell else _moment(value).microsecond % 1000
     return encode(micros) if micros or is_key else None
 
 

@@ -74,7 +74,8 @@ def _tables(node: Member, text: str, who: Admitted) -> dict[str, Any] | Refusal:
     keyspaces, named = node.view.schema.keyspaces, _KEYSPACE.fullmatch(text)
     name = text if named is None else _meant(named[1], keyspaces)
     if name not in keyspaces:
-        return Refusal(404, str(no_keyspace(name, keyspaces)))
+        advice = ". The change feed doesn't reach PostgreSQL's tables; pg_dump and psql's \\copy read those"
+        return Refusal(404, f"{no_keyspace(name, keyspaces)}{advice if CLOSED_KEYSPACE in keyspaces else ''}")
     if name == CLOSED_KEYSPACE:
         return Refusal(400, CLOSED)
     tables = sorted(keyspaces[name].tables.items())

@@ -136,8 +136,12 @@ _HTML: Final = re.compile(
 )
 _MARKUP: Final = re.compile(r"<(?:\?xml|!doctype|!--|html|meta )|<[\w:.-]+(?:\s[^<>]*)?>\s*<", re.IGNORECASE)
 _POSTGRESQL: Final = "ouro import postgresql://USER@HOST/DATABASE"
+_OF_POSTGRESQL: Final = (
+    "restores it as it is into a cluster with --postgres; ouro status shows the URL."
+    f" For tables of CQL, restore it into another PostgreSQL, then {_POSTGRESQL}"
+)
 _RESTORES: Final = {
-    "PostgreSQL|FROM stdin": f"psql -d DATABASE -f FILE, then {_POSTGRESQL}",
+    "PostgreSQL|FROM stdin": f"psql -d URL -f FILE {_OF_POSTGRESQL}",
     "MySQL|MariaDB|ENGINE=": "mysql DATABASE < FILE, then ouro import mysql://USER@HOST/DATABASE",
     "PRAGMA": "sqlite3 new.db < FILE, then ouro import new.db",
 }
@@ -148,9 +152,7 @@ def text_format(contents: Contents, options: Options) -> str:
     with contents.open() as stream:
         head = stream.read(CHUNK_BYTES)
     if head.startswith((b"PGDMP\x01", b"toc.dat\0")):
-        raise options.problem(
-            f"it is a dump of PostgreSQL; restore it with pg_restore -d DATABASE FILE, then run {_POSTGRESQL}"
-        )
+        raise options.problem(f"it is a dump of PostgreSQL; pg_restore -d URL FILE {_OF_POSTGRESQL}")
     # A dump's blobs are in no encoding, so the bytes come first.
     _refuse_foreign(head.decode("utf-8-sig", "replace").lstrip(), options)
     if b"\0" in head[:4]:
@@ -164,7 +166,7 @@ def _refuse_foreign(start: str, options: Options) -> None:
     if _SQL.match(start) or _BANNER.search(start[:200]):
         ways = [way for sign, way in _RESTORES.items() if re.search(sign, start)] or _RESTORES.values()
         listed = "".join(f"\n  {way}" for way in ways)
-        raise options.problem(f"it is a SQL dump; restore it, and import the database:{listed}\n{otherwise}")
+        raise options.problem(f"it is a SQL dump; restore it:{listed}\n{otherwise}")
     if _MARKUP.match(start) and ("</" in start or "/>" in start or start[1] in "!?"):
         name, call = (
             ("HTML", "read_html(FILE)[0]") if _HTML.search(start[:4096]) else ("XML", "read_xml(FILE)")

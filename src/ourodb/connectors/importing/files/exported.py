@@ -17,14 +17,14 @@ from ourodb.connectors.importing.files import keys
 from ourodb.connectors.importing.files.cells import batches
 from ourodb.connectors.importing.files.contents import CHUNK_BYTES, Contents
 from ourodb.connectors.importing.files.options import Options, shown
-from ourodb.connectors.importing.files.readings import exact_reading, type_in_plan
+from ourodb.connectors.importing.files.readings import exact_reading, reading, spells_bytes, type_in_plan
 from ourodb.connectors.importing.files.tables import Span
 from ourodb.connectors.importing.manifest import Manifest, path_beside
 from ourodb.connectors.importing.plan import Column
 from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
 from ourodb.connectors.importing.spelled import Read, cell_reader, decode_json, full_type, text_writer
 from ourodb.connectors.importing.values import FAILURES, Cell
-from ourodb.connectors.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem, Unfit
 from ourodb.cql.types import CqlType
 from ourodb.errors import RequestError
 
@@ -138,6 +138,8 @@ class ExportedTable:
         if wanted == own:
             return position, lambda value: Cell(read(value))
         convert = exact_reading(wanted) if wanted.parts else str
+        if not wanted.parts and spells_bytes(cql_type, name, self._options):
+            convert = reading(cql_type, name, self._options, is_typed=True)
         return position, lambda value: convert(write(read(value)))
 
     def _row(self, record: Row, readers: Mapping[str, tuple[int, Callable[[Any], Any]]]) -> Row | Unreadable:
@@ -146,10 +148,12 @@ class ExportedTable:
             value = record[position]
             try:
                 row.append(None if value is None else read(value))
-            except FAILURES:
+            except (Unfit, *FAILURES) as error:
                 where = f"{self._options.label}, row {record[-1]}, column {name}"
                 reason = f'{shown(str(value))} doesn\'t fit its column; the type "text" keeps it'
-                return Unreadable(where, reason, repr(record[:-1]))
+                return Unreadable(
+                    where, str(error) if isinstance(error, Unfit) else reason, repr(record[:-1])
+                )
         return row
 
 

@@ -1,4 +1,7 @@
-"""Proposes a file's key: a column that looks like one, and whose values are all there and all different."""
+"""Proposes a file's key: a column that looks like one, and whose values are all there and all different.
+
+A table of ``--into`` may get further files, and today's values say nothing of theirs. There only a name makes a key.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,8 @@ def with_key(
     if not options.needs_key:
         return counted
     names = set(possible)
-    likely = [one for one in columns if one is columns[0] or _NAME.search(one.name)]
+    is_series = bool(options.get("into"))
+    likely = [one for one in columns if (one is columns[0] and not is_series) or _NAME.search(one.name)]
     likely.sort(key=lambda one: one.name.lower() != "id")
     tried = [one for one in likely if one.name in names and one.cql_type in _TYPES][
         : limits.FILE_KEYS_TRIED_MAX
@@ -49,9 +53,11 @@ def with_key(
         is_proven = tried[0].name in ascending and tried[0].cql_type == "bigint"
         key = tried[0].name if is_proven else _unique(tried, values, options)
     if key:
-        return SourceTable(options.table, tuple(columns), (key,), rows)
+        why = f"a guess, since each row has another {key}; files that you add later can't repeat one"
+        return SourceTable(options.table, tuple(columns), (key,), rows, why_key=why)
     options.note(
         f"no column that looks like a key has a different value in each row, so {ROW_NUMBER} counts them"
+        + ("; for another key, edit the plan, or create the table first" if is_series else "")
     )
     return counted
 

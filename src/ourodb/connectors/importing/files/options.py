@@ -54,6 +54,7 @@ _VALUES: Final = {
     "records": _ANY,
     "type": ("text", "text; other types are set in the plan"),
     "nulls": _ANY,
+    "bytes": ("prefixed|hex|base64|text", "prefixed, hex, base64 or text"),
     "decimal": ("point|comma", "point or comma"),
     "unit": _ANY,
     "percent": ("fraction|points", "fraction or points"),
@@ -129,6 +130,10 @@ class Options:
         if name == "type" and self.type_in_table(column) not in ("", *_SURVEYED):
             return "text"
         return None
+
+    def may_stay_text(self, column: str) -> bool:
+        """False if a table that exists gives the column another type."""
+        return self.type_in_table(column) in ("", "text", "ascii")
 
     @property
     def is_planned(self) -> bool:

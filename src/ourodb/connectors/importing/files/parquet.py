@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from decimal import MAX_PREC, Context, Decimal
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -20,14 +21,14 @@ from ourodb.connectors.importing.files import keys
 from ourodb.connectors.importing.files.cells import batches, distinct_names
 from ourodb.connectors.importing.files.contents import Contents
 from ourodb.connectors.importing.files.options import Options
-from ourodb.connectors.importing.files.readings import TEXT_TYPES, Reading, reading
+from ourodb.connectors.importing.files.readings import TEXT_TYPES, Reading, reading, spells_bytes
 from ourodb.connectors.importing.files.tables import Span
 from ourodb.connectors.importing.manifest import PARQUET_KEY, Manifest
 from ourodb.connectors.importing.source import ROW_NUMBER, Row, SourceColumn, SourceTable, Unreadable
 from ourodb.connectors.importing.spelled import Read, cell_reader, joined
 from ourodb.connectors.importing.values import plain_encoder
 from ourodb.connectors.problems import Unfit
-from ourodb.cql.types import CqlType, MapType, TupleType, UserType
+from ourodb.cql.types import DECIMAL, CqlType, MapType, TupleType, UserType
 
 _SETTINGS: Final = {
     "autoinstall_known_extensions": "false",
@@ -154,7 +155,7 @@ class ParquetTable:
         return keys.with_key(columns, self._columns, self._one("count(*)"), values, self._options)
 
     def _describe(self, name: str, column: str, kind: str) -> SourceColumn:
-        source_type = kind.lower()
+        source_type, is_text = kind.lower(), self._options.may_stay_text(name)
         if self._options.get("type", name):
             return SourceColumn(name, source_type, "text")
         if _simple(kind):
@@ -163,7 +164,8 @@ class ParquetTable:
             text = _as_text(column, kind)
             digits = self._one(rf"max(length(regexp_extract({text}, '\.(\d*[1-9])', 1)))") or 0
             if digits > 6:
-                return SourceColumn(name, source_type, "text", note="stays text, since it has nanoseconds")
+                note = "stays text, since it has nanoseconds" if is_text else "it has nanoseconds"
+                return SourceColumn(name, source_type, "text", note=note)
             is_timestamp = _TEMPORAL[kind] == "timestamp"
             note = (
                 "its times are UTC unless you set the column's zone"
@@ -175,7 +177,7 @@ class ParquetTable:
         if element and not self._one(f"bool_or(len({column}) > list_count({column}))"):
             return SourceColumn(name, source_type, f"frozen<list<{element}>>")
         is_json = "to_json" in _as_text(column, kind) or kind == "JSON"
-        return SourceColumn(name, source_type, "text", note="stored as JSON" if is_json else "")
+        return SourceColumn(name, source_type, "text", note="stored as JSON" if is_json and is_text else "")
 
     def spans(self, rows_each: int) -> list[Span]:
         count = self._one("count(*)")
@@ -190,7 +192,12 @@ class ParquetTable:
         column, kind = self._columns[name]
         if cql_type.lower() in TEXT_TYPES and kind != "BLOB":
             return _as_text(column, kind), None
-        if _simple(kind.removesuffix("[]")) and (kind != "VARCHAR" or cql_type.lower() == "blob"):
+        is_spelled = "BLOB" not in kind and spells_bytes(cql_type, name, self._options)
+        if (
+            not is_spelled
+            and _simple(kind.removesuffix("[]"))
+            and (kind != "VARCHAR" or cql_type.lower() == "blob")
+        ):
             return column, None
         return _as_text(column, kind), reading(cql_type, name, self._options, is_typed=True)
 
@@ -237,6 +244,9 @@ class ExportedParquet:
     def __init__(self, contents: Contents, options: Options) -> None:
         self._contents = contents
         self._options = options
+        self._positions: list[int] = []
+        """Where the file has the exact values of each column."""
+        self._places_min: list[int | None] = []
 
     @cached_property
     def _table(self) -> ParquetTable:
@@ -251,21 +261,36 @@ class ExportedParquet:
         with query(self._contents, self._options, statement) as result:
             found = result.fetchone()
         manifest = msgspec.json.decode(found[0], type=Manifest) if found else None
-        return manifest if manifest and len(manifest.table.columns) == len(self._table.kinds) else None
+        if not manifest or len(manifest.table.columns) + len(manifest.spelled) != len(self._table.kinds):
+            return None
+        names = [column.name for column in manifest.table.columns]
+        last = {name: position for position, name in enumerate([*names, *manifest.spelled])}
+        self._positions = [last[name] for name in names]
+        self._places_min = list(map(manifest.places_min.get, names))
+        return manifest
 
     def spans(self, rows_each: int) -> list[Span]:
         return self._table.spans(rows_each)
 
     def records(self, span: Span) -> Iterator[Row]:
-        return self._table.rows(["* EXCLUDE (ouro_position)"], span)
+        return self._table.rows([f"#{position + 1}" for position in self._positions], span)
 
     def reader(self, position: int, type_: CqlType) -> Read:
-        return cell_reader(type_) if self._table.kinds[position] == "VARCHAR" else _encoder(type_)
+        is_text = self._table.kinds[self._positions[position]] == "VARCHAR"
+        return cell_reader(type_) if is_text else _encoder(type_, self._places_min[position])
 
 
-def _encoder(type_: CqlType) -> Read:
+def _unpadded(places_min: int, value: Decimal) -> bytes:
+    exact = Context(prec=MAX_PREC)
+    shortest = value.quantize(Decimal(1).scaleb(-places_min), context=exact)
+    return DECIMAL.encode(shortest if shortest == value else value.normalize(exact))
+
+
+def _encoder(type_: CqlType, places_min: int | None) -> Read:
     """DuckDB gives maps and structs as dicts."""
-    parts = [_encoder(part) for part in type_.parts]
+    if type_ == DECIMAL and places_min is not None:
+        return partial(_unpadded, places_min)
+    parts = [_encoder(part, places_min) for part in type_.parts]
     if isinstance(type_, MapType):
         return lambda value: joined(type_, parts, list(dict.items(value)))
     if isinstance(type_, TupleType | UserType):

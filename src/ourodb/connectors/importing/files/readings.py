@@ -9,22 +9,25 @@ them together.
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import date, datetime, time
 from decimal import Decimal
+from itertools import cycle
 from typing import Any, Final
 from uuid import UUID
 
 from ourodb.connectors.importing.files import numbers, times
 from ourodb.connectors.importing.files.cells import MISSING
+from ourodb.connectors.importing.files.literals import literal_reader
 from ourodb.connectors.importing.files.options import Options, shown
 from ourodb.connectors.importing.spelled import cell_reader, full_type, text_writer
-from ourodb.connectors.importing.values import FAILURES, Cell
+from ourodb.connectors.importing.values import FAILURES, Cell, as_text, column_type
 from ourodb.connectors.problems import Unfit
-from ourodb.cql.types import CqlType
+from ourodb.cql.types import BLOB, CqlType, MapType, TupleType, UserType
 from ourodb.errors import RequestError
 
 Reading = Callable[[str], Any]
@@ -34,6 +37,7 @@ _WHOLE_TYPES: Final = ("tinyint", "smallint", "int", "bigint", "varint")
 _TRUE: Final = "true t yes y on wahr ja vrai oui verdadero sí si vero sim waar".split()
 _FALSE: Final = "false f no n off falsch nein faux non falso não onwaar nee".split()
 TRUTHS: Final = dict.fromkeys(_TRUE, True) | dict.fromkeys(_FALSE, False)
+_URL_SAFE: Final = str.maketrans("-_", "+/")
 _SERIAL: Final = re.compile(r"-?[0-9]+(?:[.,][0-9]+)?")
 _UUID: Final = re.compile(r"\{?[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\}?", re.IGNORECASE)
 
@@ -51,11 +55,15 @@ def read_truth(text: str) -> bool:
     return truth
 
 
-def read_list(text: str) -> list[Any]:
+def _read_json(text: str) -> Any:
     try:
-        value = json.loads(text, parse_float=Decimal)
+        return json.loads(text, parse_float=Decimal)
     except RecursionError:
         raise ValueError from None
+
+
+def read_list(text: str) -> list[Any]:
+    value = _read_json(text)
     if not isinstance(value, list):
         raise ValueError
     return value
@@ -81,10 +89,33 @@ def exact_reading(type_: CqlType) -> Reading:
         again = write(cell)
         if again != text and not (type_.parts and _json_value(again) == _json_value(text)):
             raise ValueError
-        # CQL reads a collection without elements as null, unless it is frozen.
-        return None if type_.is_multicell and type_.is_collection and cell == bytes(4) else Cell(cell)
+        return _stored(type_, cell)
 
     return exact
+
+
+def _stored(type_: CqlType, cell: bytes) -> Cell | None:
+    """CQL reads a collection without elements as null, unless it is frozen."""
+    return None if type_.is_multicell and type_.is_collection and cell == bytes(4) else Cell(cell)
+
+
+def _with_literals(usual: Reading, type_: CqlType, options: Options) -> Reading:
+    """Python prints lists as cqlsh does, but with escapes of its own. So only cqlsh's may have backslashes."""
+    literal, is_cqlsh = literal_reader(type_), options.get("written_by") == "cqlsh"
+
+    def read(cell: str) -> Any:
+        try:
+            value = usual(cell)
+        except Unfit as error:
+            value = error
+        if isinstance(value, str | dict | Unfit) and (is_cqlsh or "\\" not in cell):
+            with suppress(Unfit, *FAILURES):
+                return _stored(type_, literal(cell))
+        if isinstance(value, Unfit):
+            raise value
+        return value
+
+    return read
 
 
 def _json_value(text: str) -> Any:
@@ -97,9 +128,14 @@ def reading(cql_type: str, column: str, options: Options, *, is_typed: bool) -> 
     A table that exists may have any type and any value, so the spelling of ``ouro export`` counts there too.
     """
     usual = _usual_reading(cql_type, column, options, is_typed=is_typed)
-    if options.get("user_types") is None or cql_type.lower() in TEXT_TYPES:
+    if cql_type.lower() in TEXT_TYPES:
         return usual
-    type_ = type_in_plan(cql_type, options)
+    is_new = options.get("user_types") is None
+    type_ = column_type(cql_type) if is_new else type_in_plan(cql_type, options)
+    if type_.parts and not (is_new and type_.has(UserType)):
+        usual = _with_literals(usual, type_, options)
+    if is_new:
+        return usual
     exact, comes_first = exact_reading(type_), bool(type_.parts) or type_.references_duration
 
     def read(cell: str) -> Any:
@@ -158,6 +194,10 @@ def _parser(cql_type: str, column: str, options: Options) -> Reading | None:
         moment = _deciding(read, times.depends_on_order, times.ORDERS, "date_order", column, options)
         convert = _as_date if cql_type == "date" else _as_timestamp
         return lambda text: convert(moment(text))
+    if spells_bytes(cql_type, column, options):
+        return _bytes_parser(cql_type, column, options)
+    if cql_type == "blob":
+        return None if options.get("bytes", column) else _read_hex_or_letters
     if cql_type.removeprefix("frozen<").startswith(("list<", "set<", "vector<")):
         return read_list
     simple: dict[str, Reading] = {
@@ -165,7 +205,6 @@ def _parser(cql_type: str, column: str, options: Options) -> Reading | None:
         "time": times.read_time,
         "uuid": read_uuid,
         "timeuuid": read_uuid,
-        "blob": _read_blob,
     }
     return simple.get(cql_type)
 
@@ -269,7 +308,42 @@ def _as_timestamp(moment: date) -> datetime:
     return moment if isinstance(moment, datetime) else datetime.combine(moment, time())
 
 
-def _read_blob(text: str) -> bytes:
+def spells_bytes(cql_type: str, column: str, options: Options) -> bool:
+    """Whether the type has blobs, and a text doesn't stand for its own letters there."""
+    return options.get("bytes", column) not in (None, "text") and bool(re.search(r"(?i)\bblob\b", cql_type))
+
+
+def _bytes_parser(cql_type: str, column: str, options: Options) -> Reading:
+    """Reads a blob, or JSON that has blobs inside."""
+    spelling, type_ = options.get("bytes", column), column_type(cql_type)
+    advice = f"name its spelling: {options.flag('bytes', 'base64', column)}, or hex, or text for its letters"
+
+    def blob(text: str) -> bytes:
+        with suppress(ValueError):
+            if spelling == "base64":
+                bare = "".join(text.splitlines()).rstrip("=")
+                return base64.b64decode(bare.translate(_URL_SAFE) + "=" * (-len(bare) % 4), validate=True)
+            if text.startswith(("0x", "0X", "\\x")):
+                return bytes.fromhex(text[2:])
+            if spelling == "hex" or not text:
+                return bytes.fromhex(text)
+        raise Unfit(f"{shown(text)} is no blob; {advice}")
+
+    def inside(own: CqlType, value: Any) -> Any:
+        if own == BLOB and value is not None:
+            return blob(as_text(value))
+        if isinstance(own, MapType) and isinstance(value, dict | list):
+            pairs = map(list, value.items()) if isinstance(value, dict) else value
+            return [inside(TupleType(own.parts), pair) for pair in pairs]
+        if own.parts and isinstance(value, list):
+            return list(map(inside, cycle(own.parts), value))
+        return value
+
+    return blob if type_ == BLOB else lambda text: inside(type_, _read_json(text))
+
+
+def _read_hex_or_letters(text: str) -> bytes:
+    """For a plan without the option ``bytes``."""
     return bytes.fromhex(text[2:]) if text.startswith(("0x", "\\x")) else text.encode()
 
 

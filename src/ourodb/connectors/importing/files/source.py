@@ -39,6 +39,8 @@ class FileSource:
         self._given = list(self._values)
         # A plan has checksums, and says so if it was made with partitions.
         is_planned = any(key.rpartition(".")[2] == "checksum" for key in self._values)
+        if not is_planned:
+            self._values.setdefault("bytes", "prefixed")
         with_partitions = self._values.get("partitions", "false" if is_planned else "true") == "true"
         self._files, self._passed = file_contents.find(paths, with_partitions=with_partitions)
         first = Path(paths[0])
@@ -151,23 +153,23 @@ class FileSource:
             raise ImportProblem(f"the files have no table {table.source!r}, but {', '.join(self._tables)}")
         return self._tables[table.source]
 
-    def _entries_of(self, table: Table) -> Sequence[Entry]:
+    def entries_of(self, table: Table) -> Sequence[Entry]:
         files = self._files_of(table)
         return files.planned_entries() if isinstance(files, Union) else [files]
 
     def parts(self, table: Table, rows_each: int) -> list[Part]:
-        return [part for entry in self._entries_of(table) for part in self._parts(entry, table, rows_each)]
+        return [part for entry in self.entries_of(table) for part in self._parts(entry, table, rows_each)]
 
     def _parts(self, entry: Entry, table: Table, rows_each: int) -> list[Part]:
         stamp, checksum = entry.contents.stamp(), entry.planned_checksum()
         if entry.options.get("exported") == "true" and len(
-            {(one.source, one.type) for one in table.columns}
+            {(one.source, one.type) for one in table.columns if one.holds == "value"}
         ) > len(table.source_columns):
             raise entry.options.problem(
                 "a column of an exported file can have only one type in a table of the plan"
             )
         member = [] if self._files_of(table) is entry else [entry.options.table]
-        spans = entry.spans(union.own_types(entry, _types(table)), rows_each)
+        spans = entry.spans(union.own_types(entry, reading_types(table)), rows_each)
         if member:
             # A table may have more files than a process can keep open.
             entry.contents.close()
@@ -195,7 +197,7 @@ class FileSource:
                 )
 
         refuse_change()
-        for batch in read(entry, _types(table), (before, count, offset, lines)):
+        for batch in read(entry, reading_types(table), (before, count, offset, lines)):
             refuse_change()
             yield batch
         refuse_change()
@@ -203,7 +205,7 @@ class FileSource:
             entry.contents.close()
 
     def accounts(self, table: Table, *, is_plain: bool) -> list[Account | None]:
-        return [entry.account(is_plain=is_plain) for entry in self._entries_of(table)]
+        return [entry.account(is_plain=is_plain) for entry in self.entries_of(table)]
 
     def log(self, name: str, tables: Sequence[Table], folder: str) -> Log:
         raise ImportProblem("files have no log of changes; import them without --follow and --switch")
@@ -238,7 +240,7 @@ def _table_names(found: Sequence[tuple[Contents, str | None]]) -> list[str]:
     return [next((name for name in names if counts[name] == 1), names[-1]) for names in choices]
 
 
-def _types(table: Table) -> dict[str, str]:
+def reading_types(table: Table) -> dict[str, str]:
     """The type by which each of the source's columns is read."""
     types = dict.fromkeys(table.source_columns, "timestamp")
     return types | {

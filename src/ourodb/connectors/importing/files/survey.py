@@ -166,8 +166,9 @@ class ColumnSurvey:
     def conclude(self, evidence: Evidence, line: str) -> SourceColumn:
         """Record the column's options. Raises Ambiguity."""
         trial, notes = self.best, list[str]()
+        is_text = self.options.may_stay_text(self.name)
         if trial and not trial.misfit and (objection := self._objection(trial, evidence, line)):
-            notes.append(f"stays text, since {objection}")
+            notes.append(f"stays text, since {objection}" if is_text else objection)
         elif trial and not trial.misfit:
             nans = self._nans(trial, evidence)
             notes += self._choose(trial, evidence, line)
@@ -182,9 +183,11 @@ class ColumnSurvey:
             )
         else:
             notes += self._choose(trial, evidence, line) if trial else ()
-            notes += self._why_text(trial, line)
+            notes += self._why_text(trial, line) if is_text else self._first_misfit(trial, line)
         notes += self._settle_nulls(
-            [word for word in self.words if evidence.is_null(word, self)], "text", line
+            [word for word in self.words if evidence.is_null(word, self)],
+            "text" if is_text else "a value",
+            line,
         )
         return SourceColumn(
             self.name, "json" if Nested in self.classes else "text", "text", note="; ".join(notes)
@@ -213,6 +216,14 @@ class ColumnSurvey:
         if words and evidence.is_export and not self._given_nulls:
             return f"{shown(words[0])} isn't how this file writes null"
         return ""
+
+    def _first_misfit(self, trial: Trial | None, line: str) -> Iterable[str]:
+        if trial and trial.misfit and trial.noun:
+            number, text = trial.misfit
+            yield (
+                f"{shown(text)} in {line} {number} is no {trial.noun} like the others, so its row may be rejected;"
+                f" if it means null, use {self.options.flag('nulls', text[:20], self.name)}"
+            )
 
     def _why_text(self, trial: Trial | None, line: str) -> Iterable[str]:
         if trial and trial.misfit and trial.noun:

@@ -217,15 +217,18 @@ class Union:
                 yield from read(entry, types, _ALL_ROWS)
 
 
-def read(entry: Entry, types: Mapping[str, str], span: Span) -> Iterator[list[Row | Unreadable]]:
-    """Read a file by the table's names of columns, and with row numbers that other files don't have."""
+def read(
+    entry: Entry, types: Mapping[str, str], span: Span, base: int | None = None
+) -> Iterator[list[Row | Unreadable]]:
+    """Read a file by the table's names of columns, and with row numbers after ``base``, or after its own."""
     mapping, own = _mapping(entry), own_types(entry, types)
     folders = {_renamed(entry, name).casefold(): value for name, value in entry.folder_columns.items()}
     fixed = [
         (at, folders.get(name.casefold())) for at, name in enumerate(types) if not mapping.get(name, name)
     ]
     counter = list(types).index(ROW_NUMBER) if ROW_NUMBER in types else None
-    base = 0 if counter is None else entry.row_base()
+    if base is None:
+        base = 0 if counter is None else entry.row_base()
 
     def completed(row: Row) -> Row:
         values: list[Any] = list(row) if len(fixed) < len(types) else []
