@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from cassandra import ConsistencyLevel
@@ -75,8 +76,15 @@ def _feed(ring: DemoRing, larger: Session, smaller: Session) -> None:
     for side, session in ((LARGER, larger), (SMALLER, smaller)):
         for number in range(POSTS):
             session.execute(post, (f"picture {number} from {ring.named(*side)}",))
-        seen = _pictures(session)
-        console.print(f"   {_named(ring, side)} posted {POSTS} pictures, and see {seen}")
+        # At ONE, a read may reach a copy just before the last write does.
+        wait_until("this side's copies have its pictures", partial(_sees_its_posts, session))
+        console.print(
+            f"   {_named(ring, side)} posted {POSTS} pictures, and see these, but none of the other side"
+        )
+
+
+def _sees_its_posts(session: Session) -> bool:
+    return _pictures(session) == POSTS
 
 
 def _account(ring: DemoRing, larger: Session, smaller: Session) -> None:

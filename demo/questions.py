@@ -113,9 +113,10 @@ JOINS = (
     ),
     Question(
         "How did the wind of 31 January delay flights from Newark, hour by hour?",
-        """SELECT w.hour, w.gust_mph AS gusts, count(*) AS flights, avg(f.departure_delay) AS delay
+        """SELECT w.hour AS hour_utc, w.gust_mph AS gusts, count(*) AS flights, avg(f.departure_delay) AS delay
              FROM flights.weather w
-             JOIN flights.by_day f ON f.origin = w.origin AND date_trunc('hour', f.day + f.planned) = w.hour
+             JOIN flights.by_day f ON f.origin = w.origin
+              AND date_trunc('hour', f.day + f.planned) = w.hour AT TIME ZONE 'America/New_York'
             WHERE w.origin = 'EWR' AND w.month = 1 AND f.day = '2013-01-31'
             GROUP BY w.hour, w.gust_mph ORDER BY delay DESC LIMIT 5""",
     ),

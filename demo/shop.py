@@ -213,7 +213,7 @@ def has_nobody() -> bool:
 def open_shop() -> None:
     if FOLDER.exists():
         sys.exit("The shop is open already; to begin again, run: python demo/shop.py close")
-    FOLDER.mkdir()
+    FOLDER.mkdir(0o700)
     # The user nobody may be unable to reach this folder, or root's TMPDIR.
     data = Path(tempfile.mkdtemp(prefix="market-demo-", dir="/tmp" if has_nobody() else None))
     (FOLDER / "data").symlink_to(data)

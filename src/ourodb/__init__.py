@@ -5,10 +5,9 @@ from importlib.util import find_spec
 
 __version__ = "0.4.0"
 
-HOW_TO_COMPILE = "`OURO_COMPILE=1 pip install .` in OuroDB's folder"
 NOT_COMPILED = (
     "OuroDB isn't compiled here. A compiled node needs less processor time for a request;"
-    f" docs/internals/figures.md says how much. Run {HOW_TO_COMPILE}, and restart the nodes"
+    " docs/internals/figures.md says how much"
 )
 """A node logs this at the first start of its data folder, and ``ouro up`` prints it for a new ring."""
 

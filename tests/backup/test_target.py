@@ -285,7 +285,7 @@ def test_a_missing_package_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "s3fs", None)
     monkeypatch.delitem(sys.modules["fsspec.registry"]._registry, "s3", raising=False)
     assert "s3" not in fsspec.registry
-    assert "pip install '.[s3]'" in ouro_here("backup", "list", "S3://bucket/x").stderr
+    assert "[s3]'`" in ouro_here("backup", "list", "S3://bucket/x").stderr
 
 
 def test_amounts_as_people_write_them() -> None:

@@ -189,7 +189,7 @@ def test_select_1_needs_no_sql(tmp_path: Path, capsys: pytest.CaptureFixture[str
         assert list(session.execute("select 1;").one()) == [1]
         assert session.execute(session.prepare("SELECT 7 AS seven")).one().seven == 7
         for text in ("SELECT 1 + 1", "SELECT now();"):
-            with pytest.raises(InvalidRequest, match=r"pip install '\.\[sql\]'"):
+            with pytest.raises(InvalidRequest, match=r"pip install .*\[sql\]'"):
                 session.execute(text)
         with pytest.raises(SyntaxException, match="expecting K_FROM"):
             session.execute("SELECT *")
@@ -205,7 +205,7 @@ def test_select_1_needs_no_sql(tmp_path: Path, capsys: pytest.CaptureFixture[str
                 run(["shell", node.host, str(node.port), "-e", f"SELECT rack FROM system.local {clause}"])
                 == 2
             )
-            assert capsys.readouterr().err.count("pip install '.[sql]'") == 1
+            assert capsys.readouterr().err.count("[sql]'") == 1
     finally:
         cluster.shutdown()
         node.stop()

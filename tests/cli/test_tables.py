@@ -109,7 +109,7 @@ def test_status_names_the_nodes_that_are_not_compiled() -> None:
     assert "compiled" not in text(status.rendered(report(fast, old, member(3, is_compiled=None)), 200), 200)
     shown = text(status.rendered(report(fast, old, slow), 200), 200)
     assert "Node 3 is not compiled" in shown
-    assert "OURO_COMPILE=1 pip install ." in shown
+    assert "OURO_COMPILE=1 " in shown
 
 
 def test_status_begins_with_the_worst_and_what_to_do() -> None:

@@ -92,10 +92,9 @@ def test_the_demo_and_the_readme_run(home: Path, source: str, tmp_path: Path) ->
         assert "'Zoe': 250" in printed
 
 
-def test_one_extra_has_the_driver_joins_and_imports() -> None:
+def test_one_extra_has_the_driver_joins_imports_and_postgres() -> None:
     extras = tomllib.loads(text_of("pyproject.toml"))["project"]["optional-dependencies"]
-    (driver,) = set(extras["start"]) ^ {*extras["sql"], *extras["import"]}
-    assert driver.startswith("cassandra-driver")
+    assert set(extras["start"]) == {*extras["driver"], *extras["sql"], *extras["import"], *extras["postgres"]}
 
 
 @pytest.mark.slow

@@ -147,6 +147,8 @@ INSTALLS = NotTyped("it takes a package registry", "make tests-compiled")
 NEWCOMER = NotTyped(
     "it takes a package registry", "tests/deploy/test_newcomer.py::test_the_demo_and_the_readme_run"
 )
+FETCHES = "it may fetch PostgreSQL"
+AT_PSQL = NotTyped(FETCHES, "tests/postgres/test_psql.py::test_the_tour_answers_after_the_kill")
 WHEEL = NotTyped("it takes a package registry, and minutes", "make wheel-tried")
 AS_ROOT = NotTyped("it changes the machine", "tests/deploy/test_deploy.py::test_systemd_unit")
 DOCKER = NotTyped("it takes Docker and a registry of images", "tests/deploy/test_deploy.py::test_container")
@@ -163,7 +165,14 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "sudo apt": NotTyped("it changes the machine", "make setup"),
         "python3 -m venv": NEWCOMER,
         "pip install": NEWCOMER,
-        "ouro demo": Does("http://127.0.0.1:7070/", after=(NO_NODE,)),
+        "ouro demo --postgres": AT_PSQL,
+        "ouro psql": NotTyped(
+            FETCHES, "tests/postgres/test_psql.py::test_one_command_leads_from_a_ring_to_psql"
+        ),
+        "ouro up --postgres": NotTyped(
+            FETCHES, "tests/postgres/test_commands.py::test_up_prints_a_url_that_psql_takes"
+        ),
+        "ouro demo #": Does("http://127.0.0.1:7070/", after=(NO_NODE,)),
         "BEGIN TRANSACTION": Does("'Amy': 750", after=(PAID,)),
         "three nodes in the background": Does("3 nodes are up", after=(up(3, 3),)),
         "CREATE KEYSPACE shop": Does(r" 7 \| .* \| 12\.50"),
@@ -191,6 +200,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     "docs/start/installing.md": {
         "python3 -m venv": NEWCOMER,
         "pip install .": INSTALLS,
+        "ouro demo --postgres": AT_PSQL,
         "ouro demo": Does("http://127.0.0.1:7170/", after=(ORDER,)),
         "OURO_COMPILE=1": WHEEL,
         "make wheels": WHEEL,

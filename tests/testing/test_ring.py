@@ -138,7 +138,7 @@ def test_a_cut_that_makes_no_sense_is_refused(ring: Ring) -> None:
 
 def test_without_a_driver_one_is_told_what_to_install(ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "cassandra.cluster", None)
-    with pytest.raises(RingError, match="pip install cassandra-driver"):
+    with pytest.raises(RingError, match=r"cassandra-driver: .*pip install .*\[driver\]"):
         ring.connect()
 
 

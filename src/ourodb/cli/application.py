@@ -21,7 +21,7 @@ import typer
 from ourodb import __version__
 from ourodb.base import limits
 from ourodb.base.addresses import with_port
-from ourodb.cli.arguments import HERE, AsJson, Commands, Data
+from ourodb.cli.arguments import HERE, Admin, AsJson, Commands, Data
 from ourodb.cli.backup.commands import commands as backup_commands
 from ourodb.cli.exporting import export
 from ourodb.cli.follow import follow
@@ -149,12 +149,18 @@ def serve(context: typer.Context) -> int:
     return run_node(context.args)
 
 
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Fetch a missing PostgreSQL without asking.")]
+
+
 @application.command()
-def demo() -> int:
+def demo(
+    postgres: Annotated[bool, typer.Option("--postgres", help="With PostgreSQL, at psql's prompt.")] = False,
+    yes: Yes = False,
+) -> int:
     """Try OuroDB: a throwaway cluster with a small shop, and a tour at its prompt."""
     from ourodb.cli.demo.run import demo as run_demo
 
-    return run_demo()
+    return run_demo(postgres=postgres, yes=yes)
 
 
 Folder = Annotated[str, typer.Option(metavar="DIR", help="Folder of the ring.")]
@@ -187,7 +193,9 @@ def up(
     admin_port: Annotated[
         int | None, typer.Option(help="Port of the admin API and metrics.", show_default="7070")
     ] = None,
-    postgres: Annotated[bool, typer.Option("--postgres", help="Serve PostgreSQL's clients, too.")] = False,
+    postgres: Annotated[
+        bool, typer.Option("--postgres", help="Serve PostgreSQL's clients, too; restarts nodes that don't.")
+    ] = False,
     postgres_port: Annotated[
         int | None, typer.Option(help="Port for those; turns on --postgres.", show_default="5432")
     ] = None,
@@ -201,11 +209,16 @@ def up(
             "--force", help="Let a node that lost the only replica of some rows rejoin without them."
         ),
     ] = False,
+    forget: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Drop an option that the ring remembers. May be repeated."),
+    ] = None,
+    yes: Yes = False,
     json: AsJson = False,
 ) -> int:
     """Start a ring on this machine, in the background: nodes on 127.0.0.1, 127.0.0.2, ...
 
-    The ring is saved in its folder. Run the command again to start those of its nodes that have stopped.
+    The ring is saved in its folder, with its options. Run the command again to start its stopped nodes.
     """
     from ourodb.cli.up import Asked
     from ourodb.cli.up import up as bring_up
@@ -213,7 +226,9 @@ def up(
     asked = Asked(
         nodes, dcs, racks, cql_port, peer_port, admin_port, tuple(serve_options or ()), tls, force, delay_ms
     )
-    asked = replace(asked, postgres=postgres, postgres_port=postgres_port)
+    asked = replace(
+        asked, postgres=postgres, postgres_port=postgres_port, forget=tuple(forget or ()), yes=yes
+    )
     return bring_up(Path(data), asked, as_json=json)
 
 
@@ -308,6 +323,24 @@ def shell(
         return refuse(f"ouro shell: {error}")
     connect = partial(Session, addresses, keyspace, timeout)
     return run_shell(connect, execute or (), file or (), SPREADSHEET if spreadsheet else form, encoding)
+
+
+@application.command(context_settings={"ignore_unknown_options": True})
+def psql(
+    arguments: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[ARGUMENT]...", help="For psql, such as -d shop -U ann -c 'SELECT 1'."),
+    ] = None,
+    admin: Admin = None,
+    data: Data = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Fetch PostgreSQL, and turn it on in a local ring, without asking.")
+    ] = False,
+) -> int:
+    """Open psql on the cluster's PostgreSQL, whichever node runs it."""
+    from ourodb.cli.psql import psql as run_psql
+
+    return run_psql(arguments or (), admin, data, yes=yes)
 
 
 application.command()(status)

@@ -34,7 +34,7 @@ CQLSH: Final = {"-u": "--user", "--username": "--user", "-p": "--password", "-U"
 
 GROUPS: Final = {
     "Start and stop": "demo up down serve logs start stop install-postgres",
-    "Work with data": "shell import export follow bench",
+    "Work with data": "shell psql import export follow bench",
     "Inspect a cluster": "status tables ring ranges operations gossip metadata",
     "Change a cluster": "decommission remove rebalance heal upgrade handover lead move split merge",
     "Keep data safe": "backup snapshot snapshots restore repair views user certificates",
@@ -118,6 +118,8 @@ def _as_command(
         is_early = len(awaited) == len(path)
         if path == SERVE and word.startswith("--") and (name.startswith("--tls") or name not in general):
             side, takes_value = after, bool(rest) and not rest[0].startswith("-") and rest[:1] != awaited
+        elif path == ("psql",) and name == "--version" and not is_early:
+            side, takes_value = after, False
         elif name in general and (is_early or name not in own):
             side, takes_value = before, general[name]
         elif name in own or name == "--help" or not awaited:

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ourodb.base.installer import how_to_install
 from ourodb.cli.follow_nodes import AdminPorts
 from ourodb.cli.output import width
 from ourodb.client.credentials import read_password
@@ -272,7 +273,7 @@ def _sink(asked: Asked, kind: str, plan: Plan | None, display: Display) -> Sink:
         )
     except ModuleNotFoundError as error:
         raise FollowProblem(
-            f"the package {error.name} is missing; install it with pip install '.[{_EXTRAS[kind]}]' in OuroDB's folder"
+            f"the package {error.name} is missing; install it with {how_to_install(_EXTRAS[kind])}"
         ) from None
     except OSError as error:
         raise FollowProblem(f"can't read {error.filename}: {error.strerror}") from None

@@ -82,6 +82,15 @@ def refuse(text: str, code: int = 2) -> int:
     return code
 
 
+def agrees(question: str) -> bool:
+    """Ask at a terminal, where Enter means yes. Without one the answer is no."""
+    if not (os.isatty(0) and sys.stderr.isatty()):
+        return False
+    print(question, "[Y/n]", end=" ", file=sys.stderr, flush=True)
+    answer = sys.stdin.readline()
+    return bool(answer) and answer.strip().lower() in ("", "y", "yes")
+
+
 def set_encoding_errors(errors: str) -> None:
     """Choose what standard output does with a character that its encoding lacks."""
     if isinstance(sys.stdout, io.TextIOWrapper):

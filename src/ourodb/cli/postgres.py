@@ -1,12 +1,11 @@
 """``ouro install-postgres``: fetches the PostgreSQL that ``--postgres`` needs."""
 
-import sys
 from typing import Annotated
 
 import typer
 
 from ourodb.cli.arguments import AsJson
-from ourodb.cli.output import refuse, say, say_result
+from ourodb.cli.output import refuse, say_result
 from ourodb.errors import ConfigurationProblem
 
 
@@ -22,15 +21,13 @@ def install_postgres(
     as_json: AsJson = False,
 ) -> int:
     """Fetch conda-forge's PostgreSQL for --postgres, and build our extension for it."""
-    from ourodb.server.postgres.library import find_library
+    from ourodb.cli.postgres_setup import build_extension
     from ourodb.server.postgres.programs import MAJOR, added_packages, fetch_programs
 
     names = " ".join(extensions or ()).replace(",", " ").lower().split()
     try:
         programs = fetch_programs(["pgvector" if name == "vector" else name for name in names])
-        if sys.stderr.isatty():
-            say("Preparing the extension", sys.stderr)
-        library = find_library(programs)
+        library = build_extension(programs)
     except ConfigurationProblem as problem:
         return refuse(f"ouro install-postgres: {problem}", 1)
     added = added_packages(programs.parent)

@@ -9,7 +9,7 @@ import typer
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from ourodb import HOW_TO_COMPILE
+from ourodb.base.installer import how_to_install
 from ourodb.cli.admin import client_of, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
@@ -127,8 +127,8 @@ def told_of_compiling(members: Sequence[Mapping[str, Any]]) -> list[str]:
     slow = [member["id"] for member in members if member.get("is_compiled") is False]
     if not slow:
         return []
-    who = "all nodes are" if len(slow) == len(members) > 1 else nodes_are(slow)
-    return [f"{who.capitalize()} not compiled. For more speed, run {HOW_TO_COMPILE}, and restart"]
+    who = "no node is" if len(slow) == len(members) > 1 else f"{nodes_are(slow)} not"
+    return [f"{who.capitalize()} compiled. For more speed, run {how_to_install(compiled=True)}, and restart"]
 
 
 def told_of_locations(report: Mapping[str, Any]) -> list[str]:

@@ -3,7 +3,7 @@
 ``up`` starts every node of the ring that isn't running, waits until all see each other and agree, and leaves them
 running. If a new ring can't form, it stops the nodes again, so that the next try starts afresh. A ring that had formed
 before keeps running without a node that can't start, as it does when a node dies. A node that the cluster has removed
-says so by its exit code, and isn't started again.
+says so by its exit code, and isn't started again. Only ``--postgres`` restarts nodes that run, if they lack it.
 
 The command checks its arguments before it touches the folder. It also discards options and certificates with which the
 nodes then fail to start.
@@ -19,7 +19,7 @@ import shutil
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -28,21 +28,39 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ourodb import NOT_COMPILED, is_compiled
+from ourodb import __version__, is_compiled
+from ourodb.base.addresses import host_and_port
 from ourodb.base.contact import is_running
+from ourodb.base.installer import compiling_advice
 from ourodb.cli.console import console, known, plain_table
 from ourodb.cli.output import refuse, say, say_json, say_result
-from ourodb.cli.serve import parser
+from ourodb.cli.ring_options import (
+    check_options,
+    config_of,
+    has_own_tls,
+    lost_variables,
+    merged,
+    own_tls,
+    shown_options,
+    with_own_tls,
+)
 from ourodb.client.admin import AdminClient, AdminError
 from ourodb.client.credentials import CA, current
 from ourodb.client.local import layout
 from ourodb.client.local.agreement import disagreement, look
 from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan
 from ourodb.client.local.numbers import chosen, numbers_of
-from ourodb.client.local.process import WAS_REMOVED, how_it_ended, who_listens
+from ourodb.client.local.process import WAS_REMOVED, how_it_ended, variables_of, who_listens
 from ourodb.client.local.residents import USUAL, residents
-from ourodb.client.local.ring import LocalRing, data_option, how_to_start, ring_that_listens, shown
-from ourodb.config import DEFAULT_POSTGRES_PORT, Config, expanded, load
+from ourodb.client.local.ring import (
+    PASSWORD_VARIABLE,
+    LocalRing,
+    data_option,
+    how_to_start,
+    ring_that_listens,
+    shown,
+)
+from ourodb.config import DEFAULT_POSTGRES_PORT, expanded
 from ourodb.errors import ConfigurationProblem
 
 UP_SECONDS_MAX: Final = 120.0
@@ -54,12 +72,6 @@ PORT_MAX: Final = 65535
 LOOK_EVERY_S: Final = 0.05
 REST_LOOK_EVERY_S: Final = 0.25
 LOG_LINES: Final = 3
-
-OWN_OPTIONS: Final = (
-    "data", "listen", "advertise", "cql_port", "peer_port", "admin_port", "dc", "rack", "host_id", "secret", "join",
-    "bootstrap", "replace", "rejoin", "take_back", "force", "cores", "core_addresses", "delay_ms",
-)  # fmt: skip
-"""Options of ``ouro serve`` that ``up`` sets for each node itself."""
 
 
 class UpError(Exception):
@@ -75,6 +87,8 @@ class Asked:
         tls: use TLS, with the ring's own certificates.
         force: nodes that have lost their data rejoin even if they held the only replica of some rows.
         delay_ms: the round trip between two data centres.
+        forget: names of remembered options.
+        yes: fetch a missing PostgreSQL without asking.
     """
 
     nodes: int | None = None
@@ -89,6 +103,8 @@ class Asked:
     delay_ms: int | None = None
     postgres: bool = False
     postgres_port: int | None = None
+    forget: tuple[str, ...] = ()
+    yes: bool = False
 
 
 def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
@@ -98,20 +114,24 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
     try:
         # Once before the folder is made for its lock, and once more when no other command can change it.
         ring = checked(folder, asked)
-        _prepare_postgres(ring.plan)
+        _to_restart(ring, asked)
+        _prepare_postgres(ring.plan, yes=asked.yes)
         with ring.held():
             ring = checked(folder, asked)
-            running = [node for node in ring.nodes if ring.pid(node) is not None]
+            stale = _to_restart(ring, asked)
+            before = layout.load(ring.folder) if stale else ring.plan
+            running = [node for node in ring.nodes if ring.pid(node) is not None and node not in stale]
             is_new = not ring.plan.is_formed
             with _certified(ring) if asked.tls else nullcontext():
                 bring_up(ring, force=asked.force)
+            _restart(ring, stale, before)
             more = (asked.nodes or 0) - len(ring.nodes)
             if more > 0:
                 # Some of those that were counted had left, as they said when they were started.
                 ring.plan = ring.plan.grown(more)
                 bring_up(ring)
             _await_rest(ring)
-            if _postgres_port(ring.plan) and len(ring.nodes) > len(running):
+            if _postgres_port(ring.plan) and (asked.postgres or len(ring.nodes) > len(running)):
                 _await_postgres(ring, len(ring.nodes) - len(running))
     except LayoutError as error:
         return refuse(f"ouro up: {error}")
@@ -129,8 +149,10 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
     tell(ring, running, time.monotonic() - started_s)
     if asked.options and running:
         console().print("What stands after -- is for nodes that start from now on.")
+    if asked.forget and running:
+        console().print("Nodes that run keep a forgotten option until they stop.")
     if is_new and not is_compiled():
-        say(f"\n{NOT_COMPILED}.")
+        say(f"\n{compiling_advice()}.")
     return 0
 
 
@@ -144,13 +166,8 @@ def checked(folder: Path, asked: Asked) -> LocalRing:
     ring = LocalRing(folder, planned(path, asked))
     running = [node for node in ring.nodes if ring.pid(node) is not None]
     stop = f"stop it first: ouro down{data_option(folder)}"
-    if asked.tls and running and not _has_own_tls(path, layout.load(path)):
+    if asked.tls and running and not has_own_tls(path, layout.load(path).options):
         raise LayoutError(f"the ring in {shown(folder)} runs without the TLS of --tls; {stop}")
-    if running and (asked.postgres or asked.postgres_port):
-        port = _postgres_port(layout.load(path))
-        if port != _postgres_port(ring.plan):
-            how = f"with PostgreSQL on port {port}" if port else "without PostgreSQL"
-            raise LayoutError(f"the ring in {shown(folder)} runs {how}; {stop}")
     if asked.delay_ms is not None and asked.delay_ms != ring.plan.delay_ms:
         if len({node.dc for node in ring.nodes}) < 2:
             raise LayoutError("--delay-ms lies between data centres; start a new ring with --dcs 2 or more")
@@ -177,79 +194,97 @@ def _check_ports(ring: LocalRing, absent: Sequence[NodePlan]) -> None:
     taken = ring.taken_ports(absent)
     if taken:
         raise LayoutError("; ".join(taken))
+    _check_postgres_port(ring, absent)
+
+
+def _check_postgres_port(ring: LocalRing, nodes: Sequence[NodePlan]) -> None:
     port = _postgres_port(ring.plan)
-    for node in absent if port else ():
+    for node in nodes if port else ():
         if who := who_listens(node.address, port):
             raise LayoutError(
                 f"{node.address}:{port} is taken by {who}; another port is chosen with --postgres-port"
             )
 
 
-def _serve_config(plan: RingPlan) -> Config:
-    """The options that all nodes share. The nodes themselves report saved ones that have become invalid."""
-    try:
-        return check_options(plan.options)
-    except LayoutError:
-        return Config()
-
-
 def _postgres_port(plan: RingPlan) -> int:
-    return _serve_config(plan).postgres
+    return config_of(plan.options).postgres
 
 
-def _with_postgres(plan: RingPlan, asked: Asked, former_port: int = 0) -> RingPlan:
-    """Other options don't take a ring's PostgreSQL away, but for ``--postgres 0``."""
-    if asked.options and parser().parse_args(asked.options).postgres is not None:
-        former_port = 0
-    present = _postgres_port(plan)
-    port = asked.postgres_port or present or former_port or (DEFAULT_POSTGRES_PORT if asked.postgres else 0)
-    return plan if port == present else replace(plan, options=(*plan.options, f"--postgres={port}"))
-
-
-def _check_postgres_password(plan: RingPlan) -> None:
-    """Raises LayoutError if other options would open a PostgreSQL that has asked for passwords."""
-    config, given = _serve_config(plan), parser().parse_args(plan.options)
-    if config.postgres and not config.postgres_password and given.postgres_password is None:
-        raise LayoutError(
-            "after --: these options replace the ring's, so its PostgreSQL would ask for no password;"
-            " repeat --postgres-password, or turn it off with --postgres-password ''"
-        )
-
-
-def _prepare_postgres(plan: RingPlan) -> None:
-    """Find PostgreSQL and build the extension, once for all nodes. Raises LayoutError."""
-    config = _serve_config(plan)
+def _prepare_postgres(plan: RingPlan, *, yes: bool) -> None:
+    """Find or fetch PostgreSQL and build the extension, once for all nodes. Raises LayoutError."""
+    config = config_of(plan.options)
     if not config.postgres:
         return
-    from ourodb.server.postgres.library import find_library
-    from ourodb.server.postgres.programs import find_programs
+    if config.auth == "password" and not (config.postgres_password or os.environ.get(PASSWORD_VARIABLE)):
+        raise LayoutError(
+            "with --auth password PostgreSQL asks for passwords; give its user postgres one, after --:"
+            " --postgres-password @FILE"
+        )
+    from ourodb.cli.postgres_setup import build_extension, obtain_programs
 
     try:
-        with console().status("Preparing the extension of PostgreSQL"):
-            find_library(find_programs(os.environ.get("OURO_POSTGRES_BIN") or config.postgres_bin))
+        build_extension(obtain_programs(os.environ.get("OURO_POSTGRES_BIN") or config.postgres_bin, yes=yes))
     except ConfigurationProblem as problem:
         raise LayoutError(str(problem)) from problem
 
 
+def _to_restart(ring: LocalRing, asked: Asked) -> list[NodePlan]:
+    """Return the nodes that run without the PostgreSQL that is asked for.
+
+    Raises:
+        LayoutError: a restart would change more than that, or wouldn't help.
+    """
+    pids = {node: pid for node in ring.nodes if (pid := ring.pid(node))}
+    if not pids or not (asked.postgres or asked.postgres_port):
+        return []
+    from ourodb.cli.postgres_setup import check_upgrade
+
+    def refusal(how: str) -> LayoutError:
+        stop = f"stop it first: ouro down{data_option(ring.folder)}"
+        return LayoutError(f"the ring in {shown(ring.folder)} runs {how}; {stop}")
+
+    current.turn_to(ring.folder, residents(ring.folder))
+    try:
+        serving = _client(ring).ask("/status").get("postgres", {}).get("candidates", ())
+        ports = dict(host_and_port(one["address"]) for one in serving)
+        found = [node for node in pids if ports.get(node.address) != _postgres_port(ring.plan)]
+        for node in found:
+            if node.address in ports:
+                raise refusal(f"with PostgreSQL on port {ports[node.address]}")
+            if AdminClient([node.admin]).ask("/status").get("version") != __version__:
+                raise refusal("another version of OuroDB, which a restart would upgrade")
+            if lost := lost_variables(variables_of(pids[node]), ring.plan.options):
+                raise refusal(f"with {', '.join(lost)}, which this shell lacks")
+        if found:
+            check_upgrade(_client(ring))
+    except AdminError as error:
+        raise LayoutError(str(error)) from error
+    _check_postgres_port(ring, found)
+    return found
+
+
+def _restart(ring: LocalRing, nodes: Sequence[NodePlan], before: RingPlan) -> None:
+    """Restart one node after the other. One that fails gets its former options back. Raises as ``bring_up``."""
+    for node in nodes:
+        say(f"Restarting {ring.called(node)} with PostgreSQL", sys.stderr)
+        _stop(ring, [node])
+        try:
+            bring_up(ring)
+        except (UpError, LayoutError):
+            _stop(ring, [node])
+            ring.plan = replace(ring.plan, options=before.options)
+            layout.save(ring.folder, ring.plan)
+            bring_up(ring)
+            raise
+
+
+def _stop(ring: LocalRing, nodes: Sequence[NodePlan]) -> None:
+    stuck = ring.stop(nodes, kill=False, timeout_s=DOWN_SECONDS_MAX)
+    ring.stop(stuck, kill=True, timeout_s=DOWN_SECONDS_MAX)
+
+
 def _of_cores(folder: Path) -> str:
     return f"ouro serve --cores runs the nodes in {shown(folder)}; Ctrl-C or SIGTERM stops it, and them"
-
-
-def _own_tls(folder: Path) -> tuple[str, str]:
-    """The options by which nodes speak TLS with the ring's own authority."""
-    # It takes a while to load, and few want it.
-    from ourodb.client.local.authority import NODE
-
-    return f"--tls-cert={folder.resolve() / NODE}", f"--tls-ca={folder.resolve() / CA}"
-
-
-def _has_own_tls(folder: Path, plan: RingPlan) -> bool:
-    return all(option in plan.options for option in _own_tls(folder))
-
-
-def _secured(folder: Path, plan: RingPlan) -> RingPlan:
-    options = _own_tls(folder)
-    return replace(plan, options=(*(each for each in plan.options if each not in options), *options))
 
 
 @contextmanager
@@ -270,7 +305,7 @@ def _certified(ring: LocalRing) -> Iterator[None]:
             raise LayoutError(f"can't write to {shown(folder)}: {error.strerror}") from error
         yield
     except BaseException:
-        if not layout.is_there(folder) or not _has_own_tls(folder, layout.load(folder)):
+        if not layout.is_there(folder) or not has_own_tls(folder, layout.load(folder).options):
             for path in new:
                 path.unlink(missing_ok=True)
         raise
@@ -298,15 +333,14 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
     ports = (asked.cql_port or 9042, asked.peer_port or 7000, asked.admin_port or 7070)
     if len(set(ports)) < len(ports):
         raise LayoutError("--cql-port, --peer-port and --admin-port have to differ")
-    config = check_options(asked.options)
     if not layout.is_there(folder):
         if layout.holds_store(folder):
             raise LayoutError(f"{shown(folder)} holds the data of one node; start it: {how_to_start(folder)}")
         dcs, racks = asked.dcs or 1, asked.racks or 1
         count = asked.nodes or max(3, dcs * racks)
-        plan = layout.spread(count, dcs=dcs, racks=racks, ports=ports, options=asked.options)
-        plan = _with_postgres(plan, asked)
-        return _secured(folder, plan) if asked.tls else plan
+        return layout.spread(
+            count, dcs=dcs, racks=racks, ports=ports, options=_next_options(folder, (), asked)
+        )
     plan = layout.load(folder).with_those_back(folder)
     first = plan.nodes[0]
     for name, value, present in (
@@ -320,17 +354,7 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
             raise LayoutError(
                 f"the ring in {shown(folder)} was made with {name} {present}, which can't be changed"
             )
-    former = _serve_config(plan)
-    if asked.options:
-        # Other options don't take a ring's TLS away, unless they bring a certificate of their own.
-        keeps_tls = (folder / CA).exists() and _has_own_tls(folder, plan) and not config.tls_cert
-        plan = replace(plan, options=asked.options)
-        plan = _secured(folder, plan) if keeps_tls else plan
-    plan = _with_postgres(plan, asked, former.postgres)
-    if former.postgres_password:
-        _check_postgres_password(plan)
-    if asked.tls:
-        plan = _secured(folder, plan)
+    plan = replace(plan, options=_next_options(folder, plan.options, asked))
     count = len(plan.members)
     if asked.nodes is None and not count:
         raise LayoutError(layout.all_left(folder))
@@ -342,25 +366,14 @@ def planned(folder: Path, asked: Asked) -> RingPlan:
     return plan.grown(more) if more else plan
 
 
-def check_options(options: Sequence[str]) -> Config:
-    """Parse options for ``ouro serve``, before anything is saved or started.
-
-    Raises:
-        LayoutError: they are invalid, or ``up`` sets them for each node itself.
-    """
-    try:
-        given = vars(parser().parse_args(options))
-        for name in OWN_OPTIONS:
-            if given.get(name) is not None:
-                raise ConfigurationProblem(f"--{name.replace('_', '-')} is set by ouro up for each node")
-        file = given.pop("config")
-        config = load(given, {}, file)
-    except ConfigurationProblem as error:
-        raise LayoutError(f"after --: {error}") from error
-    for name in ("tls_cert", "tls_key", "tls_ca"):
-        if (path := getattr(config, name)) and not os.access(expanded(path), os.R_OK):
-            raise LayoutError(f"after --: --{name.replace('_', '-')} {path} isn't a file that can be read")
-    return config
+def _next_options(folder: Path, remembered: Sequence[str], asked: Asked) -> tuple[str, ...]:
+    if check_options(asked.options).tls_cert and has_own_tls(folder, remembered):
+        # The ring's own authority hasn't signed that certificate.
+        remembered = [option for option in remembered if option not in own_tls(folder)]
+    options = merged(remembered, asked.options, asked.forget)
+    if asked.postgres_port or (asked.postgres and not config_of(options).postgres):
+        options = merged(options, [f"--postgres={asked.postgres_port or DEFAULT_POSTGRES_PORT}"])
+    return with_own_tls(folder, options) if asked.tls else options
 
 
 def bring_up(ring: LocalRing, *, force: bool = False) -> None:
@@ -388,6 +401,9 @@ def bring_up(ring: LocalRing, *, force: bool = False) -> None:
             _go_back(ring, before, absent)
         else:
             ring.stop(absent, kill=True, timeout_s=DOWN_SECONDS_MAX)
+            for node in absent:
+                with suppress(OSError):
+                    ring.data(node).rmdir()
             if not any(ring.data(node).exists() for node in ring.nodes):
                 # Nothing has begun: the next try may ask for something else.
                 ring.forget(with_secret=not had_secret)
@@ -399,9 +415,8 @@ def _go_back(ring: LocalRing, before: RingPlan, started: Sequence[NodePlan]) -> 
     """Restore the previous ring: stop the nodes that were being added, and bring back its former options."""
     known = {node.name for node in before.nodes}
     ring.stop([node for node in started if node.name not in known], kill=True, timeout_s=DOWN_SECONDS_MAX)
-    if ring.plan.options != before.options:
-        stuck = ring.stop(started, kill=False, timeout_s=DOWN_SECONDS_MAX)
-        ring.stop(stuck, kill=True, timeout_s=DOWN_SECONDS_MAX)
+    if merged(ring.plan.options, ()) != merged(before.options, ()):
+        _stop(ring, started)
     nodes = tuple(node for node in ring.plan.nodes if node.name in known)
     layout.save(ring.folder, replace(before, nodes=nodes))
 
@@ -461,19 +476,14 @@ def _await_postgres(ring: LocalRing, started: int) -> None:
     Raises:
         UpError: none of them can start one, or it takes too long.
     """
-    until = time.monotonic() + UP_SECONDS_MAX
-    with console().status("PostgreSQL starts"):
-        while True:
-            report = _status(ring).get("postgres", {})
-            problems = [one["problem"] for one in report.get("candidates", ())]
-            if report.get("node") and len(problems) >= started:
-                return
-            if (problems and all(problems)) or time.monotonic() > until:
-                why = next(filter(None, problems), f"{UP_SECONDS_MAX:.0f} s have passed")
-                raise UpError(
-                    f"the nodes are up, but PostgreSQL isn't: {why}; see ouro logs{data_option(ring.folder)}"
-                )
-            time.sleep(REST_LOOK_EVERY_S)
+    from ourodb.cli.postgres_setup import await_server
+
+    try:
+        await_server(_client(ring), started)
+    except AdminError as error:
+        raise UpError(
+            f"the nodes are up, but PostgreSQL isn't: {error}; see ouro status{data_option(ring.folder)}"
+        ) from error
 
 
 def _joining(status: Mapping[str, Any]) -> list[int]:
@@ -500,10 +510,14 @@ def _why_ended(ring: LocalRing, ended: Sequence[tuple[NodePlan, int]]) -> str:
     return "\n".join(lines)
 
 
+def _client(ring: LocalRing) -> AdminClient:
+    return AdminClient([node.admin for node in ring.nodes])
+
+
 def _status(ring: LocalRing) -> Mapping[str, Any]:
     """What the first node that answers says of the ring."""
     try:
-        return AdminClient([node.admin for node in ring.nodes]).ask("/status")
+        return _client(ring).ask("/status")
     except AdminError:
         return {}
 
@@ -569,12 +583,16 @@ def tell(ring: LocalRing, running: Sequence[NodePlan], seconds: float) -> None:
     output.print(f"\nContact points  {points}, port {first.cql_port}")
     if ring.plan.delay_ms:
         output.print(f"Round trip      {ring.plan.delay_ms} ms between data centres")
+    if ring.plan.options:
+        say(f"Options         {shown_options(ring.plan.options)}")
     output.print(f"Data in         {folder}")
     output.print(Text.assemble("Connect with    ", (f"ouro shell{option}", "bold")))
     if postgres := status.get("postgres"):
-        psql = "psql" if shutil.which("psql") else str(Path(postgres.get("programs", ""), "psql"))
-        command = shlex.join([psql, postgres["url"]])
-        output.print(Text.assemble("PostgreSQL      ", (command, "bold")), soft_wrap=True)
+        output.print(Text.assemble("PostgreSQL      ", (f"ouro psql{option}", "bold")))
+        output.print(f"  its URL       {shlex.quote(postgres['url'])}", soft_wrap=True)
+        programs = postgres.get("programs")
+        if programs and shutil.which("pg_dump") != f"{programs}/pg_dump":
+            output.print(f'  its pg_dump   export PATH={shlex.quote(programs)}:"$PATH"', soft_wrap=True)
     look, stop = f"ouro status{option}", f"ouro down{option}"
     output.print(Text.assemble("Look at it with ", (look, "bold"), ", stop it with ", (stop, "bold")))
     if "page" in status:

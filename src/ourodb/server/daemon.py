@@ -24,13 +24,14 @@ from uuid import UUID
 import structlog
 import uvloop
 
-from ourodb import NOT_COMPILED, __version__, is_compiled
+from ourodb import __version__, is_compiled
 from ourodb.backup.calls import Calls
 from ourodb.backup.merge.receiver import MergeReceiver
 from ourodb.backup.snapshot import RESTORED
 from ourodb.base import limits
 from ourodb.base.addresses import format_address
 from ourodb.base.contact import Contact, publish
+from ourodb.base.installer import compiling_advice
 from ourodb.base.machine import raise_file_limit
 from ourodb.base.observe.log import configure_logging
 from ourodb.base.ports import Address, Ports
@@ -721,7 +722,7 @@ async def _serve(config: Config) -> int:
         sys.stdout.flush()
         if daemon.member.identity.asked == "" and not is_compiled():
             # The node has served no client before. Scripts may take the first line for the ready one.
-            log.info(NOT_COMPILED)
+            log.info(compiling_advice())
         log.info("memory", **{name: getattr(daemon.config, name) for name in (*SHARES, "joins_mb")})
         if config.postgres:
             daemon.start_postgres()

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ourodb.base.addresses import postgres_url
+from ourodb.base.installer import how_to_install
 from ourodb.base.trust import Trust
 from ourodb.client.admin import AdminError, call
 from ourodb.client.credentials import CA, Credentials
@@ -378,7 +379,9 @@ class Ring:
                 WhiteListRoundRobinPolicy,
             )
         except ImportError as error:
-            raise RingError("Ring.connect needs a driver: pip install cassandra-driver") from error
+            raise RingError(
+                f"Ring.connect needs the package cassandra-driver: {how_to_install('driver')}"
+            ) from error
         if node is None:
             points, policy = self.contact_points, TokenAwarePolicy(RoundRobinPolicy())
         else:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ourodb.base.installer import how_to_install
 from ourodb.base.trust import Trust
 from ourodb.errors import InvalidRequest, Overloaded
 from ourodb.query.sql_messages import Ask, Question, decode_answer, encode
@@ -34,7 +35,7 @@ def test_packages_that_are_missing_are_named(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(engine, "PACKAGES", ("nobody_has_this",))
     found = asyncio.run(answer([]))
     assert isinstance(found, InvalidRequest)
-    assert "pip install '.[sql]'" in str(found)
+    assert how_to_install("sql") in str(found)
 
 
 def test_who_waits_for_a_process_that_ends_is_told_so() -> None:

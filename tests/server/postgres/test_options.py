@@ -116,15 +116,6 @@ def test_a_ring_keeps_its_postgres_until_it_is_turned_off(tmp_path: Path) -> Non
         layout.save(tmp_path, plan)
 
 
-def test_other_options_do_not_open_a_rings_postgres(tmp_path: Path) -> None:
-    layout.save(tmp_path, up.planned(tmp_path, up.Asked(postgres=True, options=("--postgres-password=p",))))
-    with pytest.raises(layout.LayoutError, match="repeat --postgres-password"):
-        up.planned(tmp_path, up.Asked(options=("--slow-ms=9",)))
-    for options, password in (((), "p"), (("--postgres-password", ""), ""), (("--postgres=0",), "")):
-        plan = up.planned(tmp_path, up.Asked(options=options))
-        assert up.check_options(plan.options).postgres_password == password
-
-
 @pytest.mark.slow
 def test_a_node_without_the_option_imports_none_of_it() -> None:
     program = (

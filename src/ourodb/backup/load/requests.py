@@ -22,6 +22,7 @@ from ourodb.cluster.metadata.restore_rules import CANCEL
 from ourodb.cluster.metadata.restore_state import Restore, Source
 from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cluster.metadata.submissions import Applied
+from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cql.auth.changes import RestoreRoles
 from ourodb.cql.schema.changes import encode_change
 from ourodb.cql.schema.definitions import keyspace_of
@@ -90,8 +91,7 @@ def _joined(run: Restore, asked: Begin, sources: tuple[Source, ...]) -> Begun:
 def _check(node: Member, sources: tuple[Source, ...]) -> None:
     if former := node.members_without(RELEASE_3):
         raise InvalidRequest(
-            f"a backup can only be restored once all nodes run this version of OuroDB; upgrade {', '.join(former)}"
-            " first, or start what is down"
+            f"a backup can only be restored once all nodes run this version of OuroDB; {how_to_upgrade(former)}"
         )
     if not sources:
         raise InvalidRequest("there is no keyspace to restore")
@@ -165,7 +165,9 @@ def bring_roles(node: Member, asked: Roles, done: Callable[[list[str] | OuroErro
     """Create the roles that are missing, with their grants and memberships, all or none. ``done`` gets their names."""
     if former := node.members_without(RELEASE_3):
         done(
-            InvalidRequest(f"roles can only be restored once {', '.join(former)} run this version of OuroDB")
+            InvalidRequest(
+                f"roles can only be restored once all nodes run this version of OuroDB; {how_to_upgrade(former)}"
+            )
         )
         return
     missing = tuple(role for role in asked.roles if role.name not in node.view.access.roles)

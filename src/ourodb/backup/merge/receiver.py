@@ -39,6 +39,7 @@ from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.commands import PROPOSAL_ID_BYTES, ChangeSchema, Proposal, encode_proposal
 from ourodb.cluster.metadata.evolution import check_change
 from ourodb.cluster.metadata.submissions import Applied
+from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import Change, RestoreKeyspace, encode_change
 from ourodb.cql.schema.definitions import check_same, definition_of, keyspace_of
@@ -255,7 +256,7 @@ class MergeReceiver:
 
     def _require(self, feature_level: int, reason: str) -> None:
         if former := self._members_without(feature_level):
-            raise InvalidRequest(f"{reason}; upgrade {', '.join(former)} first, or start what is down")
+            raise InvalidRequest(f"{reason}; {how_to_upgrade(former)}")
 
     def _check_made(self, keyspace: Keyspace) -> None:
         """Raises what making the keyspace would, so that a restore which can't end doesn't begin."""

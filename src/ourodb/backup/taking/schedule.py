@@ -26,6 +26,7 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.backups import Backups, Run, Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.cluster.metadata.submissions import Applied
+from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 
@@ -140,9 +141,7 @@ class BackupSchedule:
     def _check(self, wanted: Wanted) -> None:
         older = self._node.members_without(RELEASE_3)
         if older:
-            raise InvalidRequest(
-                f"backups need this version of OuroDB on all nodes; upgrade {', '.join(older)} first"
-            )
+            raise InvalidRequest(f"backups need this version of OuroDB on all nodes; {how_to_upgrade(older)}")
         if wanted.every_s > limits.BACKUP_EVERY_DAYS_MAX * 86_400:
             raise InvalidRequest(
                 f"--every takes at most {limits.BACKUP_EVERY_DAYS_MAX}d, since the nodes keep old values for twice"

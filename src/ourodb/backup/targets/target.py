@@ -25,6 +25,7 @@ from typing import IO, Any, Final
 
 from ourodb.backup.manifest import Backup, decode_backup
 from ourodb.backup.write_behind import WriteBehind
+from ourodb.base.installer import how_to_install
 from ourodb.base.limits.backup import TARGET_CHUNK_BYTES, TARGET_PART_BYTES
 from ourodb.base.secret import sync_folder
 from ourodb.config import expanded
@@ -359,7 +360,7 @@ class _Remote:
                     f"{self._scheme}:// is no known kind of address; name a folder, file:///PATH or s3://BUCKET/PREFIX"
                 ) from None
             except ImportError as error:
-                advice = "pip install '.[s3]' in OuroDB's folder" if self._scheme in _S3 else error
+                advice = how_to_install("s3") if self._scheme in _S3 else error
                 raise TargetError(
                     f"{self._scheme}:// needs a package that isn't installed: {advice}"
                 ) from None

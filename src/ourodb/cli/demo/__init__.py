@@ -2,5 +2,6 @@
 
 The cluster is a ring as ``ouro up`` makes it, so other commands and drivers can use it meanwhile. ``run`` starts it and
 opens the shell; ``nodes`` has the prompt's commands that kill and restart nodes; ``shop`` has the rows and the tour;
-``cleanup`` ends the nodes and deletes their folder.
+``cleanup`` ends the nodes and deletes their folder. With ``--postgres``, ``psql`` is the prompt, and ``sql_shop`` has
+its rows and tour.
 """

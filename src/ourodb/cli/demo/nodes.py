@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import socket
 import time
 from collections.abc import Iterator, Sequence
@@ -16,6 +17,7 @@ from ourodb.client.local.agreement import look
 from ourodb.client.local.layout import LayoutError, NodePlan, RingPlan, spread
 from ourodb.client.local.process import listener
 from ourodb.client.local.ring import LocalRing
+from ourodb.config import DEFAULT_POSTGRES_PORT
 
 OPTIONS: Final = ("--gossip-ms=200", "--memtable-mb=8", "--cache-mb=8")
 """Small nodes that notice a death within seconds."""
@@ -25,21 +27,27 @@ POLL_S: Final = 0.1
 
 
 @contextmanager
-def free_layout() -> Iterator[RingPlan]:
+def free_layout(*, postgres: bool = False) -> Iterator[RingPlan]:
     """Yield three nodes on the usual ports, or on higher ones if those are taken.
 
     Raises:
         LayoutError: no ports are free.
     """
     for offset in range(0, 2000, 100):
-        plan = spread(3, ports=(9042 + offset, 7000 + offset, 7070 + offset), options=OPTIONS)
+        ports = (9042 + offset, 7000 + offset, 7070 + offset)
+        needed, options = list(ports), list(OPTIONS)
+        if postgres:
+            needed.append(DEFAULT_POSTGRES_PORT + offset)
+            # Without a password, every user of the machine could run programs as this one.
+            options += [f"--postgres={needed[-1]}", f"--postgres-password={secrets.token_hex(8)}"]
+        plan = spread(3, ports=ports, options=options)
         with socket.socket(socket.AF_UNIX) as claim:
             try:
                 # This name keeps a second demo off the ports while no node listens yet. It leaves no file.
                 claim.bind(f"\0ouro-demo-{offset}")
             except OSError:
                 continue
-            if all(listener(one.address, port) is None for one in plan.nodes for port in one.ports.values()):
+            if all(listener(one.address, port) is None for one in plan.nodes for port in needed):
                 yield plan
                 return
     raise LayoutError("all ports that the demo tries are taken; end another demo or ring")
@@ -64,7 +72,7 @@ class NodeCommands:
         controls.session.disconnect()
         self._ring.stop([node], kill=True, timeout_s=DOWN_SECONDS_MAX)
         running.remove(node)
-        _await_detection(node, running)
+        await_detection(node, running)
         effect = (
             "The other nodes are a majority, so reads, writes and payments go on."
             if len(running) > 1
@@ -91,7 +99,7 @@ class NodeCommands:
         return [node for node in self._ring.nodes if self._ring.pid(node) is not None]
 
 
-def _await_detection(dead: NodePlan, others: Sequence[NodePlan]) -> None:
+def await_detection(dead: NodePlan, others: Sequence[NodePlan]) -> None:
     """Wait until the other nodes take this one for down, so that the next statement shows what follows from that."""
     until = time.monotonic() + DETECTION_SECONDS_MAX
     while time.monotonic() < until:

@@ -1,4 +1,4 @@
-"""``ouro demo``, from its start to its exit code, which is the shell's."""
+"""``ouro demo``, from its start to its exit code, which is the shell's or psql's."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ from ourodb.cli.shell.prompt import converse
 from ourodb.cli.shell.session import Session
 from ourodb.cli.shell.shell import Shell
 from ourodb.cli.up import UpError, bring_up
+from ourodb.client.admin import AdminError
 from ourodb.client.connection import ClientError
 from ourodb.client.credentials import current
 from ourodb.client.local.layout import LayoutError
 from ourodb.client.local.ring import LocalRing, data_option
 from ourodb.config import ENVIRONMENT_PREFIX
-from ourodb.errors import RequestError
+from ourodb.errors import ConfigurationProblem, RequestError
 
 TIMEOUT_S: Final = 60.0
 
@@ -46,11 +47,15 @@ Try these:
 """
 
 
-def demo() -> int:
+def demo(*, postgres: bool = False, yes: bool = False) -> int:
     """Run the demo until its input ends; returns the exit code."""
     started_s = time.monotonic()
     _ignore_settings()
     try:
+        if postgres:
+            from ourodb.cli.demo.psql import demo_at_psql
+
+            return demo_at_psql(yes=yes)
         with free_layout() as plan, temporary_folder() as folder:
             ring = LocalRing(folder, plan)
             bring_up(ring)
@@ -64,7 +69,16 @@ def demo() -> int:
         # The reader has closed the pipe; nothing is left to be written at exit.
         sys.stdout = None
         return 0
-    except (OSError, LayoutError, UpError, ClientError, CommandError, RequestError) as error:
+    except (
+        OSError,
+        LayoutError,
+        UpError,
+        ClientError,
+        CommandError,
+        RequestError,
+        AdminError,
+        ConfigurationProblem,
+    ) as error:
         return refuse(f"ouro demo: {error}")
     except KeyboardInterrupt:
         return 130

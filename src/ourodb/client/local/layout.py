@@ -3,10 +3,12 @@
 It is chosen once and saved in the ring's folder, so that the same nodes come back whenever the ring is started again::
 
     DIR/ring.json      this layout
-    DIR/secret         the cluster's secret; only its owner can read it
+    DIR/secret         the cluster's secret
     DIR/node1/         the data of a node
     DIR/node1.log      what it printed
     DIR/node1.pid      the process, while it runs
+
+Only their owner can read these: options, logs and data may hold passwords.
 
 All of 127.0.0.0/8 is this machine, so each node has its own address and the same ports as the others: drivers that know
 only one port reach them all. Nodes that share an address have consecutive ports instead.
@@ -279,9 +281,9 @@ def save(folder: Path, plan: RingPlan) -> None:
     """
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        new = folder / f".{PLAN}.new"
-        new.write_bytes(msgspec.json.format(msgspec.json.encode(plan), indent=2) + b"\n")
-        new.replace(folder / PLAN)
+        content = msgspec.json.format(msgspec.json.encode(plan), indent=2) + b"\n"
+        # The layout of cores has no options, and a service's operators read it.
+        secret.replace_file(folder / PLAN, content, 0o644 if plan.is_of_cores and not plan.options else 0o600)
     except OSError as error:
         raise LayoutError(f"can't write to {folder}: {error.strerror}") from error
 

@@ -12,6 +12,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
@@ -42,7 +43,7 @@ def start_detached(
     command: Sequence[str], log: Path, environment: Mapping[str, str] | None = None
 ) -> subprocess.Popen[bytes]:
     """Start a process in a session of its own, which Ctrl-C doesn't reach; what it prints is added to the log."""
-    with log.open("ab") as output:
+    with open(log, "ab", opener=partial(os.open, mode=0o600)) as output:
         return subprocess.Popen(
             command,
             stdin=subprocess.DEVNULL,
@@ -55,6 +56,7 @@ def start_detached(
 
 def note(pid_file: Path, pid: int) -> None:
     """Write down which process this is."""
+    pid_file.touch(0o600)
     pid_file.write_text(f"{pid} {started_at(pid) or 0}\n")
 
 
@@ -134,6 +136,15 @@ def command_of(pid: int) -> list[str]:
         return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).rstrip("\0").split("\0")
     except OSError:
         return []
+
+
+def variables_of(pid: int) -> list[str]:
+    """Return the names of the environment variables with which a process started; empty if it has exited."""
+    try:
+        entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    except OSError:
+        return []
+    return [entry.partition("=")[0] for entry in entries if entry]
 
 
 def _listening_inode(address: str, port: int) -> str | None:

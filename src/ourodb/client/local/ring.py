@@ -12,7 +12,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -34,6 +34,8 @@ from ourodb.config import expanded
 
 LOCK: Final = ".lock"
 POLL_S: Final = 0.01
+PASSWORD_OPTION: Final = "--postgres-password="
+PASSWORD_VARIABLE: Final = "OURO_POSTGRES_PASSWORD"
 
 
 class LocalRing:
@@ -109,7 +111,19 @@ class LocalRing:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except OSError:
                 raise LayoutError(f"another ouro up or ouro down is at work in {self.folder}") from None
+            self._close_files()
             yield
+
+    def _close_files(self) -> None:
+        """Take other users' rights to what an older release has made. The folder itself may hold more than the ring."""
+        if self.plan.is_of_cores:
+            return
+        paths = [self.folder / name for name in (layout.PLAN, f".{layout.PLAN}.new", LOCK)]
+        for node in self.plan.nodes:
+            paths += [self.data(node), *self.folder.glob(f"{node.name}.*")]
+        for path in paths:
+            with suppress(OSError):
+                path.chmod(path.stat().st_mode & 0o7700)
 
     def prepare(self) -> None:
         """Write down the layout, and make the secret.
@@ -157,9 +171,17 @@ class LocalRing:
         """
         log = self.log(node)
         command = [*self.plan.command(self.folder, node), *more]
+        environment = staying_small(os.environ)
+        # Every user can read a command line.
+        for word in [word for word in command if word.startswith(PASSWORD_OPTION)]:
+            command.remove(word)
+            environment[PASSWORD_VARIABLE] = word.removeprefix(PASSWORD_OPTION)
         try:
+            # The node itself reports a folder that it can't use.
+            with suppress(OSError):
+                self.data(node).mkdir(0o700)
             self._log_starts[node.name] = log.stat().st_size if log.exists() else 0
-            process = self._started[node.name] = start_detached(command, log, staying_small(os.environ))
+            process = self._started[node.name] = start_detached(command, log, environment)
             note(self.pid_file(node), process.pid)
         except OSError as error:
             raise LayoutError(f"{node.name} can't be started: {error.strerror} ({log})") from error

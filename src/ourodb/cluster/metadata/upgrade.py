@@ -9,6 +9,7 @@ doesn't open it, and refuses older peers (``replication.peer_admission``).
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Final
 
 from ourodb.base.ports import NodeId, Store
 from ourodb.cluster.gossip.features import NEWEST, OLDEST_HELD, RELEASE_4
@@ -17,6 +18,18 @@ from ourodb.cluster.gossip.state import FEATURE_LEVEL, HELD_LEVEL
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
 from ourodb.storage.engine.families import FORMAT, FORMAT_KEY, METADATA, RELEASE_4_FORMAT
+
+HOLDS: Final = " (holds the upgrade)"
+"""Follows the address of such a member."""
+
+
+def how_to_upgrade(members: list[str]) -> str:
+    """The advice for a refusal, from the result of ``Upgrade.members_without``."""
+    older = [one for one in members if not one.endswith(HOLDS)]
+    steps = [f"upgrade {', '.join(older)} first, or start what is down"] if older else []
+    if older != members:
+        steps.append("finish the held upgrade with `ouro upgrade --finish`")
+    return "; then ".join(steps)
 
 
 class Upgrade:
@@ -51,7 +64,7 @@ class Upgrade:
         if self._view.feature_level >= level:
             return []
         return [
-            f"{member.peer[0]}:{member.peer[1]}"
+            f"{member.peer[0]}:{member.peer[1]}{HOLDS if self._says(node, HELD_LEVEL) >= level else ''}"
             for node, member in self._view.members.items()
             if self._says(node, FEATURE_LEVEL) < level
         ]

@@ -20,6 +20,7 @@ import msgspec
 import xxhash
 from msgspec.structs import replace
 
+from ourodb.base.installer import how_to_install
 from ourodb.base.secret import sync_folder
 from ourodb.connectors import own_postgres
 from ourodb.connectors.cluster import Access, Refused
@@ -197,7 +198,7 @@ class _Export:
             from ourodb.connectors.exporting.parquet import ParquetFile
         except ModuleNotFoundError as error:
             raise ExportProblem(
-                f"Parquet needs the package {error.name}: pip install '.[import]' in OuroDB's folder."
+                f"Parquet needs the package {error.name}: {how_to_install('import')}."
                 " CSV and JSON lines need none"
             ) from None
         parquet = ParquetFile(path, self._columns, manifest)

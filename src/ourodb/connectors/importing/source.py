@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pkgutil import resolve_name
 from typing import Any, Final, Protocol, runtime_checkable
 
+from ourodb.base.installer import how_to_install
 from ourodb.connectors.addresses import Kind, parse
 from ourodb.connectors.importing.plan import Table
 from ourodb.connectors.problems import ImportProblem
@@ -313,6 +314,5 @@ def needing_libraries() -> Iterator[None]:
         if (error.name or "ourodb").startswith("ourodb"):
             raise
         raise ImportProblem(
-            f"the package {error.name} is missing; install what imports need: pip install '.[import]' in OuroDB's"
-            " folder"
+            f"the package {error.name} is missing; install what imports need: {how_to_install('import')}"
         ) from None

@@ -9,6 +9,7 @@ from msgspec import structs
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3, RELEASE_4
 from ourodb.cluster.metadata.move_driver import awaited_for
+from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import (
     AddField,
@@ -50,8 +51,7 @@ def level_of(change: Change) -> tuple[int, str]:
 def needs_upgrade(feature: str, members: list[str]) -> InvalidRequest:
     """The refusal of a feature, named in the plural, that these members may lack."""
     return InvalidRequest(
-        f"{feature} need a version of OuroDB that not all nodes are known to have; upgrade {', '.join(members)}"
-        " first, or start what is down"
+        f"{feature} need a version of OuroDB that not all nodes are known to have; {how_to_upgrade(members)}"
     )
 
 
@@ -76,8 +76,8 @@ def as_all_know(
         return change, ()
     warning = (
         "DROP removes all values of a column, also what was written after the timestamp: if the column is added again,"
-        " it is empty. To keep them needs a version of OuroDB that not all nodes are known to have; upgrade"
-        f" {', '.join(former)} first, or start what is down"
+        " it is empty. To keep them needs a version of OuroDB that not all nodes are known to have;"
+        f" {how_to_upgrade(former)}"
     )
     return structs.replace(change, keeps_later=False), (warning,)
 

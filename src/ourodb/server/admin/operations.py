@@ -14,6 +14,7 @@ from ourodb.cluster.metadata.commands import ChangeAccess, Heal, PauseHealing, R
 from ourodb.cluster.metadata.healing import PAUSED, Prospect, plan
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.ranges import evenly_led
+from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cluster.topology.rebalancing import evened, unevenness
 from ourodb.cql.auth.changes import AccessChange, AlterRole, CreateRole
 from ourodb.cql.auth.model import Role
@@ -109,9 +110,7 @@ def add_user(node: Member, asked: bodies.User, done: OnAnswer) -> None:
     if not name or not password:
         raise InvalidRequest('a user has a "name" and a "password"')
     if former := node.members_without(RELEASE_2):
-        raise InvalidRequest(
-            f"some nodes run a version of OuroDB without users; upgrade {', '.join(former)} first"
-        )
+        raise InvalidRequest(f"some nodes run a version of OuroDB without users; {how_to_upgrade(former)}")
 
     def hashed(kept: str) -> None:
         is_new = name not in node.view.access.roles

@@ -9,6 +9,7 @@ from typing import Any
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.gossip.state import COMPARED, REPAIR, NodeState
+from ourodb.cluster.metadata.upgrade import how_to_upgrade
 from ourodb.cql.schema.tombstone_gc import is_compared
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
@@ -34,7 +35,7 @@ def repair(node: Member, asked: bodies.Scope) -> dict[str, Any]:
         raise InvalidRequest(f"keyspace {name} has one replica of its rows: there is nothing to compare")
     if former := node.members_without(RELEASE_3):
         raise InvalidRequest(
-            f"some nodes run a version that can't compare replicas; upgrade {', '.join(former)} first"
+            f"some nodes run a version that can't compare replicas; {how_to_upgrade(former)}"
         )
     node.repairs.want(name, table)
     return repairs_report(node)

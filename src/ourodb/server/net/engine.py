@@ -23,6 +23,7 @@ from typing import Final
 import structlog
 
 from ourodb.base.children import RUN_MODULE
+from ourodb.base.installer import how_to_install
 from ourodb.base.machine import end_first
 from ourodb.base.ports import Answered
 from ourodb.base.trust import Trust
@@ -51,10 +52,7 @@ JOINS: Final = "joins"
 """The folder in a node's data folder for temporary data that doesn't fit into memory."""
 PACKAGES: Final = ("duckdb", "nanoarrow", "numpy", "sqlglot")
 
-MISSING: Final = (
-    "Joins and other SQL need some more packages where this node runs:"
-    " pip install '.[sql]' in OuroDB's folder"
-)
+MISSING: Final = "Joins and other SQL need the packages of the extra [sql] where this node runs"
 
 
 def own_address(listen: str) -> str:
@@ -121,7 +119,7 @@ class EngineProcess:
         """See ``ports.Engine``."""
         if self._task is None:
             if any(importlib.util.find_spec(package) is None for package in PACKAGES):
-                done(InvalidRequest(MISSING))
+                done(InvalidRequest(f"{MISSING}: {how_to_install('sql')}"))
                 return
             self._task = self._loop.create_task(self._run())
         if self._idle is not None:

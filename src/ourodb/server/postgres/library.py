@@ -15,18 +15,18 @@ import shlex
 import shutil
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.installer import how_to_install
 from ourodb.base.machine import usable_cores
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.postgres.programs import (
     HOW_TO_FETCH,
-    HOW_TO_GET_EXTRA,
     MACHINE_CACHE,
     MAJOR,
     cache_folder,
@@ -45,8 +45,11 @@ FLAGS: Final = (
 )  # fmt: skip
 ERROR_LINES: Final = 20
 
+Progress = Callable[[int, int], None]
+"""Gets the finished steps of a build, and their total."""
 
-def find_library(programs: Path) -> Path:
+
+def find_library(programs: Path, progress: Progress = lambda *_: None) -> Path:
     """Return the library for this PostgreSQL, after building it if need be.
 
     Raises:
@@ -54,7 +57,7 @@ def find_library(programs: Path) -> Path:
     """
     if PACKAGED.exists() and not _chosen_compiler():
         return PACKAGED
-    return build(_compiler(), header_folders(programs), cache_folder() / CACHED, SOURCES)
+    return build(_compiler(), header_folders(programs), cache_folder() / CACHED, SOURCES, progress)
 
 
 def sanitizer_environment() -> dict[str, str]:
@@ -96,7 +99,9 @@ def _compiler() -> list[str]:
         return zig
     if shutil.which("cc"):
         return ["cc", *FLAGS]
-    raise ConfigurationProblem(f"OuroDB's extension of PostgreSQL needs a compiler: {HOW_TO_GET_EXTRA}")
+    raise ConfigurationProblem(
+        f"OuroDB's extension of PostgreSQL needs a compiler: {how_to_install('postgres')}"
+    )
 
 
 def header_folders(programs: Path) -> list[Path]:
@@ -116,7 +121,13 @@ def header_folders(programs: Path) -> list[Path]:
     )
 
 
-def build(compiler: Sequence[str], headers: Sequence[Path], cache: Path, sources: Path = SOURCES) -> Path:
+def build(
+    compiler: Sequence[str],
+    headers: Sequence[Path],
+    cache: Path,
+    sources: Path = SOURCES,
+    progress: Progress = lambda *_: None,
+) -> Path:
     """Return the library in the cache, which is made if it is missing. Raises as ``find_library``."""
     # The compiler's own headers of glibc come before those of this machine.
     command = [
@@ -133,12 +144,17 @@ def build(compiler: Sequence[str], headers: Sequence[Path], cache: Path, sources
     for built in (library, MACHINE_CACHE / CACHED / library.name):
         if os.access(built, os.R_OK):
             return built
+    steps = len(objects) + 1
+    progress(0, steps)
     try:
         with locked(cache), ThreadPoolExecutor(usable_cores()) as pool:
             _prune(cache)
             # The headers of conda-forge include this file, which glibc has merged into locale.h.
             (cache / "xlocale.h").touch()
-            list(pool.map(lambda path: _make(path, [*command, "-c", objects[path]]), objects))
+            for done, _ in enumerate(
+                pool.map(lambda path: _make(path, [*command, "-c", objects[path]]), objects), 1
+            ):
+                progress(done, steps)
             _make(library, [*compiler, "-shared", *objects, "-lm"])
     except OSError as error:
         raise ConfigurationProblem(

@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from ourodb.base.installer import how_to_install
 from ourodb.config import expanded
 from ourodb.errors import ConfigurationProblem
 
@@ -31,7 +32,6 @@ LOCALES_PACKAGE: Final = "sysroot_linux-64=2.28"
 """It has all locales of glibc, compiled. Later versions of glibc read them too, on every little-endian machine."""
 LOCALES: Final = Path("locales", "locale-archive")
 HOW_TO_FETCH: Final = "`ouro install-postgres` fetches conda-forge's build"
-HOW_TO_GET_EXTRA: Final = "pip install '.[postgres]' in OuroDB's folder"
 
 
 def cache_folder() -> Path:
@@ -179,7 +179,9 @@ def _fetching(what: str, prefix: Path) -> Iterator[None]:
         with locked(prefix):
             yield
     except ImportError as error:
-        raise ConfigurationProblem(f"the package py-rattler is missing: {HOW_TO_GET_EXTRA}") from error
+        raise ConfigurationProblem(
+            f"the package py-rattler is missing: {how_to_install('postgres')}"
+        ) from error
     except Exception as error:
         # The errors of rattler have no base class of their own.
         raise ConfigurationProblem(

@@ -1,0 +1,31 @@
+"""If this fails, a command fetches PostgreSQL unasked, or a held upgrade's refusal gives the wrong advice."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from ourodb.cli import postgres_setup
+from ourodb.cli.application import run
+from ourodb.cluster.metadata.upgrade import HOLDS, how_to_upgrade
+from ourodb.server.postgres import programs
+
+
+def test_without_a_terminal_only_yes_fetches(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("os.environ", {})
+    monkeypatch.setattr(programs, "_usual_folders", list)
+    monkeypatch.setattr(postgres_setup, "fetch_programs", lambda: tmp_path)
+    assert run(["demo", "--postgres"]) == 2
+    assert "--yes fetches it" in capsys.readouterr().err
+    assert postgres_setup.obtain_programs(yes=True) == tmp_path
+
+
+def test_nodes_that_hold_an_upgrade_need_no_other() -> None:
+    finish = "finish the held upgrade with `ouro upgrade --finish`"
+    assert how_to_upgrade([f"a:1{HOLDS}"]) == finish
+    assert (
+        how_to_upgrade([f"a:1{HOLDS}", "b:1"]) == f"upgrade b:1 first, or start what is down; then {finish}"
+    )
