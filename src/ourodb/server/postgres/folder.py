@@ -32,7 +32,7 @@ from ourodb.server.admin.stored_names import (
     INITIAL_DATABASES,
     ROW_DELETED,
 )
-from ourodb.server.postgres import collations
+from ourodb.server.postgres import collations, xids
 
 FIRST_FORMAT: Final = 1
 FORMAT: Final = 2
@@ -109,8 +109,8 @@ def settings(library: Path, socket: Path, seat: int) -> dict[str, str]:
     }
 
 
-def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int) -> None:
-    """Make ``folder`` ready for logins. The caller runs as PostgreSQL's user.
+def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int) -> dict[str, str]:
+    """Make ``folder`` ready for logins, and return its own settings. The caller runs as PostgreSQL's user.
 
     Raises:
         OuroError: a program or the gateway has failed, or the store has another format.
@@ -124,15 +124,25 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
             oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1))) for oid in database_names(store)
         }
         next_oid = int.from_bytes(store.get(OID_CEILING_KEY) or b"") or FIRST_USER_OID
+        first_xid = xids.take_block(store, seat)
     folder.mkdir(mode=0o700)
     with zipfile.ZipFile(io.BytesIO(image)) as archive:
         archive.extractall(folder)
     (folder / "postgresql.conf").write_text(DEFAULTS)
     (folder / "postgresql.auto.conf").touch()
     (folder / "pg_ident.conf").touch()
-    # With the seat as their epoch, the ids of pg_current_xact_id() rise across a takeover.
-    _run(programs / "pg_resetwal", f"--next-oid={next_oid}", f"--epoch={seat}", folder)
-    _adopt(programs, folder, databases, options)
+    _set_counters(programs, folder, next_oid, first_xid)
+    own = {"ourodb.xid_ceiling": str(first_xid + xids.BLOCK)}
+    _adopt(programs, folder, databases, options | own)
+    return own
+
+
+def _set_counters(programs: Path, folder: Path, next_oid: int, first_xid: int) -> None:
+    epoch, xid = divmod(first_xid, xids.EPOCH)
+    moved = [f"--next-transaction-id={xid}", f"--oldest-transaction-id={xid}"] if xid else []
+    _run(programs / "pg_resetwal", f"--next-oid={next_oid}", f"--epoch={epoch}", *moved, folder)
+    if xid:
+        _run_alone(programs, folder, {}, xids.FREEZE.format(xid))
 
 
 def has_release_5(store: KeyClient) -> bool:
@@ -186,7 +196,7 @@ def _image(store: KeyClient, programs: Path, scratch: Path, options: Mapping[str
     }
     if collations.GLIBC_VERSION:
         pieces[GLIBC_KEY] = collations.GLIBC_VERSION.encode()
-    store.commit({FORMAT_KEY: json.dumps(own).encode(), **pieces})
+    store.commit({FORMAT_KEY: json.dumps(own).encode(), xids.CEILING_KEY: bytes(8), **pieces})
     return image
 
 

@@ -41,9 +41,9 @@ def become_postmaster(launch: Launch) -> NoReturn:
     os.umask(0o077)
     os.environ.clear()
     os.environ.update(launch.environment)
-    data_folder.prepare(programs, folder.data, folder.library, folder.socket, launch.seat)
+    own = data_folder.prepare(programs, folder.data, folder.library, folder.socket, launch.seat)
     program = str(programs / "postgres")
-    arguments = ["-D", str(folder.data), *as_arguments(launch.settings)]
+    arguments = ["-D", str(folder.data), *as_arguments(launch.settings | own)]
     warning = ""
     with closing(KeyClient(folder.socket, launch.seat)) as store:
         # Users may have renamed or dropped any database.

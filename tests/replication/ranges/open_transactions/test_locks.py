@@ -110,6 +110,16 @@ def test_an_upgrade_passes_the_waiters_and_a_savepoint_undoes_it(ring: Seated) -
     assert other.wait(number).cells == [OLD]
 
 
+def test_a_client_gives_back_a_part_of_its_last_lock(ring: Seated) -> None:
+    client = holder(ring, A, mode=SHARE)
+    lock(client, A, B, C)
+    client.send(UNLOCK, [A, C])
+    lock(client, D)
+    assert [is_free(ring, A, SHARE), is_free(ring, C)] == [True, True]
+    assert [is_free(ring, A), is_free(ring, B)] == [False, False]
+    client.commit({B: NEW})
+
+
 def test_claims_and_locks_of_missing_rows(ring: Seated) -> None:
     updater, inserter, other = holder(ring, A, mode=NO_KEY_UPDATE), ring.connect(), ring.connect()
     assert lock(inserter, A, B, flags=IF_ABSENT) == [OLD, None]

@@ -46,11 +46,15 @@ class Flight:
 
 
 class SeatClock:
-    """The clock, and the commits in flight."""
+    """The clock, and the commits in flight.
+
+    Attributes:
+        opened_us: the seat's first moment, which is after all commits of earlier seats.
+    """
 
     def __init__(self, wall_us: Callable[[], int]) -> None:
         self._wall_us = wall_us
-        self._now_us = 0
+        self._now_us = self.opened_us = 0
         self._flights: dict[Flight, None] = {}
 
     def now_us(self) -> int:

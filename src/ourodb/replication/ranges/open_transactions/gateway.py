@@ -85,6 +85,7 @@ class SeatGateway:
         if flags & MORE:
             scheduler.soon(partial(self._read_states, cells[-1], done))
         else:
+            self._ranges.clock.opened_us = self._ranges.clock.now_us()
             done()
 
     def connect(

@@ -27,7 +27,7 @@ NULL: Final = LENGTH.pack(-1)
 HELLO: Final = 1
 """The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection."""
 MOMENT: Final = 2
-"""Answers with a new moment."""
+"""Answers with the moment that a read would get."""
 GET: Final = 3
 """Cells: keys. Answers with the moment, and the value of each key or null; with ``MORE``, only of the first ones."""
 SCAN: Final = 4
@@ -36,10 +36,13 @@ at most. With ``MORE`` there may be any fewer, and a last cell has the new first
 """
 LOCK: Final = 5
 """Cells: distinct keys, locked in ``mode``, the least first. ``count`` is the savepoint, and ``moment`` the *tag* that
-waiters hear. Answers with the newest value of each key, null, or ``MOVED``; before that perhaps with ``WAITING``.
+waiters hear. Answers with the newest value of each key, null, or ``MOVED``, and a moment that covers the earlier
+holders; before that perhaps with ``WAITING``.
 """
 UNLOCK: Final = 6
-"""Ends a wait, and undoes the locks of the savepoints from ``count`` on; 0 ends the transaction. It has no answer."""
+"""Ends a wait, and undoes the locks of the savepoints from ``count`` on; 0 ends the transaction. It has no answer.
+With keys as its cells, it only undoes what the last ``LOCK`` took of these.
+"""
 COMMIT: Final = 7
 """Cells: ``count`` pairs of a space and its fate, then pairs of a key and its value, null or ``MOVED``, ascending.
 Ends the transaction whatever the answer, and answers with the commit's time. Loaded spaces that it omits are dropped.
@@ -59,6 +62,10 @@ NEW: Final = 0
 """The gateway takes a new moment."""
 NEWEST: Final = (1 << 64) - 1
 """Each key's newest value, which needs no history. Several keys need not be of one moment."""
+PROPOSED: Final = 1 << 62
+"""Added to a time that the client has noted earlier: a new moment, but as of then. That time must be no earlier than
+any moment or commit in an answer that a client of this seat had got by then.
+"""
 
 # Modes
 

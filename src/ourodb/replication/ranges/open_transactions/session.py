@@ -29,6 +29,7 @@ from ourodb.replication.ranges.open_transactions.protocol import (
     NEW,
     NEWEST,
     OK,
+    PROPOSED,
     REQUEST,
     SCAN,
     SIZE,
@@ -201,7 +202,7 @@ class Session:
         elif verb == LEVEL:
             self._reply(OK, self._ranges.client.range_store.view.feature_level, ())
         elif verb == UNLOCK:
-            self._unlock()
+            self._unlock(keys_of(cells_of(request, size)))
         elif verb in (GET, SCAN, MOMENT):
             self._read(cells_of(request, size))
         elif verb == LOCK and mode <= UPDATE:
@@ -250,8 +251,8 @@ class Session:
     def _read(self, cells: list[bytes | None]) -> None:
         self._keys = span_of(cells) if self._verb == SCAN else keys_of(cells)
         if self._verb == MOMENT:
-            self._moment, self._keys = NEW, []
-        if self._moment in (NEW, NEWEST):
+            self._keys = []
+        if self._moment == NEW or self._moment >= PROPOSED:
             self._context.confirmation.confirm(self._confirmed)
         elif self._moment > self._ranges.clock.now_us():
             raise Refused("the moment is none that this seat has given")
@@ -262,12 +263,18 @@ class Session:
         if not is_confirmed:
             self._refuse(Refused(NO_MAJORITY, ABORTED))
         elif not self._is_closed:
-            now_us = self._ranges.clock.now_us()
-            self._moment = self._moment or now_us
-            self._read_as_of(now_us)
+            at_us = self._ranges.clock.now_us()
+            if self._moment != NEWEST:
+                if self._moment != NEW:
+                    at_us = min(max(self._moment - PROPOSED, self._ranges.clock.opened_us), at_us)
+                self._moment = at_us
+            try:
+                self._read_as_of(at_us)
+            except Refused as refusal:
+                self._refuse(refusal)
 
     def _read_as_of(self, at_us: int) -> None:
-        """Raises ``Refused``, but not for a moment that was just taken."""
+        """Raises ``Refused``."""
         if not self._keys:
             self._finish(OK, b"", 0)
             return
@@ -329,9 +336,11 @@ class Session:
         else:
             self._reply(status, moment, cells)
 
-    def _unlock(self) -> None:
+    def _unlock(self, keys: list[bytes]) -> None:
         self._verb = IDLE
-        if not self._count:
+        if keys:
+            self._open().give_back(keys)
+        elif not self._count:
             self._end_transaction()
         elif self._transaction is not None:
             self._transaction.unlock(self._count)

@@ -159,7 +159,7 @@ class Transaction:
     def _locked(self, wish: _Wish, reply: Reply) -> None:
         if reply.status == steps.DONE:
             self._locking = None
-            wish.answer(protocol.OK, reply.at_us, [wish.values[key] for key in wish.keys])
+            wish.answer(protocol.OK, self._leaders.clock.now_us(), [wish.values[key] for key in wish.keys])
             return
         if reply.status <= steps.DEPOSED:
             self._doom = reply
@@ -191,15 +191,25 @@ class Transaction:
             turn = taken[1]
         self._undo(turn)
 
-    def _undo(self, turn: int) -> None:
-        """Undo the LOCK under way, and all locks from a turn on."""
+    def give_back(self, keys: list[bytes]) -> None:
+        """Undo what the last LOCK, which must have taken some key, took of these."""
+        if self._taken and not self._has_ended:
+            self._undo(self._taken[-1][1], set(keys))
+
+    def _undo(self, turn: int, only: set[bytes] | None = None) -> None:
+        """Undo the LOCK under way, and the locks from a turn on: all, or only those of some keys."""
         ticket, keys = self._opened(), dict.fromkeys(self._stop_locking())
+        kept = []
         while self._taken and self._taken[-1][1] >= turn:
-            _, _, key, before = self._taken.pop()
+            _, _, key, before = taken = self._taken.pop()
+            if only is not None and key not in only:
+                kept.append(taken)
+                continue
             keys[key], self._modes[key] = None, before
             if before < 0:
                 del self._modes[key], ticket.grants[key]
                 self._key_bytes -= len(key)
+        self._taken += reversed(kept)
         if keys:
             self._opened().unlocking += 1
             errand = Errand(self._leaders, ticket, steps.UNLOCK, sorted(keys), self._unlocked)

@@ -112,7 +112,7 @@ static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {
     if (RELKIND_HAS_STORAGE(relation->relkind)) create_file(adoption, relation);
 }
 
-/* Transaction ids begin anew at the image's. */
+/* No row of the local catalogs is older than this server's first transaction. */
 static void adopt_database(Form_pg_database database) {
     database->datfrozenxid = TransamVariables->oldestXid;
     database->datminmxid = FirstMultiXactId;

@@ -16,15 +16,15 @@
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
+#include "utils/syscache.h"
 
-enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber };
+enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, UNNOTICED_US = 1000 };
 
 /* What a node hands down to its children. */
 typedef struct {
     Advice advice;
     bool locks;
     bool reads_all;
-    bool *has_scans;
 } Descent;
 
 static bool names_ctid(const PlannedStmt *statement) {
@@ -40,24 +40,26 @@ static bool returns_ctid(const Scan *scan) {
     return bms_is_member(CTID_COLUMN, columns);
 }
 
-/* The lowest and the highest bound mean the same in every transaction. */
-static bool is_bounded_ctid(Node *column, Node *bound) {
-    if (!IsA(column, Var) || ((Var *)column)->varattno != SelfItemPointerAttributeNumber) return false;
-    if (IsA(bound, Param)) return ((Param *)bound)->paramkind == PARAM_EXTERN;
-    if (!IsA(bound, Const) || ((Const *)bound)->constisnull) return false;
-    ItemPointer ctid = DatumGetItemPointer(((Const *)bound)->constvalue);
-    BlockNumber block = ItemPointerGetBlockNumberNoCheck(ctid);
-    return block != InvalidBlockNumber && (block > 0 || ctid->ip_posid > 0);
+static void check_ctid_bound(Node *column, Node *bound) {
+    if (!IsA(column, Var) || ((Var *)column)->varattno != SelfItemPointerAttributeNumber) return;
+    if (IsA(bound, Param) && ((Param *)bound)->paramkind == PARAM_EXTERN) ctid_check_bound(NULL);
+    if (IsA(bound, Const) && !((Const *)bound)->constisnull)
+        ctid_check_bound(DatumGetItemPointer(((Const *)bound)->constvalue));
 }
 
 /* A client that reads a table in such pieces would miss rows. */
 static bool refuse_ctid_ranges(Node *node, void *context) {
     Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
     if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
-        Node *left = get_leftop(node);
-        Node *right = get_rightop(node);
-        if (is_bounded_ctid(left, right) || is_bounded_ctid(right, left))
-            refuse("ranges of ctid", "Divide the table by its primary key.");
+        check_ctid_bound(get_leftop(node), get_rightop(node));
+        check_ctid_bound(get_rightop(node), get_leftop(node));
+    }
+    if (node && IsA(node, RowCompareExpr)) {
+        RowCompareExpr *rows = (RowCompareExpr *)node;
+        for (int i = 0; i < list_length(rows->largs); i++) {
+            check_ctid_bound(list_nth(rows->largs, i), list_nth(rows->rargs, i));
+            check_ctid_bound(list_nth(rows->rargs, i), list_nth(rows->largs, i));
+        }
     }
     return expression_tree_walker(node, refuse_ctid_ranges, context);
 }
@@ -81,14 +83,25 @@ static Cursor *open_scan(ScanState *node) {
 static void advise_scan(ScanState *node, Descent descent) {
     Advice advice = descent.advice;
     if (advice.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
-    if (advice.keeping == KEEP_NONE && returns_ctid((Scan *)node->ps.plan)) advice.keeping = KEEP_ROW;
+    Scan *scan = (Scan *)node->ps.plan;
+    if (advice.keeping == KEEP_NONE && returns_ctid(scan)) {
+        bool is_target = ExecRelationIsTargetRelation(node->ps.state, scan->scanrelid);
+        advice.keeping = is_target ? keeping_of_changes(node->ss_currentRelation) : KEEP_ROW;
+    }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) advice.locker = node;
     if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) advice.limit = NULL;
     Cursor *cursor = open_scan(node);
     cursor->advice = advice;
     cursor->display->table = RelationGetRelid(node->ss_currentRelation);
-    *descent.has_scans = true;
+}
+
+/* A partitioned table has one mark for itself, and one for each partition. */
+static bool marks_one_table(List *marks) {
+    foreach_node(PlanRowMark, mark, marks) {
+        if (mark->prti != linitial_node(PlanRowMark, marks)->prti) return false;
+    }
+    return true;
 }
 
 static void note_row_mark(Descent *descent, const PlanRowMark *mark) {
@@ -110,13 +123,15 @@ static Descent descend(PlanState *node, Descent descent) {
     if (IsA(node, LimitState)) {
         descent.advice.limit = (LimitState *)node;
         descent.reads_all = descent.locks = false;
-    } else if (IsA(node, LockRowsState) && list_length(((LockRows *)node->plan)->rowMarks) == 1) {
+    } else if (IsA(node, LockRowsState) && marks_one_table(((LockRows *)node->plan)->rowMarks)) {
         note_row_mark(&descent, linitial(((LockRows *)node->plan)->rowMarks));
         /* A cursor locks only the rows that it fetches. */
         descent.reads_all = false;
     } else if (IsA(node, ModifyTableState)) {
         CmdType operation = ((ModifyTableState *)node)->operation;
-        descent.locks = operation == CMD_UPDATE || operation == CMD_DELETE;
+        /* The INSTEAD OF trigger of a view need not touch the rows that the plan reads. */
+        bool is_view = ((ModifyTableState *)node)->rootResultRelInfo->ri_RelationDesc->rd_rel->relkind == RELKIND_VIEW;
+        descent.locks = !is_view && (operation == CMD_UPDATE || operation == CMD_DELETE);
         descent.advice.mode = operation == CMD_DELETE ? LockTupleExclusive : LockTupleNoKeyExclusive;
         descent.advice.may_set_keys = operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node);
         descent.reads_all = true;
@@ -152,27 +167,36 @@ static void advise(PlanState *node, Descent descent) {
     planstate_tree_walker(node, advise_child, &walk);
 }
 
-bool advice_give(QueryDesc *query) {
-    bool has_scans = false;
-    Descent descent = {.advice.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE,
-                       .has_scans = &has_scans};
+/* PostgreSQL lists the functions of a plan that aren't built in. */
+static bool calls_users_functions(const PlannedStmt *statement) {
+    foreach_node(PlanInvalItem, item, statement->invalItems) {
+        if (item->cacheId == PROCOID) return true;
+    }
+    return false;
+}
+
+void advice_give(QueryDesc *query, bool owns_moment) {
+    Descent descent = {.advice.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
     foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
         if (subplan) advise(subplan, descent);
     }
     descent.reads_all = true;
-    descent.advice.is_only_read = query->estate->es_subplanstates == NIL;
+    descent.advice.is_only_read =
+        owns_moment && query->estate->es_subplanstates == NIL && !calls_users_functions(query->plannedstmt);
     advise(query->planstate, descent);
     MemoryContextSwitchTo(caller);
-    return has_scans;
 }
 
-/* A statement without a moment yet behaves as if it had begun when it got the lock. */
+/* A statement that has read nothing yet behaves as if it had begun when it got the lock, which saves a request. That
+ * must not show: after a pause or a wait that others can see, the statement keeps its moment.
+ */
 void advice_read_by_lock(Cursor *cursor) {
     const Advice *advice = &cursor->advice;
     const Search *search = &cursor->search;
     if (!advice->locker || advice->may_set_keys || !advice->is_only_read || advice->locker->ps.qual) return;
-    if (IsolationUsesXactSnapshot() || *cursor->view.moment != MOMENT_NEW) return;
+    Moment *moment = cursor->view.moment;
+    if (!moment_is_open(*moment) || gateway_propose_moment() > *moment + UNNOTICED_US) return;
     if (!cursor_seeks_one_row(cursor) || !search->is_exact) return;
     Row row = {.key = search->spans[0].first};
     BufferItem *item = buffer_find(row.key);
@@ -181,7 +205,15 @@ void advice_read_by_lock(Cursor *cursor) {
     bool checks_foreign_key =
         InNoForceRLSOperation() && advice->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
     if (item && item->grant && advice->mode == LockTupleKeyShare && !checks_foreign_key) return;
+    uint64 wait_count = gateway_wait_count();
     transaction_lock_stored(&row, 1, advice->mode, LOCK_IF_PRESENT);
+    if (gateway_wait_count() == wait_count) {
+        *moment = gateway_propose_moment();
+    } else {
+        Row locked = row;
+        row.value = transaction_get_one(cursor->view, row.key);
+        if (!row.value.data || !row_lives_in(row, locked.value)) transaction_give_back(&locked, 1);
+    }
     cursor_answer(cursor, row);
 }
 
@@ -196,7 +228,8 @@ static bool passes(ScanState *node, Row row) {
 void advice_lock_ahead(Cursor *cursor, Row *rows, int count) {
     const Advice *advice = &cursor->advice;
     ScanState *node = advice->locker;
-    if (!node || advice->expected_rows == 0 || advice->keeping != KEEP_ROW || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (!node || advice->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (advice->keeping != KEEP_ROW && advice->keeping != KEEP_FOR_TRIGGERS) return;
     if (advice->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
     Node *conditions = (Node *)node->ps.plan->qual;
     if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
@@ -211,6 +244,5 @@ void advice_lock_ahead(Cursor *cursor, Row *rows, int count) {
             wanted[wanted_count++] = rows[i];
         }
     }
-    if (!space_is_private(buffer_space(rows->key)))
-        transaction_lock_stored(wanted, wanted_count, advice->mode, LOCK_IF_PRESENT);
+    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, advice->mode, 0);
 }

@@ -90,6 +90,13 @@ void buffer_make_space(Bytes prefix) {
     space->serial = ++made_count;
 }
 
+void buffer_copies_space(Bytes prefix, Bytes source) {
+    Space *copy = buffer_space(prefix);
+    Space *original = buffer_space(source);
+    copy->past = space_is_private(original) ? original->past : PAST_COPIED;
+    memcpy(copy->source, space_is_private(original) ? original->source : source.data, SPACE_BYTES);
+}
+
 /* `path` gets the last item before the key on each level. */
 static BufferItem *descend(Space *space, Bytes key, BufferItem **path) {
     BufferItem *item = space->head;
@@ -154,16 +161,16 @@ BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from) {
     Space *space = ensure_space(key);
     BufferItem *item = item_to_change(space, key, value);
     Write *write = MemoryContextAlloc(space->memory, sizeof(Write));
-    *write = (Write){bytes_copy(space->memory, value), seen_from, item->write, NULL};
+    *write = (Write){bytes_copy(space->memory, value), seen_from, .older = item->write};
     set_write(space, item, write);
     return item;
 }
 
-void buffer_grant(Bytes key, LockTupleMode mode, Bytes stored) {
+void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored) {
     Space *space = ensure_space(key);
     BufferItem *item = item_to_change(space, key, stored);
     Grant *grant = MemoryContextAlloc(space->memory, sizeof(Grant));
-    *grant = (Grant){mode, bytes_copy(space->memory, stored)};
+    *grant = (Grant){mode, call, item->grant, bytes_copy(space->memory, stored)};
     item->grant = grant;
 }
 

@@ -9,12 +9,15 @@
 typedef struct Write {
     Bytes value;
     CommandId seen_from; /* The first command that sees it. */
+    bool has_own_entries; /* The transaction has written all entries of this row, so no stored one is its own. */
     struct Write *older;
-    struct BufferItem *moved_to; /* With VALUE_MOVED, the row's next key in the same table. */
+    Pair *moved_to; /* With VALUE_MOVED, the row under its next key in the same table. */
 } Write;
 
-typedef struct {
+typedef struct Grant {
     LockTupleMode mode;
+    uint32 call; /* Of transaction_lock_stored. */
+    struct Grant *weaker;
     Bytes stored; /* The store's value at the grant. Only KEY SHARE lets others change it. */
 } Grant;
 
@@ -27,12 +30,21 @@ typedef struct BufferItem {
     struct BufferItem *next[FLEXIBLE_ARRAY_MEMBER];
 } BufferItem;
 
+/* What an earlier moment finds in a new space (rewrites.h). */
+typedef enum {
+    PAST_UNKNOWN,
+    PAST_NONE,   /* A table that is new, truncated or altered. */
+    PAST_COPIED, /* A table whose rows were those of another space. */
+} Past;
+
 typedef struct {
     char prefix[SPACE_BYTES];
     SubTransactionId made_in; /* If this transaction made the space: then it is private, and needs no locks. */
     uint64 serial;            /* Rises in the order in which spaces were made. */
     Bytes last_loaded;        /* The highest key that a private space has in the store. */
     CommandId first_reader;   /* Builds and loads keep no older versions, so earlier commands can't read the space. */
+    Past past;
+    char source[SPACE_BYTES]; /* With PAST_COPIED. */
     Size written_bytes;
     MemoryContext memory;
     BufferItem *head;
@@ -56,6 +68,9 @@ List *buffer_spaces(void);
 
 void buffer_make_space(Bytes prefix);
 
+/* Notes that a new space has the same keys and versions as another. */
+void buffer_copies_space(Bytes prefix, Bytes source);
+
 /* Returns NULL if there is none. */
 BufferItem *buffer_find(Bytes key);
 
@@ -67,7 +82,7 @@ Write *item_write_seen(const BufferItem *item, CommandId command);
 
 BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from);
 
-void buffer_grant(Bytes key, LockTupleMode mode, Bytes stored);
+void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored);
 
 Size buffer_written_bytes(void);
 

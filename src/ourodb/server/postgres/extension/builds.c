@@ -220,8 +220,8 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
     Space *space = buffer_space(relation_space(index));
-    /* TRUNCATE empties the indexes of a new table in place. */
-    if (space && !is_untouched(space)) build_new_space(index);
+    /* TRUNCATE empties the indexes of a table with new storage in place, also those whose own storage is old. */
+    if (space ? !is_untouched(space) : !relation_has_new_storage(index)) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
     birth_give_to_index(index);
     if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
@@ -281,11 +281,14 @@ double build_copy(Relation from, Relation to) {
         for (int i = 0; i < columns->natts; i++) slot->tts_isnull[i] |= TupleDescCompactAttr(columns, i)->attisdropped;
         HeapTuple tuple = heap_form_tuple(columns, slot->tts_values, slot->tts_isnull);
         Bytes key = bytes_join(relation_space(to), bytes_from(row->key, SPACE_BYTES));
-        build_put(key, row_value(row_new_head(), tuple, columns, FirstCommandId));
+        build_put(key, row_copy(row->value, tuple, columns));
         scratch_end();
     }
     cursor_close(cursor);
     build_finish(relation_space(to));
+    buffer_copies_space(relation_space(to), relation_space(from));
+    /* PostgreSQL now forgets the defaults of added columns, which the old rows lack. */
+    if (columns->constr && columns->constr->missing) buffer_space(relation_space(to))->past = PAST_UNKNOWN;
     return count;
 }
 

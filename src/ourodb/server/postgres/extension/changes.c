@@ -8,6 +8,7 @@
 #include "copying.h"
 #include "entries.h"
 #include "keys.h"
+#include "moves.h"
 #include "statement.h"
 
 #include "pgstat.h"
@@ -24,7 +25,6 @@ typedef struct {
 } Attempt;
 
 static LocalTransactionId last_to_end_a_row;
-static uint64 last_locked_version;
 
 bool row_is_visible(Row row, Snapshot snapshot) {
     if (!row.value.data) return false;
@@ -38,13 +38,10 @@ bool row_is_visible(Row row, Snapshot snapshot) {
     return row_is_version(row, transaction_get_one(view_of(snapshot), row.key));
 }
 
-static bool tells_of_move(Bytes value) {
-    return value.data && (value.length == 0 || row_head(value).birth & BIRTH_AFTER_MOVE);
-}
-
 static TM_Result judge_absence(Relation table, Row row, Bytes stored) {
-    if (!tells_of_move(stored)) return TM_Deleted;
-    if (table->rd_rel->relispartition)
+    Departure departure = move_departure_of(table, row, stored);
+    if (departure == ROW_WAS_DELETED) return TM_Deleted;
+    if (departure == ROW_CHANGED_PARTITION)
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("tuple to be locked was already moved to another partition due to concurrent update"));
     /* Under another key the row can't meet the statement's condition. */
@@ -58,7 +55,7 @@ static TM_Result judge_absence(Relation table, Row row, Bytes stored) {
 void change_refuse_if_moved(Relation table, Row row) {
     if (space_is_private(buffer_space(row.key)) || item_write_seen(buffer_find(row.key), InvalidCommandId)) return;
     Row now = row;
-    transaction_lock_stored(&now, 1, LockTupleKeyShare, LOCK_IF_PRESENT);
+    transaction_lock_rows(&now, 1, LockTupleKeyShare, 0);
     judge_absence(table, row, now.value);
 }
 
@@ -66,13 +63,12 @@ void change_refuse_if_moved(Relation table, Row row) {
 static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_FailureData *failure) {
     Row row = attempt->row;
     Row now = row;
-    if (!transaction_lock_stored(&now, 1, attempt->mode, LOCK_IF_PRESENT | (attempt->waits ? 0 : LOCK_NO_WAIT)))
-        return TM_WouldBlock;
+    if (!transaction_lock_rows(&now, 1, attempt->mode, attempt->waits ? 0 : LOCK_NO_WAIT)) return TM_WouldBlock;
     if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, row, now.value);
     if (row_is_version(row, now.value)) return TM_Ok;
     bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
     if (attempt->mode == LockTupleKeyShare && has_same_keys && !is_overwritten) return TM_Ok;
-    failure->ctid = ctid_keep(attempt->table, now, KEEP_ROW);
+    failure->ctid = ctid_keep(attempt->table, now, KEEP_IDENTITY);
     return TM_Updated;
 }
 
@@ -111,7 +107,9 @@ static Bytes primary_key_of(IndexShape *primary, TupleTableSlot *slot) {
 
 static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command) {
     HeapTuple tuple = ExecFetchSlotHeapTuple(slot, false, NULL);
-    return buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);
+    BufferItem *item = buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);
+    item->write->has_own_entries = current_statement->is_under_rules;
+    return item;
 }
 
 static Row row_in(const BufferItem *item) { return (Row){item->key, item->write->value}; }
@@ -156,7 +154,7 @@ void change_insert_many(Relation table, TupleTableSlot **slots, int count, Comma
     scratch_begin();
     Row *rows;
     Display *display = copying_begin_batch(table, count, &rows);
-    Keeping keeping = table->trigdesc ? KEEP_ROW : KEEP_NONE;
+    Keeping keeping = table->trigdesc ? keeping_of_changes(table) : KEEP_NONE;
     if (shape_of_table(table)->has_exclusion) keeping = KEEP_IDENTITY;
     for (int i = 0; i < count; i++) {
         rows[i] = insert_row(table, slots[i], command);
@@ -177,9 +175,9 @@ void change_complete_speculative(Relation table, TupleTableSlot *slot, uint32 to
 }
 
 /* The buffer's copy of an own version, because a claim may have marked it. */
-static RowHead newest_head(Row row) {
+static Row as_marked(Row row) {
     Write *write = item_write_seen(buffer_find(row.key), InvalidCommandId);
-    return row_head(write ? write->value : row.value);
+    return write ? (Row){row.key, write->value} : row;
 }
 
 TM_Result change_delete(Relation table, ItemPointer ctid, CommandId command, Snapshot snapshot, Snapshot crosscheck,
@@ -188,8 +186,7 @@ TM_Result change_delete(Relation table, ItemPointer ctid, CommandId command, Sna
     Row row = ctid_row(table, ctid);
     TM_Result result = take(&(Attempt){table, row, command, LockTupleExclusive, waits, crosscheck}, ctid, failure);
     if (result == TM_Ok) {
-        bool is_move = changes_partition || newest_head(row).birth & BIRTH_AFTER_MOVE;
-        buffer_put(row.key, is_move ? VALUE_MOVED : NO_BYTES, command + 1);
+        move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0}, command);
         entries_delete(table, row, command);
         last_to_end_a_row = MyProc->vxid.lxid;
         pgstat_count_heap_delete(table);
@@ -203,10 +200,10 @@ static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId 
     Bytes key = primary && changes_keys ? primary_key_of(primary, slot) : old.key;
     bool has_moved = !bytes_equal(key, old.key);
     RowHead head = row_new_head();
-    head.birth = newest_head(old).birth & ~(has_moved ? BIRTH_AFTER_MOVE : 0);
+    head.birth = row_head(as_marked(old).value).birth & ~(has_moved ? BIRTH_AFTER_MOVE : 0);
     if (!changes_keys) head.keyed = row_head(old.value).keyed;
     BufferItem *item = put_row(table, key, head, slot, command);
-    if (has_moved) buffer_put(old.key, VALUE_MOVED, command + 1)->write->moved_to = item;
+    if (has_moved) move_away(table, as_marked(old), ROW_CHANGED_KEY, row_in(item), command);
     last_to_end_a_row = MyProc->vxid.lxid;
     return row_in(item);
 }
@@ -224,8 +221,7 @@ TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
     if (result == TM_Ok) {
         Row new = replace_row(table, old, slot, command, changes_keys);
         if (entries_update(table, old, before, new, slot, command)) *indexes = TU_All;
-        bool was_locked = row_head(old.value).version == last_locked_version;
-        stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, was_locked);
+        stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, ctid_was_locked(old));
         pgstat_count_heap_update(table, *indexes == TU_None, false);
     }
     scratch_end();
@@ -248,7 +244,7 @@ TM_Result change_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
         /* The executor wants the last command that changed the row: a later one than its own is an error. */
         if (result == TM_SelfModified) failure->cmax = buffer_find(attempt.row.key)->write->seen_from - 1;
     }
-    last_locked_version = row_head(attempt.row.value).version;
+    if (result == TM_Ok) ctid_note_lock(attempt.row);
     row_show(RelationGetRelid(table), attempt.row.value, ctid, slot);
     scratch_end();
     return result;

@@ -1,19 +1,30 @@
-/* A claim belongs to its statement, not to those nested in it, whose handlers must not catch its error. COPY settles
- * as late as it can: if it outgrows the buffer it locks its table, and then holds no locks on rows.
+/* Until its claim is settled, a new row may hide a stored one, whose entries then lead to the new row. So nothing may
+ * read in between: a statement settles before any other runs inside it. It also settles before a function that can
+ * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
+ *
+ * COPY settles as late as it can: if it outgrows the buffer it locks its table, and then holds no locks on rows.
  */
 
 #include "claims.h"
 
 #include "copying.h"
 #include "entries.h"
+#include "refusals.h"
 #include "statement.h"
 #include "transaction.h"
 
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
 #include "miscadmin.h"
+#include "storage/lwlock.h"
+#include "utils/builtins.h"
+#include "utils/formatting.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 typedef struct Claim {
     BufferItem *item;
@@ -23,6 +34,9 @@ typedef struct Claim {
     uint64 line;  /* Of COPY's input. */
     Write *entry; /* In an index that drifts; else NULL. */
 } Claim;
+
+static needs_fmgr_hook_type next_needs_hook;
+static fmgr_hook_type next_call;
 
 void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building) {
     Relation opened = index_open(index, AccessShareLock);
@@ -45,10 +59,12 @@ static void name_line(void *claim) {
 
 pg_noreturn static void report_claim(Claim *claim) {
     static ErrorContextCallback context;
-    if (claim->line > 0) {
-        ErrorContextCallback *outer = copying_line() > 0 ? error_context_stack->previous : error_context_stack;
-        context = (ErrorContextCallback){outer, name_line, claim};
-        error_context_stack = &context;
+    Statement *statement = current_statement;
+    if (statement->defers_claims) {
+        /* The error may arise inside a function that runs as another user. */
+        SetUserIdAndSecContext(statement->user, statement->security_context);
+        context = (ErrorContextCallback){statement->error_context, name_line, claim};
+        error_context_stack = claim->line > 0 ? &context : statement->error_context;
     }
     Relation table = table_open(claim->table, NoLock);
     IndexValues values;
@@ -129,9 +145,40 @@ static void settle(Claim *claims, int count, Oid locked_table) {
     }
 }
 
-void claims_settle(void) {
-    settle(current_statement->claims, current_statement->claim_count, InvalidOid);
-    current_statement->claim_count = 0;
+bool claims_settle(void) {
+    Statement *statement = current_statement;
+    int count = statement->claim_count;
+    if (count == 0) return false;
+    if (statement->subtransaction != GetCurrentSubTransactionId())
+        refuse("a query under a C function's own savepoint, while the statement writes unique keys",
+               "Call the function in a statement of its own.");
+    /* The report of a duplicate calls the index's functions, which settle again. */
+    statement->claim_count = 0;
+    settle(statement->claims, count, InvalidOid);
+    return true;
+}
+
+static bool is_about_a_row(int code) {
+    switch (ERRCODE_TO_CATEGORY(code)) {
+    case ERRCODE_CARDINALITY_VIOLATION:
+    case ERRCODE_DATA_EXCEPTION:
+    case ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION:
+    case ERRCODE_TRIGGERED_DATA_CHANGE_VIOLATION:
+    case ERRCODE_WITH_CHECK_OPTION_VIOLATION:
+    case ERRCODE_PLPGSQL_ERROR: return true;
+    default: return code == ERRCODE_INSUFFICIENT_PRIVILEGE;
+    }
+}
+
+void claims_rethrow(void) {
+    if (current_statement->claim_count == 0 || !is_about_a_row(geterrcode())) PG_RE_THROW();
+    MemoryContextSwitchTo(current_statement->memory);
+    ErrorData *error = CopyErrorData();
+    FlushErrorState();
+    /* An exhausted sequence, for one, fails with its page locked. */
+    LWLockReleaseAll();
+    claims_settle();
+    ReThrowError(error);
 }
 
 void claims_settle_alone(Relation table) {
@@ -144,7 +191,9 @@ void claims_settle_alone(Relation table) {
         claims[i] = claims[others];
         claims[others++] = other;
     }
-    if (claims) settle(claims + others, statement->claim_count - others, RelationGetRelid(table));
+    int count = statement->claim_count - others;
+    statement->claim_count = 0;
+    if (claims) settle(claims + others, count, RelationGetRelid(table));
     statement->claim_count = others;
 }
 
@@ -176,4 +225,37 @@ void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *r
 
 void claim_deleted(BufferItem *item) {
     if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){.item = item});
+}
+
+/* PL/pgSQL has no handler without its keyword. A procedure runs only in a CALL, which is a statement. */
+static bool may_catch_errors(HeapTuple function) {
+    Form_pg_proc form = (Form_pg_proc)GETSTRUCT(function);
+    Oid language = form->prolang;
+    if (form->prokind == PROKIND_PROCEDURE) return false;
+    if (language == INTERNALlanguageId || language == ClanguageId || language == SQLlanguageId) return false;
+    scratch_begin();
+    char *source = TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, function, Anum_pg_proc_prosrc));
+    bool may_catch = strcmp(get_language_name(language, false), "plpgsql") != 0 ||
+                     strstr(asc_tolower(source, strlen(source)), "exception");
+    scratch_end();
+    return may_catch;
+}
+
+static bool needs_hook(Oid oid) {
+    HeapTuple function = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid));
+    bool is_needed = function && may_catch_errors(function);
+    if (function) ReleaseSysCache(function);
+    return is_needed || (next_needs_hook && next_needs_hook(oid));
+}
+
+static void on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state) {
+    if (event == FHET_START) claims_settle();
+    if (next_call) next_call(event, function, state);
+}
+
+void claims_init(void) {
+    next_needs_hook = needs_fmgr_hook;
+    next_call = fmgr_hook;
+    needs_fmgr_hook = needs_hook;
+    fmgr_hook = on_call;
 }

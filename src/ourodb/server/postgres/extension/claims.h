@@ -8,13 +8,19 @@
 #include "buffer.h"
 #include "shapes.h"
 
+void claims_init(void);
+
 /* The item has got a value: the row, or its entry. The row is a duplicate if the key had one before. */
 void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row);
 
 /* The item's newest write deleted it. */
 void claim_deleted(BufferItem *item);
 
-void claims_settle(void);
+/* Returns whether the current statement had any. */
+bool claims_settle(void);
+
+/* In PG_CATCH: raises the error again, or else that of an earlier row's duplicate, which PostgreSQL had met first. */
+pg_noreturn void claims_rethrow(void);
 
 /* Settles the claims of a table that no other transaction can change, which needs no locks. */
 void claims_settle_alone(Relation table);

@@ -2,7 +2,8 @@
  * indexes are in spaces that the current subtransaction made, the buffer loads them into the store between batches.
  *
  * A COPY that outgrows the buffer brings this about: it locks the table against all others, and copies its rows and
- * entries to new spaces. For an empty table that is cheap, so COPY does it early if the lock is free.
+ * entries to new spaces. For an empty table that is cheaper than a commit. So a COPY that is about to commit does it
+ * too, if the lock is free: others then wait no longer than for the commit.
  */
 
 #include "copying.h"
@@ -14,6 +15,7 @@
 #include "statement.h"
 
 #include "access/genam.h"
+#include "access/table.h"
 #include "access/xact.h"
 #include "commands/copyfrom_internal.h"
 #include "storage/lmgr.h"
@@ -33,26 +35,12 @@ static bool is_in_use(Relation table) {
 }
 
 static bool is_empty_in_store(Relation table) {
-    Statement *statement = current_statement;
-    if (list_member_oid(statement->probed, RelationGetRelid(table))) return false;
     Span span = span_under(relation_space(table));
     Pair *pairs;
     int count = 0;
     while (count == 0 && !span_is_empty(span))
         count = gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &pairs);
-    MemoryContext caller = MemoryContextSwitchTo(statement->memory);
-    statement->probed = lappend_oid(statement->probed, RelationGetRelid(table));
-    MemoryContextSwitchTo(caller);
     return count == 0;
-}
-
-/* Takes the table's lock, if it is time for new spaces. */
-static bool lock_for_move(Relation table, const Space *space) {
-    if (!buffer_is_full())
-        return space->written_bytes >= EMPTY_TABLE_BYTES && is_empty_in_store(table) &&
-               ConditionalLockRelation(table, AccessExclusiveLock);
-    LockRelation(table, AccessExclusiveLock);
-    return true;
 }
 
 static void move_to_new_space(Relation relation) {
@@ -78,14 +66,18 @@ static void move_table(Relation table) {
         move_to_new_space(index);
         index_close(index, NoLock);
     }
+    Bytes old = relation_space(table);
     move_to_new_space(table);
+    buffer_copies_space(relation_space(table), old);
 }
 
 static void make_room(Relation table) {
     Space *space = buffer_space(relation_space(table));
     if (!space || is_in_use(table)) return;
     if (!buffer_can_load(space)) {
-        if (lock_for_move(table, space)) move_table(table);
+        if (!buffer_is_full()) return;
+        LockRelation(table, AccessExclusiveLock);
+        move_table(table);
     } else if (buffer_should_load(space)) {
         claims_settle_alone(table);
         buffer_load(space);
@@ -98,10 +90,29 @@ Display *copying_begin_batch(Relation table, int count, Row **rows) {
     if (statement->batch_memory) MemoryContextReset(statement->batch_memory);
     else statement->batch_memory = AllocSetContextCreate(statement->memory, "OuroDB batch", ALLOCSET_DEFAULT_SIZES);
     make_room(table);
-    MemoryContext caller = MemoryContextSwitchTo(statement->batch_memory);
+    MemoryContext caller = MemoryContextSwitchTo(statement->memory);
+    statement->copied = list_append_unique_oid(statement->copied, RelationGetRelid(table));
+    MemoryContextSwitchTo(statement->batch_memory);
     Display *display = display_create();
     *rows = palloc0_array(Row, count);
     MemoryContextSwitchTo(caller);
     display_show(display, RelationGetRelid(table), *rows, count);
     return display;
+}
+
+static void move_if_empty(Oid oid) {
+    Relation table = table_open(oid, NoLock);
+    Space *space = buffer_space(relation_space(table));
+    bool is_large = space && !space_is_private(space) && space->written_bytes >= EMPTY_TABLE_BYTES;
+    if (is_large && table->rd_refcnt == 1 && is_empty_in_store(table) &&
+        ConditionalLockRelation(table, AccessExclusiveLock))
+        move_table(table);
+    table_close(table, NoLock);
+}
+
+void copying_finish(bool commits_next) {
+    MemoryContextDelete(current_statement->batch_memory);
+    /* Keys that are locked already cost the commit as much without their rows. */
+    if (!commits_next || gateway_has_locks(CONNECTION_MAIN)) return;
+    foreach_oid(table, current_statement->copied) move_if_empty(table);
 }

@@ -9,3 +9,6 @@ uint64 copying_line(void);
 
 /* Makes room in the buffer. The caller fills in `rows`, which stay on display until the next batch. */
 Display *copying_begin_batch(Relation table, int count, Row **rows);
+
+/* After the last batch and its triggers. */
+void copying_finish(bool commits_next);

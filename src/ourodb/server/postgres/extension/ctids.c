@@ -5,17 +5,21 @@
 #include "ctids.h"
 
 #include "buffer.h"
+#include "builtins.h"
 #include "refusals.h"
 
+#include "catalog/pg_trigger.h"
 #include "common/hashfn.h"
 #include "common/pg_prng.h"
 #include "storage/buffile.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 
 typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY } Place;
 
-enum { OFFSET_BITS = 15, NUMBER_BITS = 44 };
+enum { OFFSET_BITS = 15, NUMBER_BITS = 44, IDENTITIES_MAX = 7 * 1000 * 1000 };
 
 #define NUMBER_MASK ((UINT64CONST(1) << NUMBER_BITS) - 1)
 
@@ -30,6 +34,7 @@ typedef struct {
 typedef struct {
     uint64 version;
     ItemPointerData ctid;
+    bool is_locked;
     char status;
 } Identity;
 
@@ -48,6 +53,7 @@ static struct {
     uint64 start;
     uint64 secret;
     identities_hash *identities;
+    int limited_count; /* Of those that count towards IDENTITIES_MAX. */
     List *records;
     Size memory_bytes;
     BufFile *file;
@@ -56,6 +62,7 @@ static struct {
 
 static dlist_head displays = DLIST_STATIC_INIT(displays);
 static uint64 displayed_count;
+static MemoryContext identity_memory;
 
 static ItemPointerData ctid_of(Place place, uint64 number) {
     uint64 bits = (uint64)place << NUMBER_BITS | (number & NUMBER_MASK);
@@ -129,24 +136,51 @@ static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
 
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     if (!kept.identities) {
-        kept.identities = identities_create(TopTransactionContext, 8, NULL);
+        kept.identities = identities_create(identity_memory, 8, NULL);
         kept.start = pg_prng_uint64(&pg_global_prng_state) & NUMBER_MASK >> 1;
     }
     uint64 version = row_head(row.value).version;
     Identity *known = identities_lookup(kept.identities, version);
     if (known) return known->ctid;
+    if (keeping == KEEP_IDENTITY && ++kept.limited_count > IDENTITIES_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),
+                errhint("Use several transactions, or the primary key."));
     Bytes key = bytes_from(row.key, SPACE_BYTES);
     Record record = {0, RelationGetRelid(table), key.length, row.value.length};
     bool has_room = kept.memory_bytes < KEPT_BYTES_MAX;
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     ItemPointerData ctid = has_room ? keep_in_memory(record, key, row.value) : keep_in_file(record, key, row.value);
     MemoryContextSwitchTo(caller);
-    if (has_room || keeping == KEEP_IDENTITY) {
+    if (has_room || keeping != KEEP_ROW) {
         bool is_found;
-        buffer_charge(sizeof(Identity));
-        identities_insert(kept.identities, version, &is_found)->ctid = ctid;
+        Identity *identity = identities_insert(kept.identities, version, &is_found);
+        identity->ctid = ctid;
+        identity->is_locked = false;
     }
     return ctid;
+}
+
+Keeping keeping_of_changes(Relation table) {
+    for (int i = 0; table->trigdesc && i < table->trigdesc->numtriggers; i++) {
+        const Trigger *trigger = &table->trigdesc->triggers[i];
+        if (!trigger->tgisinternal && TRIGGER_FOR_ROW(trigger->tgtype)) return KEEP_FOR_TRIGGERS;
+    }
+    return KEEP_ROW;
+}
+
+static Identity *identity_of(Row row) {
+    return kept.identities ? identities_lookup(kept.identities, row_head(row.value).version) : NULL;
+}
+
+void ctid_note_lock(Row row) {
+    Identity *identity = identity_of(row);
+    if (identity) identity->is_locked = true;
+}
+
+bool ctid_was_locked(Row row) {
+    Identity *identity = identity_of(row);
+    return identity && identity->is_locked;
 }
 
 pg_noreturn static void refuse_unknown(void) {
@@ -182,14 +216,50 @@ static Row row_on_display(Relation table, uint64 number) {
     refuse_unknown();
 }
 
+static uint64 bits_of(ItemPointer ctid) {
+    return ((uint64)ItemPointerGetBlockNumberNoCheck(ctid) << OFFSET_BITS) + ctid->ip_posid - 1;
+}
+
+static bool is_kept(ItemPointer ctid) {
+    uint64 place = bits_of(ctid) >> NUMBER_BITS;
+    uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
+    return place == IN_MEMORY ? number < (uint64)list_length(kept.records) : place == IN_FILE && number < kept.file_bytes;
+}
+
 Row ctid_row(Relation table, ItemPointer ctid) {
-    uint64 bits = ((uint64)ItemPointerGetBlockNumberNoCheck(ctid) << OFFSET_BITS) + ctid->ip_posid - 1;
+    uint64 bits = bits_of(ctid);
     uint64 place = bits >> NUMBER_BITS;
     uint64 number = (bits - kept.start) & NUMBER_MASK;
     if (place == ON_DISPLAY) return row_on_display(table, bits);
-    if (place == IN_FILE) return row_of_record(table, read_record(number));
-    if (place != IN_MEMORY || number >= (uint64)list_length(kept.records)) refuse_unknown();
-    return row_of_record(table, list_nth(kept.records, number));
+    if (!is_kept(ctid)) refuse_unknown();
+    return row_of_record(table, place == IN_FILE ? read_record(number) : list_nth(kept.records, number));
+}
+
+void ctid_check_bound(ItemPointer bound) {
+    BlockNumber block = bound ? ItemPointerGetBlockNumberNoCheck(bound) : 1;
+    if (block != InvalidBlockNumber && (block > 0 || bound->ip_posid > 0))
+        refuse("ranges of ctid", "Divide the table by its primary key.");
+}
+
+/* A plan shows only some bounds (advice.c). A computed one shows here, when it meets the ctid of a row. */
+static int compare(FunctionCallInfo fcinfo) {
+    ItemPointer left = PG_GETARG_ITEMPOINTER(0);
+    ItemPointer right = PG_GETARG_ITEMPOINTER(1);
+    if (is_kept(left) != is_kept(right)) ctid_check_bound(is_kept(left) ? right : left);
+    return ItemPointerCompare(left, right);
+}
+
+static Datum is_less(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) < 0); }
+static Datum is_at_most(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) <= 0); }
+static Datum is_greater(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) > 0); }
+static Datum is_at_least(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) >= 0); }
+
+void ctids_init(void) {
+    identity_memory = AllocSetContextCreate(TopMemoryContext, "OuroDB ctids", ALLOCSET_DEFAULT_SIZES);
+    builtin_replace(F_TIDLT, tidlt, is_less);
+    builtin_replace(F_TIDLE, tidle, is_at_most);
+    builtin_replace(F_TIDGT, tidgt, is_greater);
+    builtin_replace(F_TIDGE, tidge, is_at_least);
 }
 
 /* After an abort PostgreSQL closes it. */
@@ -198,4 +268,7 @@ void ctids_close_file(void) {
     kept.file = NULL;
 }
 
-void ctids_end(void) { memset(&kept, 0, sizeof kept); }
+void ctids_end(void) {
+    MemoryContextReset(identity_memory);
+    memset(&kept, 0, sizeof kept);
+}

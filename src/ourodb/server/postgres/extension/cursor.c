@@ -6,6 +6,7 @@
 #include "cursor.h"
 
 #include "advice.h"
+#include "buffer.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
@@ -150,6 +151,17 @@ static void fetch_rows(Cursor *cursor) {
     MemoryContextSwitchTo(cursor->page_memory);
 }
 
+/* The actions of a rule share a moment, but each changes a row's newest version. So an entry of that moment can name a
+ * row whose own version has other values.
+ */
+static bool is_outdated(const Cursor *cursor) {
+    if (!cursor->row_space.data || cursor->page == cursor->rows) return false;
+    Write *row = item_write_seen(buffer_find(cursor->rows[cursor->position].key), cursor->view.command);
+    Bytes entry = cursor->page[cursor->position].key;
+    return row && row->has_own_entries && !space_is_private(buffer_space(entry)) &&
+           !item_write_seen(buffer_find(entry), cursor->view.command);
+}
+
 const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     MemoryContext caller = MemoryContextSwitchTo(cursor->page_memory);
     if (direction != cursor->direction) turn(cursor, direction);
@@ -157,7 +169,7 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     while (!cursor->current && (cursor->position < cursor->count || has_span(cursor))) {
         if (cursor->position == cursor->count) read_page(cursor);
         else if (cursor->position == cursor->fetched) fetch_rows(cursor);
-        else if (cursor->rows[cursor->position].value.length == 0) cursor->position++;
+        else if (cursor->rows[cursor->position].value.length == 0 || is_outdated(cursor)) cursor->position++;
         else cursor->current = &cursor->rows[cursor->position++];
     }
     MemoryContextSwitchTo(caller);

@@ -16,7 +16,7 @@ typedef struct {
     ScanState *locker;  /* The scan's node, if the plan locks each row that the node returns. */
     LockTupleMode mode; /* Of those locks. */
     bool may_set_keys;  /* Then only the new values tell the mode, and a wait with too weak a lock could deadlock. */
-    bool is_only_read;  /* The statement reads nothing else. */
+    bool is_only_read;  /* Nothing else reads by the statement's moment. */
 } Advice;
 
 typedef struct {

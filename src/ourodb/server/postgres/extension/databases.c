@@ -53,7 +53,7 @@ static void on_login(Port *port, int status) {
     if (next_login_hook) next_login_hook(port, status);
     if (status != STATUS_OK) return;
     if (am_walsender) refuse("replication connections", "Use ouro backup or pg_dump.");
-    gateway_moment();
+    gateway_fix_moment(&(Moment){MOMENT_NEW});
 }
 
 void databases_init(void) {

@@ -4,7 +4,7 @@
 
 #include "embargo.h"
 
-#include <sys/mman.h>
+#include "shared.h"
 
 #include "catalog/pg_class.h"
 #include "port/atomics.h"
@@ -22,8 +22,7 @@ static void on_release(ResourceReleasePhase phase, bool is_commit, bool is_top_l
 }
 
 void embargo_init(void) {
-    embargo_count = mmap(NULL, sizeof *embargo_count, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    if (embargo_count == MAP_FAILED) ereport(FATAL, errmsg("OuroDB's extension cannot map shared memory: %m"));
+    embargo_count = shared_memory(sizeof *embargo_count);
     pg_atomic_init_u32(embargo_count, 0);
     RegisterResourceReleaseCallback(on_release, NULL);
 }

@@ -9,5 +9,5 @@ void embargo_init(void);
 /* For each space that a transaction with DDL writes, before the store's commit. It ends with the transaction. */
 void embargo_impose(Bytes prefix);
 
-/* After the store's answer, waits until the space of the key is under no embargo. */
+/* After a moment or the store's answer, waits until the space of the key is under no embargo. */
 void embargo_wait(Bytes key);

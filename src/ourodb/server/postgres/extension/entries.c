@@ -14,6 +14,7 @@
 
 #include "claims.h"
 #include "keys.h"
+#include "statement.h"
 
 #include "access/nbtree.h"
 #include "access/xact.h"
@@ -43,6 +44,7 @@ bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTable
 }
 
 static void lock_guard(Bytes guard) {
+    claims_settle();
     if (!space_is_private(buffer_space(guard))) transaction_lock(guard, LockTupleExclusive, 0);
 }
 
@@ -122,6 +124,7 @@ static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
         if (shape->holds_rows || value.length == 0) return (Row){key, value};
         View view = view_of(SnapshotSelf);
         Row row = {.key = bytes_join(relation_space(table), value)};
+        if (buffer_find(row.key) && claims_settle()) continue;
         row.value = transaction_get_one(view, row.key);
         if (entry_is_of_row(table, shape, key, row)) return row;
         /* A commit between the two reads has changed the entry too. */
@@ -238,7 +241,8 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
     foreach_ptr(IndexShape, shape, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
         bool may_await_check = shape->is_guarded && slot_is_current_xact_tuple(before);
-        if (has_moved || may_await_check || columns_differ(shape->inputs, before, after)) {
+        if (has_moved || may_await_check || current_statement->is_under_rules ||
+            columns_differ(shape->inputs, before, after)) {
             delete_entry(shape, old, before, command);
             needs_entries = true;
         } else {

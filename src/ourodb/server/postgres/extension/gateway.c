@@ -9,6 +9,7 @@
 #include "farewell.h"
 
 #include "activity.h"
+#include "shared.h"
 
 #include "access/subtrans.h"
 #include "access/xact.h"
@@ -62,9 +63,13 @@ typedef struct {
 static char *socket_path;
 static char *seat;
 static int keys_max;
-static Line lines[2];
+static Line lines[CONNECTION_REPAIRS + 1];
+static pg_atomic_uint64 *last_heard;
+static uint64 wait_count;
 
 void gateway_init(void) {
+    last_heard = shared_memory(sizeof *last_heard);
+    pg_atomic_init_u64(last_heard, 0);
     DefineCustomStringVariable("ourodb.socket", "The socket of the node's gateway.", NULL, &socket_path, "",
                                PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
     DefineCustomIntVariable("ourodb.keys_max", "The keys that a transaction may lock and write.", NULL, &keys_max,
@@ -190,7 +195,7 @@ static Answer receive(Line *line) {
 static int error_code_of(Status status) {
     switch (status) {
     case ABORTED: return ERRCODE_T_R_SERIALIZATION_FAILURE;
-    case HISTORY_GONE: return MAKE_SQLSTATE('7', '2', '0', '0', '0');
+    case HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
     case TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
     case DISK_FULL: return ERRCODE_DISK_FULL;
     default: return ERRCODE_SYSTEM_ERROR;
@@ -246,10 +251,25 @@ static Line *line_of(Connection connection) {
     return line;
 }
 
-Moment gateway_moment(void) {
+static Moment hear(Moment time) {
+    pg_atomic_monotonic_advance_u64(last_heard, time);
+    return time;
+}
+
+Moment gateway_last_heard(void) { return pg_atomic_read_u64(last_heard); }
+
+/* The wall clock only keeps the moment of an idle server within the history. */
+Moment gateway_propose_moment(void) {
+    Moment wall = GetCurrentTimestamp() - time_t_to_timestamptz(0);
+    Moment heard = gateway_last_heard();
+    return Max(wall, heard) | MOMENT_PROPOSED;
+}
+
+void gateway_fix_moment(Moment *moment) {
+    if (!moment_is_open(*moment)) return;
     Line *line = line_of(CONNECTION_MAIN);
-    add_head(line, (Request){.verb = MOMENT});
-    return accepted(await_answer(line)).moment;
+    add_head(line, (Request){.verb = MOMENT, .moment = *moment});
+    *moment = hear(accepted(await_answer(line)).moment);
 }
 
 int gateway_level(void) {
@@ -268,7 +288,7 @@ int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int cou
     Line *line = line_of(connection);
     add_request_of_keys(line, (Request){.verb = GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
     Answer answer = accepted(await_answer(line));
-    if (*moment == MOMENT_NEW) *moment = answer.moment;
+    if (moment_is_open(*moment)) *moment = hear(answer.moment);
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
     return filled;
@@ -285,7 +305,7 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
     Request request = {.verb = SCAN, .flags = is_backward ? BACKWARD : 0, .count = count_max, .moment = *moment};
     add_request_of_keys(line, request, ends, lengthof(ends));
     Answer answer = accepted(await_answer(line));
-    if (*moment == MOMENT_NEW) *moment = answer.moment;
+    if (moment_is_open(*moment)) *moment = hear(answer.moment);
     int cell_count = 0;
     for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
     *pairs = palloc_array(Pair, cell_count / 2);
@@ -313,6 +333,7 @@ static void wait_for_end(TransactionId holder) {
 
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
 static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
+    wait_count++;
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
     if (line->inbox.len > 0 || fill_inbox(line, 0)) return;
     if (LockTimeout > 0 && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LockTimeout))
@@ -331,8 +352,17 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     Answer answer;
     while ((answer = accepted(await_answer(line))).status == WAITING) wait_for_holder(line, answer.moment, since);
     if (answer.status == BUSY) return false;
+    hear(answer.moment);
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
     return true;
+}
+
+uint64 gateway_wait_count(void) { return wait_count; }
+
+void gateway_give_back(const Pair *pairs, int count) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_request_of_keys(line, (Request){.verb = UNLOCK}, pairs, count);
+    send_outbox(line);
 }
 
 bool gateway_has_locks(Connection connection) { return lines[connection].savepoint != InvalidSubTransactionId; }
@@ -353,7 +383,7 @@ void gateway_load(const Pair *pairs, int count) {
     pfree(accepted(await_answer(line)).cells.data);
 }
 
-void gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
     Line *line = line_of(connection);
     Size size = size_of_pairs(fates, fate_count) + size_of_pairs(writes, write_count);
     if (REQUEST_HEAD_BYTES + size > COMMIT_BYTES_MAX)
@@ -375,5 +405,5 @@ void gateway_commit(Connection connection, const Pair *fates, int fate_count, co
     line->is_committing = false;
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
-    accepted(answer);
+    return hear(accepted(answer).moment);
 }

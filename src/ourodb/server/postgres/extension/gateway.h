@@ -14,8 +14,19 @@ typedef uint64 Moment;
 #define MOMENT_NEW ((Moment)0)
 #define MOMENT_NEWEST PG_UINT64_MAX
 
+/* Marks a moment that the backend has chosen. Its first read has the gateway confirm it. */
+#define MOMENT_PROPOSED (UINT64CONST(1) << 62)
+
+static inline bool moment_is_open(Moment moment) {
+    return moment == MOMENT_NEW || (moment != MOMENT_NEWEST && moment & MOMENT_PROPOSED);
+}
+
+static inline Moment moment_time(Moment moment) { return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED; }
+
 /* A deletion which tells later locks that the row has another key. */
 #define VALUE_MOVED ((Bytes){"", 0})
+
+#define ERRCODE_SNAPSHOT_TOO_OLD MAKE_SQLSTATE('7', '2', '0', '0', '0')
 
 #define FATE_MADE ((Bytes){"m", 1})
 #define FATE_DROPPED ((Bytes){"d", 1})
@@ -25,10 +36,11 @@ enum { KEY_BYTES_MAX = 16 << 10, VALUE_BYTES_MAX = 3 << 20, COMMIT_BYTES_MAX = 6
 
 enum { LOCK_NO_WAIT = 2, LOCK_IF_PRESENT = 4, LOCK_IF_ABSENT = 8 };
 
-/* A backend has two connections, and each has its own transaction in the store. */
+/* Each connection of a backend has its own transaction in the store. */
 typedef enum {
     CONNECTION_MAIN, /* PostgreSQL's transaction: only transaction.c locks and commits here. */
     CONNECTION_SIDE, /* For what no rollback undoes. An abort of any (sub)transaction releases its locks. */
+    CONNECTION_REPAIRS, /* Holds locks while an index's functions run, which may use the side or catch errors. */
 } Connection;
 
 /* Defines ourodb.socket and ourodb.seat. */
@@ -40,7 +52,14 @@ bool gateway_is_configured(void);
 /* The keys that a transaction may lock and write. */
 int gateway_keys_max(void);
 
-Moment gateway_moment(void);
+/* The latest time that any backend has heard from the gateway. Each commit that begins now gets a later one. */
+Moment gateway_last_heard(void);
+
+/* A proposed moment that has all that any client was shown, and no commit that begins later. It takes no request. */
+Moment gateway_propose_moment(void);
+
+/* Closes an open moment. */
+void gateway_fix_moment(Moment *moment);
 
 /* The cluster's feature level, for release.c. */
 int gateway_level(void);
@@ -48,7 +67,7 @@ int gateway_level(void);
 /* The bytes of a space, or of the live spaces under a shorter prefix, each rounded up to the unit. */
 int64 gateway_size(Bytes prefix, int unit);
 
-/* Fills in the values. Like gateway_scan, it replaces MOMENT_NEW by the moment that the gateway took. */
+/* Fills in the values. Like gateway_scan, it replaces an open moment by the one that the gateway took. */
 void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count);
 
 /* Fills in as many of the first values as one answer holds, and returns their count. */
@@ -63,10 +82,16 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
 /* Releases the locks of the subtransactions from one on. InvalidSubTransactionId ends the store's transaction. */
 void gateway_unlock(Connection connection, SubTransactionId first);
 
+/* How often this backend has heard that a lock makes it wait. */
+uint64 gateway_wait_count(void);
+
+/* Undoes what the last lock of the main connection took of these keys. */
+void gateway_give_back(const Pair *pairs, int count);
+
 bool gateway_has_locks(Connection connection);
 
 /* Writes distinct keys of one new space at once. */
 void gateway_load(const Pair *pairs, int count);
 
 /* `fates` pairs spaces with their fates; the keys of `writes` ascend. No interrupt ends the wait for the outcome. */
-void gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count);
+Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count);

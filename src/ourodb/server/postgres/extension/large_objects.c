@@ -9,6 +9,7 @@
 #include "catalog_changes.h"
 #include "catalog_keys.h"
 #include "refusals.h"
+#include "snapshots.h"
 #include "transaction.h"
 
 #include "access/xact.h"
@@ -71,25 +72,6 @@ static bool sees_writer(Snapshot snapshot, Signature signature) {
     return !XidInMVCCSnapshot(XidFromFullTransactionId(signature.writer), snapshot);
 }
 
-/* A snapshot hides the transactions in `xip`, and all from `xmax` on. */
-static void reveal_writer(Snapshot snapshot, Signature signature) {
-    TransactionId writer = XidFromFullTransactionId(signature.writer);
-    TransactionId end = XidFromFullTransactionId(signature.next);
-    if (TransactionIdPrecedes(end, snapshot->xmax)) end = snapshot->xmax;
-    Size room = (Size)snapshot->xcnt + (end - snapshot->xmax);
-    TransactionId *hidden = MemoryContextAlloc(TopTransactionContext, room * sizeof *hidden);
-    uint32 count = 0;
-    for (Size i = 0; i < room; i++) {
-        TransactionId id = i < snapshot->xcnt ? snapshot->xip[i] : snapshot->xmax + (i - snapshot->xcnt);
-        if (id != writer && TransactionIdIsNormal(id)) hidden[count++] = id;
-    }
-    snapshot->xip = hidden;
-    snapshot->xcnt = count;
-    snapshot->xmax = end;
-    /* PostgreSQL then judges a subtransaction by its parent. */
-    snapshot->suboverflowed = true;
-}
-
 static void catch_up(Snapshot snapshot) {
     Signature signature = signature_at(view_of(snapshot).moment);
     /* A writer keeps its lock until PostgreSQL has committed too. */
@@ -99,7 +81,10 @@ static void catch_up(Snapshot snapshot) {
     for (; !sees_writer(snapshot, signature); signature = signature_at(&signature.before))
         unseen = lcons(memcpy(palloc_object(Signature), &signature, sizeof signature), unseen);
     /* The oldest comes first, so that an error leaves no gap. */
-    foreach_ptr(Signature, each, unseen) reveal_writer(snapshot, *each);
+    foreach_ptr(Signature, each, unseen) {
+        List *writer = list_make1_xid(XidFromFullTransactionId(each->writer));
+        snapshot_reveal(snapshot, writer, XidFromFullTransactionId(each->next), TopTransactionContext);
+    }
 }
 
 void large_objects_prepare_query(QueryDesc *query) {

@@ -9,14 +9,18 @@
 
 #include "activity.h"
 #include "catalog.h"
+#include "claims.h"
+#include "commits.h"
 #include "embargo.h"
 #include "pieces.h"
 #include "planner.h"
+#include "rewrites.h"
 #include "shapes.h"
 #include "sizes.h"
 #include "statement.h"
 #include "transaction.h"
 #include "unions.h"
+#include "xids.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -46,6 +50,11 @@ void _PG_init(void) {
                 errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
     gateway_init();
     embargo_init();
+    xids_init();
+    commits_init();
+    rewrites_init();
+    ctids_init();
+    claims_init();
     shapes_init();
     statement_init();
     planner_init();

@@ -9,8 +9,10 @@
 #include "buffer.h"
 #include "builds.h"
 #include "ourodb.h"
+#include "rewrites.h"
 #include "search.h"
 #include "snapshots.h"
+#include "transaction.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -21,6 +23,7 @@
 #include "optimizer/planner.h"
 #include "utils/lsyscache.h"
 #include "utils/selfuncs.h"
+#include "utils/snapmgr.h"
 
 static const double REQUEST_COST = 6;
 static const double SCANNED_ROW_COST = 0.1;
@@ -129,10 +132,13 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     *pages = 0;
 }
 
-/* An index that this transaction built has the newest rows, and not those of the transaction's moment. */
+/* An index has the rows of the time of its build. A STABLE function plans under the moment of its caller. */
 static bool is_ahead_of_moment(Relation table, Relation index) {
-    return IsolationUsesXactSnapshot() && space_is_private(buffer_space(relation_space(index))) &&
-           !space_is_private(buffer_space(relation_space(table)));
+    Bytes space = relation_space(index);
+    if (space_is_private(buffer_space(space)))
+        return IsolationUsesXactSnapshot() && !space_is_private(buffer_space(relation_space(table)));
+    return ActiveSnapshotSet() && rewrites_is_later(space, *view_of(GetActiveSnapshot()).moment) &&
+           !(index->rd_index->indisprimary && shape_of_index(index)->holds_rows);
 }
 
 static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relation) {

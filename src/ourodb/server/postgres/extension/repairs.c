@@ -31,17 +31,19 @@ Repairs *repairs_create(Relation table, Relation index) {
 }
 
 static void commit(Repairs *repairs) {
-    if (gateway_has_locks(CONNECTION_SIDE))
-        gateway_commit(CONNECTION_SIDE, NULL, 0, repairs->writes, repairs->write_count);
+    if (gateway_has_locks(CONNECTION_REPAIRS))
+        gateway_commit(CONNECTION_REPAIRS, NULL, 0, repairs->writes, repairs->write_count);
+    else if (repairs->write_count > 0)
+        elog(ERROR, "the repairs of index \"%s\" have lost their locks", RelationGetRelationName(repairs->index));
     repairs->write_count = 0;
 }
 
 static Pair lock(Repairs *repairs, Bytes key) {
     Pair pair = {.key = key};
     LockTupleMode mode = repairs->shape->is_strict ? LockTupleExclusive : LockTupleShare;
-    if (gateway_lock(CONNECTION_SIDE, &pair, 1, mode, LOCK_NO_WAIT)) return pair;
+    if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, LOCK_NO_WAIT)) return pair;
     commit(repairs);
-    gateway_lock(CONNECTION_SIDE, &pair, 1, mode, 0);
+    gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, 0);
     return pair;
 }
 

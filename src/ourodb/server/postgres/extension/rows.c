@@ -49,6 +49,12 @@ Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId comm
     return value;
 }
 
+Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns) {
+    Bytes copy = row_value(row_head(value), tuple, columns, FirstCommandId);
+    memcpy((char *)copy.data + sizeof(RowHead), value.data + sizeof(RowHead), sizeof(HeapTupleFields));
+    return copy;
+}
+
 void row_mark_after_move(Bytes value) { ((RowHead *)value.data)->birth |= BIRTH_AFTER_MOVE; }
 
 void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {

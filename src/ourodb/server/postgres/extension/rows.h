@@ -43,9 +43,17 @@ static inline Bytes relation_space(Relation relation) {
     return space_of(relation->rd_locator.dbOid, relation->rd_locator.relNumber);
 }
 
+static inline bool relation_has_new_storage(Relation relation) {
+    return relation->rd_createSubid != InvalidSubTransactionId ||
+           relation->rd_firstRelfilelocatorSubid != InvalidSubTransactionId;
+}
+
 RowHead row_new_head(void);
 
 Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command);
+
+/* The same version of a row, with the same xmin, in another tuple. */
+Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns);
 
 /* Sets BIRTH_AFTER_MOVE in an aligned value. */
 void row_mark_after_move(Bytes value);

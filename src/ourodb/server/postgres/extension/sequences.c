@@ -11,6 +11,7 @@
 
 #include "builtins.h"
 #include "catalog_keys.h"
+#include "rows.h"
 #include "transaction.h"
 
 #include "access/htup_details.h"
@@ -95,12 +96,9 @@ static void store_value(Relation sequence, int64 last_value, bool is_called) {
     gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
 }
 
-static bool has_new_storage(Relation sequence) {
-    return sequence->rd_createSubid != InvalidSubTransactionId ||
-           sequence->rd_firstRelfilelocatorSubid != InvalidSubTransactionId;
+static bool is_in_store(Relation sequence) {
+    return !RelationUsesLocalBuffers(sequence) && !relation_has_new_storage(sequence);
 }
-
-static bool is_in_store(Relation sequence) { return !RelationUsesLocalBuffers(sequence) && !has_new_storage(sequence); }
 
 static bool is_reserved(State state) {
     Reservation reserved = state.reservation;
@@ -201,7 +199,7 @@ void sequences_cover_identities(Oid oid) {
 
 void sequence_publish(Oid oid) {
     Relation sequence = RelationIdGetRelation(oid);
-    if (has_new_storage(sequence)) {
+    if (relation_has_new_storage(sequence)) {
         State state = read_state(sequence);
         Pair pair = stored_pair(sequence, state.last_value, state.is_called);
         transaction_put(pair.key, pair.value);

@@ -1,12 +1,16 @@
-/* An exported snapshot carries its moment, so that the workers of pg_dump --jobs read the same rows. */
+/* PostgreSQL's snapshots as clients see them: they agree with the moment by which the rows are read. */
 
 #pragma once
 
 #include "postgres.h"
 
 #include "utils/relcache.h"
+#include "utils/snapshot.h"
 
 void snapshots_init(void);
+
+/* Lets a snapshot see these committed transactions. Their ids, and those of their savepoints, precede `end`. */
+void snapshot_reveal(Snapshot snapshot, List *xids, TransactionId end, MemoryContext memory);
 
 /* After SET TRANSACTION SNAPSHOT has succeeded, and so has checked the name. */
 void snapshot_import_moment(const char *name);

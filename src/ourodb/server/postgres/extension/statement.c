@@ -5,11 +5,17 @@
 #include "advice.h"
 #include "builds.h"
 #include "claims.h"
+#include "copying.h"
+#include "embargo.h"
 #include "large_objects.h"
 #include "ourodb.h"
 
+#include "access/xact.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
+#include "storage/sinval.h"
 #include "tcop/pquery.h"
+#include "utils/inval.h"
 
 static Statement no_statement;
 Statement *current_statement = &no_statement;
@@ -22,39 +28,90 @@ static bool is_opening_cursor(void) {
     return ActivePortal && ActivePortal->status == PORTAL_DEFINED && ActivePortal->name[0] != '\0';
 }
 
+/* The moment follows ExecutorStart, which takes the plan's last locks. The rights are then older than the moment, and a
+ * user could see a row that was written after a REVOKE, or with it.
+ */
 static void on_start(QueryDesc *query, int flags) {
-    transaction_fix_moment();
+    /* A claim may wait for a commit, which this plan then has to see. */
+    claims_settle();
+    uint64 catalog_changes = SharedInvalidMessageCounter;
+    transaction_begin_moment();
     next_start(query, flags);
     if (flags & EXEC_FLAG_EXPLAIN_ONLY) return;
+    bool owns_moment = view_begin(view_of(query->estate->es_snapshot));
     large_objects_prepare_query(query);
-    bool has_scans = advice_give(query);
-    /* A cursor shows the rows of the time when it was opened. */
-    if (is_opening_cursor() && (has_scans || current_statement->utility)) view_fix(view_of(query->estate->es_snapshot));
+    advice_give(query, owns_moment && !is_opening_cursor());
+    for (Index i = 0; i < query->estate->es_range_table_size; i++) {
+        Relation table = query->estate->es_relations[i];
+        if (!table || !table_is_stored(table)) continue;
+        Bytes space = relation_space(table);
+        embargo_wait(space);
+        pfree((char *)space.data);
+    }
+    AcceptInvalidationMessages();
+    if (SharedInvalidMessageCounter != catalog_changes)
+        ExecCheckPermissions(query->plannedstmt->rtable, query->plannedstmt->permInfos, true);
+}
+
+/* The rewriter leaves its tables OLD and NEW in each action. */
+static bool has_rules(QueryDesc *query) {
+    foreach_ptr(ResultRelInfo, result, query->estate->es_opened_result_relations) {
+        if (result->ri_RelationDesc->rd_rules) return true;
+    }
+    foreach_node(RangeTblEntry, entry, query->plannedstmt->rtable) {
+        if (strcmp(entry->eref->aliasname, "old") == 0) return true;
+    }
+    return false;
 }
 
 static Statement statement_of(QueryDesc *query) {
-    return (Statement){.outer = current_statement, .memory = query->estate->es_query_cxt, .keeping = KEEP_IDENTITY};
+    return (Statement){
+        .memory = query->estate->es_query_cxt, .keeping = KEEP_IDENTITY, .is_under_rules = has_rules(query)};
+}
+
+static void enter(Statement *statement) {
+    claims_settle();
+    statement->outer = current_statement;
+    statement->is_under_rules |= current_statement->is_under_rules;
+    statement->subtransaction = GetCurrentSubTransactionId();
+    statement->error_context = error_context_stack;
+    GetUserIdAndSecContext(&statement->user, &statement->security_context);
+    current_statement = statement;
+}
+
+pg_noreturn static void leave_with_error(Statement *statement) {
+    PG_TRY();
+    {
+        claims_rethrow();
+    }
+    PG_CATCH();
+    {
+        current_statement = statement->outer;
+    }
+    PG_END_TRY();
+    PG_RE_THROW();
 }
 
 static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     Statement statement = statement_of(query);
     statement.defers_claims = true;
-    current_statement = &statement;
+    enter(&statement);
     PG_TRY();
     {
         next_run(query, direction, count);
         claims_settle();
     }
-    PG_FINALLY();
+    PG_CATCH();
     {
-        current_statement = statement.outer;
+        leave_with_error(&statement);
     }
     PG_END_TRY();
+    current_statement = statement.outer;
 }
 
 static void on_finish(QueryDesc *query) {
     Statement statement = statement_of(query);
-    current_statement = &statement;
+    enter(&statement);
     PG_TRY();
     {
         next_finish(query);
@@ -70,23 +127,23 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
                            ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
                            QueryCompletion *completion) {
     Node *utility = planned->utilityStmt;
-    Statement statement = {.outer = current_statement, .utility = utility, .memory = CurrentMemoryContext};
-    statement.kind = nodeTag(utility);
+    Statement statement = {.utility = utility, .kind = nodeTag(utility), .memory = CurrentMemoryContext};
     statement.defers_claims = IsA(utility, CopyStmt);
-    if (PlannedStmtRequiresSnapshot(planned)) transaction_fix_moment();
-    current_statement = &statement;
+    if (PlannedStmtRequiresSnapshot(planned)) transaction_begin_moment();
+    enter(&statement);
     PG_TRY();
     {
         standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver, completion);
+        if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
         claims_settle();
-        if (statement.batch_memory) MemoryContextDelete(statement.batch_memory);
         if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);
     }
-    PG_FINALLY();
+    PG_CATCH();
     {
-        current_statement = statement.outer;
+        leave_with_error(&statement);
     }
     PG_END_TRY();
+    current_statement = statement.outer;
 }
 
 void statement_init(void) {

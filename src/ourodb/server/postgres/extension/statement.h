@@ -11,13 +11,18 @@ typedef struct Statement {
     MemoryContext memory;  /* Lasts at least as long as the statement. */
     Keeping keeping;       /* For scans without advice. */
     uint64 sought_version; /* Of the row that the plan has found by one value of its primary key. */
+    bool is_under_rules;   /* It, or a statement around it, shares its moment with the later actions of a rule. */
     bool defers_claims;
     struct Claim *claims;
     int claim_count;
     int claim_room;
+    SubTransactionId subtransaction; /* These four are as at its start, for the error of a late claim. */
+    ErrorContextCallback *error_context;
+    Oid user;
+    int security_context;
     MemoryContext batch_memory; /* Of the rows that COPY has on display. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
-    List *probed;               /* Those of the tables that COPY has tested for being empty. */
+    List *copied;               /* Those of the tables that COPY has filled. */
 } Statement;
 
 /* Never NULL. */

@@ -7,6 +7,7 @@
 #include "builds.h"
 #include "changes.h"
 #include "oids.h"
+#include "moves.h"
 #include "ourodb.h"
 #include "planner.h"
 #include "refusals.h"
@@ -126,13 +127,12 @@ static void find_latest_version(TableScanDesc scan, ItemPointer ctid) {
     scratch_begin();
     View view = view_of(scan->rs_snapshot);
     Row row = ctid_row(scan->rs_rd, ctid);
-    Row latest = row;
-    Write *write;
-    while ((write = item_write_seen(buffer_find(latest.key), view.command)) && write->moved_to)
-        latest.key = write->moved_to->key;
-    if (row.value.data) latest.value = transaction_get_one(view, latest.key);
-    if (row_lives_in(row, latest.value)) *ctid = ctid_keep(scan->rs_rd, latest, KEEP_ROW);
-    else if (row.value.data) change_refuse_if_moved(scan->rs_rd, row);
+    if (row.value.data) {
+        Row latest = {move_follow(row, view.command), NO_BYTES};
+        latest.value = transaction_get_one(view, latest.key);
+        if (row_lives_in(row, latest.value)) *ctid = ctid_keep(scan->rs_rd, latest, KEEP_IDENTITY);
+        else change_refuse_if_moved(scan->rs_rd, row);
+    }
     scratch_end();
 }
 
@@ -170,6 +170,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     smgrclose(RelationCreateStorage(*locator, persistence, true));
     buffer_make_space(space);
     if (persistence != RELPERSISTENCE_TEMP) birth_give_to_table(*locator);
+    buffer_space(space)->past = PAST_NONE;
 }
 
 static void truncate_new_table(Relation table) { build_new_space(table); }

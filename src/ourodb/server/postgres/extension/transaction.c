@@ -1,7 +1,7 @@
 /* Reads lay the buffer over the store, and the commit sends the buffer.
  *
- * Each of PostgreSQL's snapshots has a moment. At READ COMMITTED the snapshot's first read takes it, which is after the
- * statement has its table locks. At REPEATABLE READ all share one, except for the "latest" snapshots, with which
+ * Each of PostgreSQL's snapshots has a moment. At READ COMMITTED a plan takes it once it has its table locks, and
+ * any other scan with its first read. At REPEATABLE READ all share one, except for the "latest" snapshots, with which
  * PostgreSQL checks constraints.
  */
 
@@ -10,8 +10,11 @@
 #include <unistd.h>
 
 #include "buffer.h"
+#include "commits.h"
 #include "embargo.h"
 #include "refusals.h"
+#include "rewrites.h"
+#include "rows.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -29,8 +32,7 @@ static struct {
     Moment moment;
     List *drops;
     bool changes_catalog;
-    bool is_in_store;
-    bool exited_on_error;
+    uint32 lock_calls;
 } transaction;
 
 static Moment newest = MOMENT_NEWEST;
@@ -46,17 +48,19 @@ View view_of(Snapshot snapshot) {
     return (View){snapshot->copied ? &snapshot->snapXactCompletionCount : palloc0_object(Moment), snapshot->curcid};
 }
 
-void view_fix(View view) {
-    if (*view.moment == MOMENT_NEW && gateway_is_configured()) *view.moment = gateway_moment();
+bool view_begin(View view) {
+    if (*view.moment != MOMENT_NEW) return false;
+    *view.moment = gateway_propose_moment();
+    return true;
 }
 
-void transaction_fix_moment(void) {
+void transaction_begin_moment(void) {
     static bool is_latest_marked;
     if (!IsolationUsesXactSnapshot() || !FirstSnapshotSet || IsInParallelMode()) return;
     /* All latest snapshots are copies of one static structure, and only dirty snapshots use this field. */
     if (!is_latest_marked) GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
     is_latest_marked = true;
-    view_fix((View){.moment = &transaction.moment});
+    view_begin((View){.moment = &transaction.moment});
 }
 
 static Moment *moment_for(View view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
@@ -84,7 +88,7 @@ int transaction_get_some(View view, Pair *pairs, int count) {
         asked[asked_count++] = pairs[i];
     }
     if (asked_count == 0) return count;
-    int filled = gateway_get_some(CONNECTION_MAIN, moment_for(view, buffer_space(asked->key)), asked, asked_count);
+    int filled = rewrites_get_some(moment_for(view, buffer_space(asked->key)), asked, asked_count);
     embargo_wait(asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
     return filled < asked_count ? positions[filled] : count;
@@ -134,7 +138,7 @@ int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pai
     int count = 0;
     *pairs = NULL;
     if (space_may_store(space, span->first))
-        count = gateway_scan(CONNECTION_MAIN, moment_for(view, space), span, is_backward, count_max, pairs);
+        count = rewrites_scan(moment_for(view, space), span, is_backward, count_max, pairs);
     else if (is_backward) span->end = span->first;
     else span->first = span->end;
     embargo_wait(covered.first);
@@ -152,6 +156,7 @@ int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pai
 }
 
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
+    transaction.lock_calls++;
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
     int asked_count = 0;
@@ -168,9 +173,32 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
     for (int i = 0; i < asked_count; i++) {
         if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0) embargo_wait(asked[i].key);
         Bytes value = asked[i].value;
-        if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT))) buffer_grant(asked[i].key, mode, value);
+        if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT)))
+            buffer_grant(asked[i].key, mode, transaction.lock_calls, value);
         pairs[positions[i]].value = value;
     }
+    return true;
+}
+
+void transaction_give_back(Pair *pairs, int count) {
+    int taken = 0;
+    for (int i = 0; i < count; i++) {
+        BufferItem *item = buffer_find(pairs[i].key);
+        if (!item || !item->grant || item->grant->call != transaction.lock_calls) continue;
+        item->grant = item->grant->weaker;
+        pairs[taken++] = pairs[i];
+    }
+    if (taken > 0) gateway_give_back(pairs, taken);
+}
+
+bool transaction_lock_rows(Row *rows, int count, LockTupleMode mode, int flags) {
+    Row *read = memcpy(palloc_array(Row, count), rows, count * sizeof(Row));
+    if (!transaction_lock_stored(rows, count, mode, flags | LOCK_IF_PRESENT)) return false;
+    int gone = 0;
+    for (int i = 0; i < count; i++) {
+        if (!row_lives_in(read[i], rows[i].value)) read[gone++] = read[i];
+    }
+    transaction_give_back(read, gone);
     return true;
 }
 
@@ -246,12 +274,10 @@ void transaction_commit(void) {
     }
     if (transaction.changes_catalog) impose_embargoes();
     Pair *writes = palloc_array(Pair, list_writes(NULL));
-    gateway_commit(CONNECTION_MAIN, fates, fate_count, writes, list_writes(writes));
-    /* An ERROR would now tell the client that nothing was committed. */
-    HOLD_INTERRUPTS();
-    transaction.is_in_store = true;
-    transaction.exited_on_error = ExitOnAnyError;
-    ExitOnAnyError = true;
+    Moment time = commit_in_store(fates, fate_count, writes, list_writes(writes));
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (space_is_private(space)) rewrites_note(space, time);
+    }
 }
 
 void transaction_roll_back(SubTransactionId first) {
@@ -263,16 +289,14 @@ void transaction_roll_back(SubTransactionId first) {
 }
 
 void transaction_end(bool is_committed) {
-    if (transaction.is_in_store && is_committed) {
-        ExitOnAnyError = transaction.exited_on_error;
-        RESUME_INTERRUPTS();
-    } else if (transaction.is_in_store && transaction.changes_catalog) {
+    if (commit_end(is_committed) && !is_committed && transaction.changes_catalog) {
         ereport(LOG, errmsg("the server ends, because its catalog lacks a change that OuroDB has committed"));
         /* The postmaster takes this code for a crash. */
         _exit(2);
     }
     gateway_unlock(CONNECTION_MAIN, InvalidSubTransactionId);
     if (!is_committed) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+    gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
     buffer_end();
     memset(&transaction, 0, sizeof transaction);
 }

@@ -18,11 +18,11 @@ View view_newest(void);
 /* What a snapshot sees. The view lasts as long as the snapshot and the current memory context. */
 View view_of(Snapshot snapshot);
 
-/* Takes the view's moment now, which else its first read does. */
-void view_fix(View view);
+/* Gives a view the present moment, which else its first read does. False: it had one. */
+bool view_begin(View view);
 
 /* At REPEATABLE READ, takes the transaction's moment once PostgreSQL has taken its snapshot. */
-void transaction_fix_moment(void);
+void transaction_begin_moment(void);
 
 /* Like the gateway's reads, with this transaction's writes. */
 int transaction_get_some(View view, Pair *pairs, int count);
@@ -35,6 +35,12 @@ Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);
 
 /* Like gateway_lock, but asks only for what the transaction lacks. The values are the store's, without own writes. */
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags);
+
+/* The same for rows that the transaction has read. It keeps no lock on a key that now has another row, or none. */
+bool transaction_lock_rows(Pair *rows, int count, LockTupleMode mode, int flags);
+
+/* Undoes what the last transaction_lock_stored took of these keys. It overwrites `pairs`. */
+void transaction_give_back(Pair *pairs, int count);
 
 /* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */
 void transaction_put(Bytes key, Bytes value);

@@ -85,9 +85,13 @@ class Backend:
         self._note({})
 
     def _read(self, verb: int, cells: Sequence[bytes], **fields: int) -> Script[Answer]:
-        if self._moment == protocol.NEW:
+        moment, connection = self._moment, self.connection
+        if moment == protocol.NEW:
             self._moment_ns = self._loop.now_ns
-        answer = yield from self._ask(verb, cells, moment=self._moment, **fields)
+            if self.transcript.number % 2:
+                # The earliest that the rule allows, without the wall clock's help.
+                moment = protocol.PROPOSED + connection.heard_us.get(connection.seat, 0)
+        answer = yield from self._ask(verb, cells, moment=moment, **fields)
         self._moment = self._moment or answer.moment
         return answer
 

@@ -39,11 +39,13 @@ class Servers:
 
     Attributes:
         gateways: the open ones, by their processes.
+        heard_us: for each seat, the latest time in any answer, which its clients share.
         late_one_in: so rarely a message between a gateway and a range is overtaken, as on a detour; 0: never.
     """
 
     def __init__(self, world: World) -> None:
         self.gateways: dict[Process, SeatGateway] = {}
+        self.heard_us: dict[int, int] = {}
         self.late_one_in = 0
         self._world = world
         self._chance = world.chance.child("servers")
@@ -82,6 +84,9 @@ class Servers:
         """The processes that take themselves for the seat's."""
         return [process for process in self.gateways if process.is_alive]
 
+    def connect(self, process: Process) -> Connection:
+        return Connection(self._world, process, self.gateways[process], self.heard_us)
+
     def serves(self, seat: int) -> bool:
         return any(self.gateways[process].seat == seat for process in self.seated)
 
@@ -89,8 +94,11 @@ class Servers:
 class Connection:
     """A client's socket, on the gateway's machine. Implements ``machine.Client``."""
 
-    def __init__(self, world: World, process: Process, gateway: SeatGateway) -> None:
+    def __init__(
+        self, world: World, process: Process, gateway: SeatGateway, heard_us: dict[int, int]
+    ) -> None:
         self.world = world
+        self.heard_us = heard_us
         self.seat = gateway.seat
         self.is_closed = False
         self._process = process
@@ -105,7 +113,7 @@ class Connection:
         self.is_closed = not process.is_alive
 
     def another(self) -> Connection:
-        return Connection(self.world, self._process, self._gateway)
+        return Connection(self.world, self._process, self._gateway, self.heard_us)
 
     def tell(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> None:
         """Send a request, and skip the answers to all before it."""
@@ -138,6 +146,8 @@ class Connection:
         while data:
             size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
             cells, data = protocol.decode_cells(data[:size], protocol.ANSWER.size), data[size:]
+            if status == protocol.OK and moment != protocol.NEWEST:
+                self.heard_us[self.seat] = max(self.heard_us.get(self.seat, 0), moment)
             if status != protocol.WAITING:
                 self._give(number, Answer(status, flags, moment, cells))
 

@@ -114,7 +114,7 @@ class OpenWorkload:
             for process in self._servers.seated:
                 gateway = self._servers.gateways[process]
                 if gateway.seat not in tasks:
-                    tasks[gateway.seat] = Task(self._work(number, Connection(self._world, process, gateway)))
+                    tasks[gateway.seat] = Task(self._work(number, self._servers.connect(process)))
             yield self._world.sleep(0.02)
         yield gather(list(tasks.values()))
 
@@ -158,7 +158,7 @@ class OpenWorkload:
         error = "no node has the seat"
         for _ in range(TRIES_MAX):
             for process in self._servers.seated[-1:]:
-                connection = Connection(self._world, process, self._servers.gateways[process])
+                connection = self._servers.connect(process)
                 error = yield from self._run(0, connection, transaction)
                 connection.close()
             if not error:

@@ -1,0 +1,16 @@
+/* Reads of a table or index that another transaction has made or rewritten since the reader's moment. */
+
+#pragma once
+
+#include "buffer.h"
+
+void rewrites_init(void);
+
+/* For each space that a commit has made, before its table locks end. */
+void rewrites_note(const Space *space, Moment time);
+
+bool rewrites_is_later(Bytes prefix, Moment moment);
+
+/* Like gateway_get_some and gateway_scan, for keys of one space. */
+int rewrites_get_some(Moment *moment, Pair *pairs, int count);
+int rewrites_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);

@@ -1,0 +1,62 @@
+"""Applications compare xmin and ask for a transaction's status, also after another server has taken over."""
+
+import struct
+from contextlib import closing
+from pathlib import Path
+
+import psycopg2
+import pytest
+from tests.postgres.catalog.servers import new_seat, rows, value
+
+from ourodb.client.keys import KeyClient
+from ourodb.server.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
+from ourodb.testing import cluster
+
+WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint, txid_current()"
+
+
+def set_ceiling(connection, ceiling):
+    socket, seat = (value(connection, f"SHOW ourodb.{name}") for name in ("socket", "seat"))
+    with closing(KeyClient(Path(socket), int(seat))) as store:
+        store.commit({CEILING_KEY: ceiling and struct.pack(">Q", ceiling)})
+
+
+def test_ids_rise_through_takeovers_and_wrap_around(postgres_programs, connect):
+    with cluster(nodes=1, postgres=True) as ring:
+        one = connect(ring.postgres_url())
+        rows(one, "CREATE TABLE t AS SELECT 0 AS v")
+        ((_, last),) = rows(one, WRITE)
+        for ceiling, first in [
+            (..., BLOCK),
+            (None, AFTER_FORMAT_1),
+            (9 * EPOCH - BLOCK, EPOCH - BLOCK),
+            (..., BLOCK),
+        ]:
+            if ceiling is not ...:
+                set_ceiling(one, ceiling)
+            new_seat(ring)
+            one = connect(ring.postgres_url())
+            assert value(one, f"SELECT txid_status({last})") is None
+            ((xmin, full),) = rows(one, WRITE)
+            assert first < xmin < first + 1000
+            assert full > last
+            last = full
+            assert value(one, "SELECT bool_and(age(datfrozenxid) BETWEEN 0 AND 1000) FROM pg_database")
+            rows(one, "VACUUM FREEZE pg_class, pg_database, pg_type")
+            assert one.notices == []
+        rows(one, f"DO 'BEGIN FOR n IN 1..{BLOCK} LOOP n = txid_current() % 2; COMMIT; END LOOP; END'")
+        ((beyond, _),) = rows(one, WRITE)
+        new_seat(ring)
+        assert 2 * BLOCK < beyond < 3 * BLOCK < rows(connect(ring.postgres_url()), WRITE)[0][0]
+
+
+def test_an_error_after_the_commit_in_the_store_says_so(url, connect):
+    one, other = connect(url), connect(url)
+    rows(one, "CREATE TABLE t AS SELECT 0 AS v")
+    # PostgreSQL can't empty the parent, and finds that out last of all.
+    doomed = """BEGIN; CREATE TEMP TABLE parent (id int PRIMARY KEY) ON COMMIT DELETE ROWS;
+        CREATE TEMP TABLE child (id int REFERENCES parent);"""
+    ((_, full),) = rows(one, doomed + WRITE)
+    with pytest.raises(psycopg2.Error, match="rows are committed"):
+        rows(one, "COMMIT")
+    assert rows(other, f"SELECT v, txid_status({full}) FROM t") == [(1, "committed")]

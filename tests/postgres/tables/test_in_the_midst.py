@@ -1,0 +1,153 @@
+"""Users' code and other sessions act in the midst of a statement, which must still end as on PostgreSQL."""
+
+from __future__ import annotations
+
+import pytest
+from tests.postgres.differential.comparison import assert_same
+from tests.postgres.differential.player import play
+
+STOCK = """
+CREATE TABLE stock (id int PRIMARY KEY, code text UNIQUE, count int NOT NULL DEFAULT 0); CREATE INDEX ON stock (count)
+INSERT INTO stock SELECT n, 'c' || n, n FROM generate_series(1, 6) n
+"""
+STOCK_AT_THE_END = "\nZ> SELECT * FROM stock ORDER BY id"
+ROWS = "".join(f"{n}\tc{n}\t{n}\n" for n in range(10, 22))
+
+
+def trigger(when, body):
+    return f"""
+CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {body}; RETURN coalesce(NEW, OLD); END $$
+CREATE TRIGGER act {when} ON stock FOR EACH ROW EXECUTE FUNCTION act()"""
+
+
+SCRIPTS = {
+    "a trigger searches for the row that its statement replaces": f"""
+{trigger("BEFORE INSERT", "IF NEW.id = 9 THEN UPDATE stock SET count = -1 WHERE count = 1; END IF")}
+B> BEGIN; DELETE FROM stock WHERE id = 1
+INSERT INTO stock VALUES (1, 'x', 50), (9, 'y', 50)
+B> COMMIT""",
+    "a handler doesn't catch an earlier row's duplicate": f"""
+{trigger("BEFORE INSERT", "BEGIN PERFORM FROM stock; EXCEPTION WHEN OTHERS THEN NULL; END")}
+INSERT INTO stock VALUES (1, 'x'), (9, 'y')
+DO $$ BEGIN INSERT INTO stock VALUES (8, 'c1'), (9, 'y'); EXCEPTION WHEN unique_violation THEN NULL; END $$""",
+    "a foreign key of COPY needs the row that COPY replaces": """
+ALTER TABLE stock ADD kin text REFERENCES stock (code)
+B> BEGIN; DELETE FROM stock WHERE id = 2
+COPY stock (id, code, kin) FROM STDIN (FORMAT csv)
+    2,x,
+    9,y,c2
+B> COMMIT""",
+    "a duplicate precedes the errors of later rows": """
+INSERT INTO stock VALUES (1, 'x', 0), (9, 'y', NULL)
+INSERT INTO stock SELECT n, 'x' || n, 1 / (7 - n) FROM generate_series(6, 7) n
+INSERT INTO stock VALUES (1, 'x'), (9, 'c1') ON CONFLICT (code) DO UPDATE SET count = 0
+INSERT INTO stock VALUES (8, 'x', 0), (9, 'y', NULL)
+ALTER TABLE stock ADD EXCLUDE (count WITH =)
+INSERT INTO stock VALUES (9, 'c1', 1)""",
+    "a concurrent build's function catches errors and takes numbers": """
+CREATE SEQUENCE calls
+DO $do$ BEGIN EXECUTE format($f$CREATE FUNCTION number(code text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+    BEGIN PERFORM setval('%s.calls', 1); RETURN substr(code, 2)::int;
+    EXCEPTION WHEN data_exception THEN RETURN NULL; END $$ $f$, current_schema); END $do$
+B> BEGIN; INSERT INTO stock VALUES (7, 'c7')
+CREATE UNIQUE INDEX CONCURRENTLY ON stock (number(code))
+C> BEGIN; INSERT INTO stock VALUES (8, 'c8'), (9, 'none')
+B> COMMIT
+C> COMMIT
+SELECT id FROM stock WHERE number(code) = 8
+INSERT INTO stock VALUES (10, 'd8')""",
+    "a trigger knows its new row by the ctid": f"""
+{trigger("AFTER INSERT OR UPDATE", "DELETE FROM stock WHERE id = NEW.id AND ctid <> NEW.ctid")}
+COPY stock FROM STDIN
+UPDATE stock SET count = count + 1""",
+    "a trigger knows its old row by the ctid": f"""
+{trigger("BEFORE UPDATE", "NEW.count = (SELECT count(*) FROM stock WHERE id = OLD.id AND ctid <> OLD.ctid)")}
+COPY stock FROM STDIN
+UPDATE stock SET count = 5""",
+    "an upsert's trigger and subquery lock other rows": f"""
+{trigger("BEFORE UPDATE", "PERFORM FROM stock WHERE id = 6 FOR SHARE")}
+INSERT INTO stock VALUES (1), (9), (2) ON CONFLICT (id)
+    DO UPDATE SET count = (SELECT count FROM stock WHERE id = 5 FOR UPDATE) RETURNING id, xmax = 0""",
+    "a cursor follows its row through keys that others take": """
+BEGIN; DECLARE mine CURSOR FOR SELECT id FROM stock WHERE code = 'c1' FOR UPDATE; FETCH mine
+UPDATE stock SET id = 10 WHERE CURRENT OF mine
+UPDATE stock SET id = 1 WHERE id = 2; UPDATE stock SET id = 20 WHERE id = 1
+UPDATE stock SET id = 1 WHERE CURRENT OF mine
+UPDATE stock SET id = 10 WHERE id = 3
+DELETE FROM stock WHERE CURRENT OF mine RETURNING code
+UPDATE stock SET count = 0 WHERE CURRENT OF mine
+COMMIT""",
+    "a rule searches for a row that it has waited for": """
+CREATE TABLE orders (id int); CREATE TABLE seen (LIKE stock)
+CREATE RULE take AS ON INSERT TO orders DO INSTEAD (
+    UPDATE stock SET code = 'taken' WHERE id + 0 = NEW.id;
+    INSERT INTO seen SELECT * FROM stock WHERE count = 1 AND code LIKE '%ken'
+        UNION ALL SELECT * FROM stock WHERE count = 70)
+B> BEGIN; UPDATE stock SET count = 70 WHERE id = 1
+INSERT INTO orders VALUES (1)
+B> COMMIT
+SELECT * FROM seen""",
+    "a table is truncated after a load": """
+BEGIN
+COPY stock (id) FROM PROGRAM 'seq 100 200'
+TRUNCATE stock; INSERT INTO stock VALUES (1)
+COMMIT""",
+    "a load of an empty table lets others on": """
+CREATE TABLE empty (id int PRIMARY KEY, code text, count int); CREATE TABLE other (LIKE empty INCLUDING ALL)
+C> BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1
+COPY other FROM STDIN
+BEGIN
+COPY empty FROM STDIN
+B> INSERT INTO empty VALUES (1)
+COMMIT
+C> TABLE empty UNION ALL TABLE other
+SELECT count(*) FROM empty, other""",
+    "a row is deleted where another has moved away": """
+UPDATE stock SET id = 9 WHERE id = 1; INSERT INTO stock VALUES (1, 'x', 50)
+BEGIN; DELETE FROM stock WHERE id < 3; INSERT INTO stock VALUES (2); UPDATE stock SET id = 8 WHERE id = 2
+B> UPDATE stock SET count = 0 WHERE count IN (2, 50)
+COMMIT""",
+    "a row moves within its partition, and to another": """
+CREATE TABLE whole (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE kin (id int REFERENCES whole)
+CREATE TABLE low PARTITION OF whole FOR VALUES IN (1, 2); CREATE TABLE rest PARTITION OF whole DEFAULT
+INSERT INTO whole VALUES (1)
+BEGIN; UPDATE whole SET id = 2
+B> INSERT INTO kin VALUES (1)
+COMMIT
+BEGIN; UPDATE whole SET id = 3
+B> DELETE FROM whole WHERE id = 2
+COMMIT""",
+    "waiters keep no lock on the successors of their rows": """
+BEGIN; DELETE FROM stock WHERE id < 5; INSERT INTO stock SELECT generate_series(1, 4)
+B> BEGIN; UPDATE stock SET count = 70 WHERE id > 1
+C> BEGIN; UPDATE stock SET count = 80 WHERE id = 1
+COMMIT
+UPDATE stock SET count = 9 WHERE id < 5
+SELECT FROM stock WHERE id = 5 FOR UPDATE NOWAIT
+B> UPDATE stock SET count = count + 1 WHERE id = 2; COMMIT""",
+    "a view's trigger leaves the rows alone": """
+CREATE VIEW front AS TABLE stock
+CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END'
+CREATE TRIGGER act INSTEAD OF UPDATE OR DELETE ON front FOR EACH ROW EXECUTE FUNCTION act()
+BEGIN; DELETE FROM front WHERE id = 1; UPDATE front SET count = 0 WHERE id = 2; DELETE FROM front
+B> DELETE FROM stock""",
+}
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_a_script_ends_as_on_postgresql(url, tiny_url, plain_url, name):
+    for ours in (url, tiny_url):
+        assert_same(ours, plain_url, STOCK + SCRIPTS[name].strip() + STOCK_AT_THE_END, ROWS)
+
+
+def test_every_spelling_of_a_range_of_ctid_is_refused(url):
+    ranges = [
+        "stock WHERE ctid < ('(' || 9 || ',0)')::tid",
+        "stock WHERE ctid <= (SELECT '(9,0)'::tid)",
+        "stock JOIN unnest('{\"(9,0)\"}'::tid[]) bound ON bound > ctid",
+        "stock WHERE (ctid, id) >= ('(9,0)', 1)",
+    ]
+    pairs = "SELECT count(*) FROM stock a JOIN stock b ON a.ctid < b.ctid"
+    *refused, counted = play(url, STOCK + "".join(f"SELECT FROM {one}\n" for one in ranges) + pairs)[2:]
+    assert [one.error for one in refused] == ["0A000"] * len(ranges)
+    assert list(counted.rows) == [(15,)]
