@@ -7,15 +7,14 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import Any
 
-import psycopg2
+import pytest
 from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
-from tests.postgres.tables.test_interruptions import unanswered
 
 from ourodb.testing import cluster
 from ourodb.testing.process import until
@@ -37,43 +36,51 @@ def wait_for_standbys(ring: Ring) -> RingNode:
     return serving
 
 
+@pytest.fixture
+def psql(postgres_programs: Path) -> Iterator[Callable[..., subprocess.Popen[str]]]:
+    """Start psql, which shows the error that ends a connection; psycopg2 drops it."""
+
+    def start(url: str, *options: str) -> subprocess.Popen[str]:
+        command, pipe = (
+            [postgres_programs / "psql", "-XqAt", "-vVERBOSITY=sqlstate", url, *options],
+            subprocess.PIPE,
+        )
+        process = started.enter_context(
+            subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
+        )
+        started.callback(process.kill)
+        return process
+
+    with ExitStack() as started:
+        yield start
+
+
 @contextmanager
-def writers(ring: Ring, connect: Any) -> Iterator[None]:
+def writers(ring: Ring, psql: Any) -> Iterator[None]:
     """Clients commit until their server ends. Exactly the acknowledged rows must then be there."""
-    written, is_over = [], False
-
-    def write(session: Any) -> str:
-        while not is_over:
-            try:
-                written.extend(run(session, "INSERT INTO t DEFAULT VALUES RETURNING id"))
-            except psycopg2.Error as error:
-                if error.pgcode != "40001":
-                    return f"{error} {session.notices}"
-            time.sleep(0.01)
-        return "the session has lasted"
-
-    ring.psql("DROP TABLE IF EXISTS t; CREATE TABLE t (id serial PRIMARY KEY)")
-    with ThreadPoolExecutor(4) as pool:
-        try:
-            endings = pool.map(
-                write, [connect(ring.postgres_url()) for _ in range(4)], timeout=5 * PATIENCE_S
-            )
-            until(lambda: len(written) > 8)
-            yield
-            for ending in endings:
-                assert "administrator command" in ending
-        finally:
-            is_over = True
+    ring.psql("DROP TABLE IF EXISTS t; CREATE TABLE t (id serial PRIMARY KEY, pid int)")
+    script = ring.folder / "writer.sql"
+    script.write_text(
+        "INSERT INTO t (pid) SELECT pg_backend_pid() FROM pg_sleep(0.02) RETURNING id;\n" * 10_000
+    )
+    clients = [psql(ring.postgres_url(), f"--file={script}") for _ in range(4)]
+    until(lambda: ring.psql("SELECT count(DISTINCT pid) FROM t") == "4")
+    yield
+    written = []
+    for client in clients:
+        rows, errors = client.communicate(timeout=PATIENCE_S)
+        assert "FATAL:  57P01" in errors
+        written += rows.split()
     ring.wait_for_postgres()
-    assert run(connect(ring.postgres_url()), "SELECT id FROM t ORDER BY id") == sorted(written)
+    assert sorted(ring.psql("SELECT id FROM t").split()) == sorted(written)
 
 
-def test_each_planned_end_answers_all_commits(postgres_programs, connect) -> None:
+def test_each_planned_end_answers_all_commits(psql) -> None:
     with cluster(nodes=3, postgres=True) as ring:
         first, second, third = ring.nodes
         assert wait_for_standbys(ring) is first
         heir = candidates(first)[third.address]["id"]
-        with writers(ring, connect):
+        with writers(ring, psql):
             assert json.loads(ouro(second, "handover", heir, "--json").stdout)["node"] == heir
         for _ in range(3):
             assert wait_for_standbys(ring) is third
@@ -81,7 +88,7 @@ def test_each_planned_end_answers_all_commits(postgres_programs, connect) -> Non
             until(lambda: third.postgres_pid != pid)
         assert wait_for_standbys(ring) is first
         until(lambda: f"crashed 3 times on node {heir}" in str(second.status()["attention"]))
-        with writers(ring, connect):
+        with writers(ring, psql):
             with ThreadPoolExecutor(3) as pool:
                 list(pool.map(RingNode.stop, ring.nodes))
             ring.make_whole()
@@ -97,13 +104,19 @@ def test_a_lone_node_restarts_its_server_but_never_gives_it_away(postgres_node: 
 
 
 def test_a_terminated_commit_lets_its_client_go_and_keeps_its_locks(
-    postgres_node: Ring, url, connect
+    postgres_node: Ring, url, connect, psql
 ) -> None:
-    one, two = connect(url), connect(url)
-    run(one, "CREATE TABLE t (n int)")
-    run(one, "BEGIN; INSERT INTO t VALUES (1)")
-    with unanswered(postgres_node, one, "COMMIT", two) as commit:
-        run(two, f"SELECT pg_terminate_backend({one.get_backend_pid()})")
-        assert "before its commit has an outcome" in str(commit.exception(PATIENCE_S))
-        assert outcome(two, "LOCK t NOWAIT; SELECT") == "55P03"
-    assert run(two, "LOCK t; TABLE t") == []
+    client, other = psql(url), connect(url)
+    run(other, "CREATE TABLE t (n int)")
+    print("BEGIN; INSERT INTO t VALUES (1) RETURNING pg_backend_pid();", file=client.stdin, flush=True)
+    backend = f"pg_stat_get_activity({int(client.stdout.readline())})"
+    postgres_node.nodes[0].pause()
+    print("COMMIT;", file=client.stdin, flush=True)
+    until(
+        lambda: run(other, f"SELECT pg_terminate_backend(pid) FROM {backend} WHERE wait_event = 'Extension'")
+    )
+    assert "FATAL:  08007" in client.communicate(timeout=PATIENCE_S)[1]
+    assert outcome(other, "LOCK t NOWAIT; SELECT") == "55P03"
+    postgres_node.nodes[0].resume()
+    assert run(other, "LOCK t; TABLE t") == []
+    until(lambda: not run(other, f"SELECT FROM {backend}"))
