@@ -221,7 +221,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
     Space *space = buffer_space(relation_space(index));
     /* TRUNCATE empties the indexes of a table with new storage in place, also those whose own storage is old. */
-    if (space ? !is_untouched(space) : !relation_has_new_storage(index)) build_new_space(index);
+    if (space ? !is_untouched(space) : !relation_has_new_storage(index) && !info->ii_Concurrent) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
     birth_give_to_index(index);
     if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
