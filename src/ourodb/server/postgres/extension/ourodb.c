@@ -54,13 +54,14 @@ void _PG_init(void) {
     commits_init();
     rewrites_init();
     ctids_init();
-    claims_init();
     shapes_init();
     statement_init();
     planner_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
     catalog_init();
+    /* Its hooks call those of extensions.c. */
+    claims_init();
     index_method_init();
     sizes_init();
     pieces_init();
