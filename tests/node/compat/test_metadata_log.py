@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 from tests.cluster.metadata.changes import CLUSTER, keyspace, newcomer, schema_change, table, with_leaders
-from tests.harness.released import RELEASE_2, RELEASE_3, sources
+from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_4, sources
 
 from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import commands
@@ -30,7 +30,11 @@ pytestmark = pytest.mark.slow
 
 LOGS = 30
 ENTRIES = 40
-SHARED = {features.RELEASE_2: [features.RELEASE_2], features.RELEASE_3: [features.RELEASE_3, features.NEWEST]}
+SHARED = {
+    features.RELEASE_2: [features.RELEASE_2],
+    features.RELEASE_3: [features.RELEASE_3, features.NEWEST],
+    features.RELEASE_4: [features.RELEASE_4, features.NEWEST],
+}
 """The levels that a log may reach before a node of the older release joins."""
 
 SHOW = """
@@ -117,8 +121,8 @@ def views(logs: str, **environment: str) -> list[str]:
 
 @pytest.mark.parametrize(
     ("release", "older"),
-    [(RELEASE_2, features.RELEASE_2), (RELEASE_3, features.RELEASE_3)],
-    ids=["release_2", "release_3"],
+    [(RELEASE_2, features.RELEASE_2), (RELEASE_3, features.RELEASE_3), (RELEASE_4, features.RELEASE_4)],
+    ids=["release_2", "release_3", "release_4"],
 )
 def test_the_same_entries_give_the_same_views(release: str, older: int, tmp_path: Path) -> None:
     logs = "\n".join(log_of(seed, older) for seed in range(LOGS))

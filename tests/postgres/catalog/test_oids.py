@@ -1,7 +1,7 @@
 """The counter of OIDs wraps around. If this fails, DDL ends for good, or a new table gets an old one's keys."""
 
 from tests.postgres.catalog.servers import new_seat, open_store, value
-from tests.postgres.tables.sessions import outcome, run
+from tests.postgres.tables.sessions import blocked, outcome, run
 
 from ourodb.server.postgres.folder import OID_CEILING_KEY
 from ourodb.testing import cluster
@@ -52,3 +52,16 @@ def test_numbers_come_again_but_none_whose_keys_may_be_there(postgres_programs, 
         for name in ("kept", "high", "next", "again", *names):
             assert run(one, f"TABLE {name}") == [(1, name)]
             assert outcome(one, f"INSERT INTO {name} VALUES (2, '{name}')") == "23505"
+
+        # A number that is dropped after the statement has looked ahead is refused.
+        victims = [f"victim_{number}" for number in range(40)]
+        run(one, "; ".join(f"CREATE SEQUENCE {name}" for name in victims))
+        count_from(ring, value(one, "SELECT pg_relation_filenode('victim_0')"))
+        one, other = connect(ring.postgres_url()), connect(ring.postgres_url())
+        run(other, "BEGIN; LOCK high")
+        rewrite = blocked(one, "VACUUM FULL high", other)
+        ring.psql(f"DROP SEQUENCE {', '.join(victims)}", "CHECKPOINT")
+        run(other, "COMMIT")
+        assert rewrite.result() == "40001"
+        run(one, "VACUUM FULL high")
+        assert run(one, "TABLE high") == [(1, "high")]

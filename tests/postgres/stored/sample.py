@@ -1,6 +1,6 @@
 """A kept backup of what the first release with PostgreSQL stores, and the statements that filled it.
 
-``python -m tests.postgres.stored.sample`` writes the archive again. Once its release is out, neither may change: a
+``python -m tests.postgres.stored.sample`` has made the archive with that release. Neither may change: a
 later format gets a sample of its own.
 """
 
@@ -84,7 +84,7 @@ def write() -> None:
             )
         ring.psql(*statements, url=ring.postgres_url("shop"))
         answer(ouro_here("backup", folder, *home(ring), "--json"))
-        with tarfile.open(ARCHIVE, "w:xz") as archive:
+        with tarfile.open(ARCHIVE, "x:xz") as archive:
             archive.add(folder, ".")
 
 

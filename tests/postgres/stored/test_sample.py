@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tarfile
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
 
 import pytest
@@ -13,11 +13,10 @@ from tests.postgres.stored.sample import ARCHIVE, KEYS, table_of
 from ourodb.testing.ring import Ring, RingError
 
 
-@pytest.fixture(scope="module")
-def psql(postgres_programs, tmp_path_factory):
-    """Runs statements in the sample's database. The node gets ``--postgres`` only after the restore."""
-    target = tmp_path_factory.mktemp("sample")
-    with tarfile.open(ARCHIVE) as archive:
+@contextmanager
+def restored(sample, target):
+    """A ring with a kept backup. Its node gets ``--postgres`` only after the restore."""
+    with tarfile.open(sample) as archive:
         archive.extractall(target, filter="data")
     with closing(Ring(1, postgres=True)) as ring:
         plan, port, ring.postgres_port = ring.plan, ring.postgres_port, 0
@@ -29,6 +28,13 @@ def psql(postgres_programs, tmp_path_factory):
         ring.nodes[0].stop()
         ring.plan, ring.postgres_port = plan, port
         ring.start()
+        yield ring
+
+
+@pytest.fixture(scope="module")
+def psql(postgres_programs, tmp_path_factory):
+    """Runs statements in the sample's database."""
+    with restored(ARCHIVE, tmp_path_factory.mktemp("sample")) as ring:
         yield lambda *statements: ring.psql(
             "SET enable_seqscan = off", *statements, url=ring.postgres_url("shop")
         )

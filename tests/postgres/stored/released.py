@@ -1,0 +1,40 @@
+"""Test rings whose nodes run 0.3.0, the first release with PostgreSQL."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext
+from unittest.mock import patch
+
+from tests.harness.released import RELEASE_4, sources
+from tests.postgres.tiny import QUICK_COMPILER
+
+from ourodb.base.children import child_command
+from ourodb.client.local.process import start_detached
+from ourodb.server.postgres.library import COMPILER_VARIABLE
+from ourodb.testing.ring import Ring, RingNode
+
+
+class UpgradableNode(RingNode):
+    is_released = True
+    """Whether it runs 0.3.0 from its next start."""
+
+    def launch(self) -> None:
+        with patch("ourodb.testing.ring.start_node", self._start) if self.is_released else nullcontext():
+            super().launch()
+
+    def _start(self, arguments, log, given):
+        released = {
+            "PYTHONPATH": str(sources(self.data.parent / "released", RELEASE_4)),
+            COMPILER_VARIABLE: given.get(COMPILER_VARIABLE) or QUICK_COMPILER,
+        }
+        return start_detached(child_command(arguments), log, given | released)
+
+
+@contextmanager
+def released_cluster(nodes: int) -> Iterator[Ring]:
+    with closing(Ring(nodes, postgres=True)) as ring:
+        ring.nodes = [UpgradableNode(ring, node.number, node.plan) for node in ring.nodes]
+        ring.start()
+        assert "OuroDB 0.3.0 ready" in ring.nodes[0].log
+        yield ring
