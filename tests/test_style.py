@@ -51,6 +51,8 @@ SHELL = (
     "storage/engine/wal.py",
     "backup/targets/transfers.py",
     "backup/jobs.py",
+    "server/admin/relations.py",
+    "server/admin/reports.py",
 )
 CLOCKS_AND_DRAWS = set(
     """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 from collections import Counter
@@ -11,6 +12,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from tests.postgres.tables.sessions import PATIENCE_S, blocked, outcome, run
 from tests.postgres.test_commands import ouro
+from tests.server.admin.browser import PROGRAM, Browser
 
 from ourodb.testing.process import until
 from ourodb.testing.ring import RingError, RingNode
@@ -80,6 +82,21 @@ def test_another_node_names_tables_and_shows_the_load(postgres_cluster, cluster_
 
     run(one, SLEEP)
     until(shows_load, lambda: "the page shows no load", PATIENCE_S, pause_s=0.3)
+
+
+@pytest.mark.skipif(PROGRAM is None, reason="no browser here (package chromium)")
+def test_the_page_shows_names_as_text(postgres_node, url, connect) -> None:
+    run(connect(url), 'CREATE TABLE "<img src=x>" AS SELECT generate_series(1, 500)')
+    wanted = {"relations": "public.<img src=x>", "ranges": "public.<img src=x>", "activity": "Commits/s"}
+
+    async def look() -> None:
+        async with Browser() as browser:
+            await browser.open(f"http://{postgres_node.nodes[0].admin}/")
+            for part, text in wanted.items():
+                await browser.until(f"document.getElementById('{part}')?.innerText.includes('{text}')")
+            assert browser.problems == []
+
+    asyncio.run(look())
 
 
 def test_metrics_count_statements_outcomes_and_waits(postgres_node, url, connect) -> None:
