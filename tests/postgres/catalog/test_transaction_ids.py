@@ -4,9 +4,8 @@ import struct
 from contextlib import closing
 from pathlib import Path
 
-import psycopg2
 import pytest
-from tests.postgres.catalog.servers import new_seat, rows, value
+from tests.postgres.catalog.servers import new_seat, rows, run, value
 
 from ourodb.client.keys import KeyClient
 from ourodb.server.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
@@ -50,13 +49,12 @@ def test_ids_rise_through_takeovers_and_wrap_around(postgres_programs, connect):
         assert 2 * BLOCK < beyond < 3 * BLOCK < rows(connect(ring.postgres_url()), WRITE)[0][0]
 
 
-def test_an_error_after_the_commit_in_the_store_says_so(url, connect):
-    one, other = connect(url), connect(url)
-    rows(one, "CREATE TABLE t AS SELECT 0 AS v")
+def test_an_error_after_the_commit_in_the_store_says_so(url, connect, postgres_programs):
+    other = connect(url)
+    rows(other, "CREATE TABLE t (writer xid8)")
     # PostgreSQL can't empty the parent, and finds that out last of all.
-    doomed = """BEGIN; CREATE TEMP TABLE parent (id int PRIMARY KEY) ON COMMIT DELETE ROWS;
-        CREATE TEMP TABLE child (id int REFERENCES parent);"""
-    ((_, full),) = rows(one, doomed + WRITE)
-    with pytest.raises(psycopg2.Error, match="rows are committed"):
-        rows(one, "COMMIT")
-    assert rows(other, f"SELECT v, txid_status({full}) FROM t") == [(1, "committed")]
+    doomed = """CREATE TEMP TABLE parent (id int PRIMARY KEY) ON COMMIT DELETE ROWS;
+        CREATE TEMP TABLE child (id int REFERENCES parent); INSERT INTO t VALUES (pg_current_xact_id())"""
+    with pytest.raises(AssertionError, match="FATAL:  08007"):
+        run(postgres_programs / "psql", "-X", "--set=VERBOSITY=sqlstate", "-c", doomed, url)
+    assert rows(other, "SELECT pg_xact_status(writer) FROM t") == [("committed",)]

@@ -99,8 +99,8 @@ def test_an_old_moment_never_reads_a_newer_index(pair):
     run(two, "UPDATE t SET n = 1")
     assert run(one, "CREATE INDEX ON t (n); SELECT count(*) FROM t WHERE n = 0") == [(2,)]
     run(one, f"ROLLBACK; {begin}")
-    run(two, "CREATE INDEX ON t (n)")
-    assert outcome(one, "SELECT * FROM t WHERE n = 1") == "40001"
+    run(two, "UPDATE t SET n = 2; CREATE INDEX ON t (n)")
+    assert run(one, "SELECT count(*) FROM t WHERE n = 1") == [(2,)]
 
 
 def test_an_insert_never_hides_a_row_of_its_moment(pair):

@@ -15,7 +15,7 @@ typedef uint64 Moment;
 #define MOMENT_NEWEST PG_UINT64_MAX
 
 /* Marks a moment that the backend has chosen. Its first read has the gateway confirm it. */
-#define MOMENT_PROPOSED (UINT64CONST(1) << 62)
+#define MOMENT_PROPOSED (UINT64CONST(1) << 61)
 
 static inline bool moment_is_open(Moment moment) {
     return moment == MOMENT_NEW || (moment != MOMENT_NEWEST && moment & MOMENT_PROPOSED);
