@@ -41,7 +41,7 @@ def test_types_and_index_methods(extension, postgres_node, url, plain_url, conne
         for statement in (*statements, f"SET enable_seqscan = off; SELECT n FROM t {search}"):
             assert rows(ours, statement) == rows(plain, statement), statement
         if extension == "postgis":
-            assert value(ours, "ANALYZE t; SELECT ST_EstimatedExtent('t', 'v') IS NOT NULL")
+            assert value(ours, "SELECT bool_and(ST_EstimatedExtent('t', 'v')::geometry && v) FROM t")
         return "".join(ours.notices)
 
     assert "no query will use it" in compare(

@@ -6,7 +6,6 @@
 #include "catalog_keys.h"
 #include "libraries.h"
 #include "locales.h"
-#include "methods.h"
 #include "sequences.h"
 
 #include "access/genam.h"
@@ -88,7 +87,7 @@ static void delete_replaced_rows(const Adoption *adoption, Relation catalog) {
     systable_endscan(scan);
 }
 
-/* The file of a table or an index holds no data. */
+/* The file of a table or an index stays empty. */
 static void create_file(const Adoption *adoption, Form_pg_class relation) {
     RelFileLocator locator = {MyDatabaseTableSpace, MyDatabaseId, relation->relfilenode};
     SMgrRelation file = smgropen(locator, INVALID_PROC_NUMBER);
@@ -98,7 +97,6 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
         if (!state) elog(ERROR, "the store has no value of the sequence \"%s\"", NameStr(relation->relname));
         sequence_adopt(file, state->value);
     }
-    index_method_begin_file(file, relation->relam);
     smgrclose(file);
     Pair *birth = find_pair(adoption, catalog_key(adoption->database, KEY_BIRTH, relation->relfilenode));
     if (birth) birth_adopt(locator, birth->value);

@@ -1,5 +1,5 @@
 /* PostgreSQL's own index methods, which turn to the store if the index's table is there. So the catalog, dumps and
- * clients see plain btree indexes with their usual operator classes. An index's own file holds no entries.
+ * clients see plain btree indexes with their usual operator classes. An index's own file stays empty.
  *
  * The methods of extensions take the same way. Like GIN, they index nothing of a stored table.
  */
@@ -17,9 +17,7 @@
 #include "unions.h"
 
 #include "access/amapi.h"
-#include "access/gist_private.h"
 #include "access/relation.h"
-#include "catalog/pg_am.h"
 #include "commands/defrem.h"
 #include "pgstat.h"
 #include "utils/fmgroids.h"
@@ -62,14 +60,6 @@ static bool reads_store(IndexScanDesc scan) {
     return scan->heapRelation ? table_is_stored(scan->heapRelation) : index_is_stored(scan->indexRelation);
 }
 
-/* PostGIS reads the root for ST_EstimatedExtent, and takes the statistics if that is empty. */
-void index_method_begin_file(SMgrRelation file, Oid method) {
-    if (method != GIST_AM_OID || smgrnblocks(file, MAIN_FORKNUM) > 0) return;
-    PGIOAlignedBlock root;
-    gistinitpage(root.data, F_LEAF);
-    smgrextend(file, MAIN_FORKNUM, GIST_ROOT_BLKNO, root.data, true);
-}
-
 static void check_method_of_extension(Relation index) {
     char *method = psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam));
     if (index->rd_index->indisunique || index->rd_index->indisexclusion)
@@ -80,9 +70,7 @@ static void check_method_of_extension(Relation index) {
 static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
     if (!table_is_stored(table)) return original(index)->ambuild(table, index, info);
     if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
-    IndexBuildResult *counts = build_index(table, index, info);
-    index_method_begin_file(RelationGetSmgr(index), index->rd_rel->relam);
-    return counts;
+    return build_index(table, index, info);
 }
 
 static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,

@@ -24,8 +24,5 @@ typedef struct {
 /* Calls the handler of an extension's index method, and keeps its callbacks away from stored tables. */
 Datum index_method_wrap(PGFunction handler, FunctionCallInfo fcinfo);
 
-/* Gives the local file of a stored index what other extensions expect there. */
-void index_method_begin_file(SMgrRelation file, Oid method);
-
 /* Replaces the functions that maintain GIN and BRIN indexes. */
 void index_method_init(void);
