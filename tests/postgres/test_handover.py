@@ -98,6 +98,7 @@ def test_a_lone_node_restarts_its_server_but_never_gives_it_away(postgres_node: 
     node = postgres_node.wait_for_postgres()
     before = node.postgres_pid
     assert "no other node can take over" in ouro(node, "handover").stderr
+    assert "no node 0" in ouro(node, "handover", 0).stderr
     assert node.postgres_pid == before
     assert ouro(node, "handover", 1).stdout == "PostgreSQL serves on node 1\n"
     assert node.postgres_pid not in (None, before)

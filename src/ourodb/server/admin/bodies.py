@@ -44,7 +44,7 @@ class Lead(Struct):
 
 
 class Handover(Struct):
-    node: int = 0
+    node: NodeId | None = None
 
 
 class Move(Struct, rename={"source": "from"}):

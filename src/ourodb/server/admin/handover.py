@@ -11,7 +11,7 @@ from typing import Any, Final
 from ourodb.backup.calls import Calls
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.state import POSTGRES_CRASHES
+from ourodb.cluster.gossip.state import POSTGRES_TROUBLES
 from ourodb.cluster.topology.moves import LEAVE
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest, OuroError
@@ -66,8 +66,6 @@ def checked_heir(node: Member, wanted: NodeId) -> NodeId:
         raise InvalidRequest(
             f"no other node can take over; `ouro handover {node.peers.me}` restarts PostgreSQL where it is"
         )
-    if heir not in node.view.members:
-        raise InvalidRequest(f"there is no node {heir}; ouro status shows them")
     found = next((one for one in candidates(node) if one.id == heir), None)
     reason = "runs without --postgres" if found is None else objection(node, found)
     if reason and heir != node.peers.me:
@@ -85,11 +83,13 @@ class Handovers:
     async def begin(self, asked: bodies.Handover) -> dict[str, Any]:
         """Respond once the handover has begun. ``server`` is the number of the one that ends."""
         holder = self._node.view.seat.node
+        if asked.node is not None and asked.node not in self._node.view.members:
+            raise InvalidRequest(f"there is no node {asked.node}; ouro status shows them")
         if not self._node.peers.up.get(holder):
             raise InvalidRequest("no node runs PostgreSQL; see ouro status")
         if not self._takes_calls(holder):
             raise InvalidRequest(f"node {holder} has a version of OuroDB without handovers; upgrade it first")
-        heir, seat = await self._ask(HAND_OVER, asked.node, tuple[int, int])
+        heir, seat = await self._ask(HAND_OVER, asked.node or NOBODY, tuple[int, int])
         return {"from": holder, "node": heir, "server": seat}
 
     async def report(self) -> dict[str, Any]:
@@ -116,7 +116,7 @@ class Handovers:
     def _takes_calls(self, id: NodeId) -> bool:
         """The calls came with this field of gossip."""
         gossiped = self._node.gossip.states.get(id)
-        return gossiped is not None and bool(gossiped.text(POSTGRES_CRASHES))
+        return gossiped is not None and bool(gossiped.text(POSTGRES_TROUBLES))
 
     async def _state(self) -> str:
         try:

@@ -13,7 +13,7 @@ from ourodb.base import limits
 from ourodb.base.addresses import POSTGRES_KEEPALIVES, postgres_url
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_5
-from ourodb.cluster.gossip.state import POSTGRES, POSTGRES_CRASHES, POSTGRES_GAVE_UP
+from ourodb.cluster.gossip.state import POSTGRES, POSTGRES_TROUBLES
 from ourodb.node.member import Member
 
 STANDBY: Final = "standby"
@@ -67,7 +67,7 @@ def announce(node: Member, address: str, state: str, problem: str = "") -> None:
 
 
 def announce_troubles(node: Member, crashes: int, gave_up: str) -> None:
-    node.gossip.update(**{POSTGRES_CRASHES: str(crashes), POSTGRES_GAVE_UP: gave_up})
+    node.gossip.update(**{POSTGRES_TROUBLES: f"{crashes} {gave_up}"})
 
 
 def candidates(node: Member) -> list[Candidate]:
@@ -76,8 +76,12 @@ def candidates(node: Member) -> list[Candidate]:
         if line := gossiped.text(POSTGRES):
             address, _, rest = line.partition(" ")
             state, _, problem = rest.partition(" ")
-            troubles = int(gossiped.text(POSTGRES_CRASHES) or 0), gossiped.text(POSTGRES_GAVE_UP)
-            found.append(Candidate(id, address, state if node.peers.up.get(id) else DOWN, problem, *troubles))
+            crashes, _, gave_up = gossiped.text(POSTGRES_TROUBLES).partition(" ")
+            found.append(
+                Candidate(
+                    id, address, state if node.peers.up.get(id) else DOWN, problem, int(crashes or 0), gave_up
+                )
+            )
     return found
 
 
