@@ -51,6 +51,7 @@ SHELL = (
     "storage/engine/wal.py",
     "backup/targets/transfers.py",
     "backup/jobs.py",
+    "server/admin/handover.py",
     "server/admin/relations.py",
     "server/admin/reports.py",
 )
