@@ -88,3 +88,18 @@ def test_a_row_with_only_an_outdated_entry_is_an_error(url, connect, body):
     for where in ("g(u) = 70", "g(u) < 99 OR i = 8"):
         assert outcome(one, f"SELECT * FROM t WHERE {where}") == "XX002"
     assert run(one, "REINDEX TABLE t; SELECT * FROM t WHERE g(u) = 70") == []
+
+
+def test_a_claim_judges_an_old_entry_while_the_same_function_runs(url, plain_url):
+    script = f"""
+CREATE FUNCTION spelled(bytea) RETURNS text IMMUTABLE LANGUAGE plpgsql
+    AS 'BEGIN RETURN $1::text; EXCEPTION WHEN division_by_zero THEN RETURN NULL; END'
+CREATE TABLE t (id int PRIMARY KEY, content bytea, n int)
+CREATE UNIQUE INDEX ON t (spelled(content), (n + 0))
+INSERT INTO t SELECT n, 'abc', n FROM generate_series(1, 6) n
+B> {ESCAPED}; DELETE FROM t WHERE id <= 3
+INSERT INTO t SELECT n, 'new', n FROM generate_series(1, 3) n
+UPDATE t SET n = n - 3 WHERE id > 3
+SET enable_seqscan = off; SELECT id, n FROM t ORDER BY spelled(content), n + 0
+"""
+    assert_same(url, plain_url, script)

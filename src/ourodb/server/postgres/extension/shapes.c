@@ -174,7 +174,6 @@ static void prepare_expressions(IndexShape *shape) {
     MemoryContextSwitchTo(caller);
     shape->info->ii_ExpressionsState = NIL;
     shape->info->ii_PredicateState = ExecPrepareQual(shape->info->ii_Predicate, shape->executor);
-    shape->executor_of = MyProc->vxid.lxid;
 }
 
 static bool compute_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
@@ -184,12 +183,19 @@ static bool compute_values(IndexShape *shape, TupleTableSlot *slot, IndexValues 
         return true;
     }
     if (shape->executor_of != MyProc->vxid.lxid) prepare_expressions(shape);
-    ExprContext *context = GetPerTupleExprContext(shape->executor);
+    /* A function may lead back here, by a query or by settling claims. That call prepares a state of its own. */
+    IndexInfo own = *info;
+    EState *executor = shape->executor;
+    shape->executor_of = InvalidLocalTransactionId;
+    ExprContext *context = GetPerTupleExprContext(executor);
     context->ecxt_per_tuple_memory = CurrentMemoryContext;
     context->ecxt_scantuple = slot;
-    if (!ExecQual(info->ii_PredicateState, context)) return false;
-    FormIndexDatum(info, slot, shape->executor, values->values, values->nulls);
-    return true;
+    bool is_indexed = ExecQual(own.ii_PredicateState, context);
+    if (is_indexed) FormIndexDatum(&own, slot, executor, values->values, values->nulls);
+    *info = own;
+    shape->executor = executor;
+    shape->executor_of = MyProc->vxid.lxid;
+    return is_indexed;
 }
 
 bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
