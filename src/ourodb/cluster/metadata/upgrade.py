@@ -38,7 +38,8 @@ class Upgrade:
     def __init__(self, view: ClusterView, gossip: Gossip, store: Store, *, holds: bool) -> None:
         self._gossip = gossip
         self._store = store
-        self._format = int(store.get(METADATA, FORMAT_KEY) or 0)
+        stored = store.get(METADATA, FORMAT_KEY)
+        self._format = int(stored) if isinstance(stored, bytes) else 0
         self._announced = OLDEST_HELD if holds else NEWEST
         gossip.update(**{FEATURE_LEVEL: self._announced}, **({HELD_LEVEL: NEWEST} if holds else {}))
         self.view_changed(view)
