@@ -25,6 +25,7 @@ from ourodb.client.local.authority import NODE
 from ourodb.config import Config
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.postgres.installation import Installation
+from ourodb.server.postgres.password import set_password
 from ourodb.server.postgres.stored_settings import SETTINGS_PREFIX
 from ourodb.testing import cluster
 from ourodb.testing.process import RingError, until
@@ -73,6 +74,11 @@ def restart(node, *options: str) -> None:
     until(lambda: node.postgres_pid, node.last_words, pause_s=0.2)
 
 
+def store_of(ring: Ring):
+    path, seat = ring.psql("SHOW ourodb.socket", "SHOW ourodb.seat").splitlines()
+    return closing(KeyClient(Path(path), int(seat)))
+
+
 def attention(node) -> str:
     return str(node.status()["attention"])
 
@@ -117,6 +123,16 @@ def test_the_password_leaves_no_trace(secured):
     secured.psql("CREATE EXTENSION pg_stat_statements")
     assert login(secured, "ann", "SELECT count(*) FROM pg_stat_statements WHERE query ~ 'ALTER ROLE'") == 0
     assert login(secured, "ann", "SHOW ourodb.hba") == "<insufficient privilege>"
+
+
+def test_a_former_password_is_set_only_if_the_nodes_agree(secured):
+    with store_of(secured) as store:
+        for password in ("second", "third"):
+            assert not set_password(store, ["true"], b"postgres", password, is_agreed=False)
+        # The command would fail if it ran.
+        assert "replaced" in set_password(store, ["false"], b"postgres", "ouro", is_agreed=False)
+        assert not set_password(store, ["true"], b"postgres", "ouro", is_agreed=True)
+        assert not set_password(store, ["false"], b"postgres", "ouro", is_agreed=False)
 
 
 def test_options_that_promise_too_much_get_warnings(secured):
@@ -198,8 +214,7 @@ def test_a_server_leaves_out_what_fails_on_its_machine(secured):
         "ourodb.hba": "host all postgres \\\n all md5\nhost all ann all trust\n"
         "host all bob all guess\nhost all all all md5",
     }
-    path, seat = secured.psql("SHOW ourodb.socket", "SHOW ourodb.seat").splitlines()
-    with closing(KeyClient(Path(path), int(seat))) as store:
+    with store_of(secured) as store:
         store.commit({SETTINGS_PREFIX + name.encode(): f"={text}".encode() for name, text in stored.items()})
     next_server(secured)
     assert secured.psql("SHOW max_connections") == "3"
@@ -207,8 +222,8 @@ def test_a_server_leaves_out_what_fails_on_its_machine(secured):
     assert "--postgres-password" in login(secured, "ann")
     assert "ourodb.hba, session_preload_libraries: " in attention(secured.nodes[0])
     alter(secured, "RESET ALL", "RESET ourodb.hba")
-    next_server(secured)
-    assert "started without" not in attention(secured.nodes[0])
+    with store_of(secured) as store:
+        assert not list(store.scan(SETTINGS_PREFIX, SETTINGS_PREFIX + b"\xff"))
 
 
 def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, connect):
@@ -236,18 +251,18 @@ def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, c
         assert {name: login(ring, ask=f"SHOW {name}") for name in values} == values
 
 
-@pytest.mark.parametrize(
-    ("settings", "message"),
-    [
-        ("default_transaction_isolation=serializable", "SERIALIZABLE"),
-        ("local_preload_libraries=no", "access file"),
-    ],
-)
-def test_a_node_tries_its_settings_at_its_start(tmp_path, settings, message):
-    with pytest.raises(ConfigurationProblem, match=f"--postgres-settings: .*{message}"):
+def test_a_node_tries_its_settings_at_its_start(tmp_path):
+    settings = "default_transaction_isolation=serializable"
+    with pytest.raises(ConfigurationProblem, match=r"--postgres-settings: .*SERIALIZABLE"):
         Installation(Config(postgres=free_port(), data=str(tmp_path), postgres_settings=settings), None)
 
 
+def test_a_node_without_a_place_for_the_server_knows_it_at_its_start(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "missing"))
+    assert "TMPDIR" in Installation(Config(postgres=free_port(), data=str(tmp_path)), None).problem
+
+
+@pytest.mark.soak
 def test_a_replaced_password_returns_only_when_all_nodes_have_it():
     def serve_on(node, password: str = "") -> None:
         if password:

@@ -6,7 +6,6 @@ import hashlib
 import ipaddress
 import os
 import stat
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -68,10 +67,11 @@ class Installation:
         bind(config.listen, config.postgres, "--postgres").close()
         self._library = find_library(self.programs)
         self._environment |= sanitizer_environment() | locale_environment()
-        if self._chosen:
-            # A node without room for the trial still serves its replicas.
-            with suppress(OSError):
-                self._try_settings()
+        try:
+            self.problem = self._try_start()
+            """Why no server would start here; may be empty. The node runs all the same, for its replicas' sake."""
+        except OSError as error:
+            self.problem = f"{error}; TMPDIR names another place for its folder"
 
     def _fixed_settings(self, folder: RunFolder, seat: int) -> dict[str, str]:
         return own_settings(self.config, folder) | data_folder.settings(folder.library, folder.socket, seat)
@@ -91,8 +91,8 @@ class Installation:
                 f"--postgres-settings: {' '.join(done.stderr.split(FATAL)[-1].split())}"
             )
 
-    def _try_settings(self) -> None:
-        """Refuse them if PostgreSQL starts without them, but not with them."""
+    def _try_start(self) -> str:
+        """Make a folder, and try the chosen settings. Raise if they are at fault; return any other problem."""
         folder = self.new_folder()
 
         def problem_of(chosen: dict[str, str]) -> str:
@@ -104,8 +104,10 @@ class Installation:
                 if self.tls is not None:
                     self.write_certificates(folder, self.tls.pems)
                 folder.add_library(self._library, self.account)
-                if (problem := problem_of(self._chosen)) and not problem_of({}):
+                problem = problem_of(self._chosen) if self._chosen else ""
+                if problem and not problem_of({}):
                     raise ConfigurationProblem(f"--postgres-settings: PostgreSQL doesn't start: {problem}")
+                return problem
         finally:
             folder.remove()
 

@@ -67,7 +67,7 @@ class Supervisor:
         config = installation.config
         self._address = format_address(config.advertise or config.listen, config.postgres)
         self._local = LocalServer(str(installation.programs), installation.account.name)
-        self._problem = ""
+        self._problem = installation.problem
         self._server: Server | None = None
         """That of the present seat; it may wait for the last one's processes to end."""
         self._seated = asyncio.Event()
@@ -86,7 +86,7 @@ class Supervisor:
             log.warning(warning)
         if self._installation.config.durability == "periodic":
             log.warning(NOT_DURABLE)
-        self._announce(STANDBY)
+        self._announce(FAILED if self._problem else STANDBY)
         self._running = asyncio.create_task(self._run())
         self._watch()
         return self._running
