@@ -78,9 +78,7 @@ def _feed(ring: DemoRing, larger: Session, smaller: Session) -> None:
             session.execute(post, (f"picture {number} from {ring.named(*side)}",))
         # At ONE, a read may reach a copy just before the last write does.
         wait_until("this side's copies have its pictures", partial(_sees_its_posts, session))
-        console.print(
-            f"   {_named(ring, side)} posted {POSTS} pictures, and see these, but none of the other side"
-        )
+        console.print(f"   {_named(ring, side)} posted {POSTS} pictures, and see just these")
 
 
 def _sees_its_posts(session: Session) -> bool:

@@ -116,7 +116,7 @@ def test_a_month_of_flights_answers_the_questions(node: NodeProcess) -> None:
     import dataset
     import flights  # type: ignore[import-not-found]
     import load  # type: ignore[import-not-found]
-    from questions import QUESTIONS
+    from questions import JOINS, QUESTIONS
 
     rows = 0
 
@@ -137,6 +137,13 @@ def test_a_month_of_flights_answers_the_questions(node: NodeProcess) -> None:
             answer = question.finish(session.execute(statement, question.values))
             answered += bool(answer)
         assert answered >= ANSWERED_MIN
+
+        # Timetables have local times, and the weather has UTC.
+        stormy = [one for one in dataset.flights((1,)) if (one.origin, one.day.day) == ("EWR", 31)]
+        load._load(session, stormy, told)
+        (wind,) = (one for one in JOINS if "wind" in one.text)
+        gusts = [round(row.gusts, 2) for row in session.execute(wind.cql, timeout=60)]
+        assert gusts == [31.07, 29.92, 40.28, 43.73, 36.82]
     finally:
         cluster.shutdown()
 

@@ -13,7 +13,7 @@ import shlex
 import shutil
 import sys
 import tomllib
-from importlib.util import find_spec
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
@@ -55,7 +55,8 @@ def _tool() -> tuple[list[str], list[str]]:
     if (receipt := home / "uv-receipt.toml").exists():
         main = tomllib.loads(receipt.read_text())["tool"]["requirements"][0]
         return ["uv", "tool", "install"], main.get("extras", []) if isinstance(main, dict) else []
-    if find_spec("pip") is None:
+    # The finder of setuptools changes its ways once it is asked for pip.
+    if PathFinder.find_spec("pip") is None:
         return ["uv", "pip", "install", "--python", sys.executable], []
     is_active = shutil.which("pip") == str(Path(sys.executable).with_name("pip"))
     return ["pip", "install"] if is_active else [sys.executable, "-m", "pip", "install"], []

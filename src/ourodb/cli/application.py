@@ -329,7 +329,7 @@ def shell(
 def psql(
     arguments: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[ARGUMENT]...", help="For psql, such as -d shop -U ann -c 'SELECT 1'."),
+        typer.Argument(metavar="ARGUMENT", help="For psql, such as -d shop -U ann -c 'SELECT 1'."),
     ] = None,
     admin: Admin = None,
     data: Data = None,
