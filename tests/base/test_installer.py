@@ -12,6 +12,7 @@ import pytest
 from ourodb import __version__
 from ourodb.base import installer
 from ourodb.base.installer import how_to_install
+from ourodb.cli.output import folded
 
 GIT = {"url": "https://example.com/o.git", "vcs_info": {"vcs": "git", "commit_id": "c0ffee"}}
 AT_GIT = "@ git+https://example.com/o.git@c0ffee'`"
@@ -54,6 +55,11 @@ def test_the_hint_repeats_the_source(home: Path, origin: Any, adds: str, compile
         came_from(home, origin)
     assert how_to_install("sql").replace(str(home), "~") == f"`pip install {adds}"
     assert how_to_install(compiled=True).replace(str(home), "~") == f"`OURO_COMPILE=1 pip install {compiles}"
+
+
+def test_a_narrow_terminal_breaks_no_hint(home: Path) -> None:
+    came_from(home, GIT)
+    assert how_to_install("sql") in folded(f"Run {how_to_install('sql')}, and restart", 30)
 
 
 def test_a_local_repository_gets_the_host_that_older_pips_need(home: Path) -> None:

@@ -45,8 +45,17 @@ ALL_PAGES = [*pages(), "ARCHITECTURE.md", "CHANGELOG.md"]
 PLACEHOLDER = re.compile(r"@?[A-Z][A-Z.:=_]*")
 ONLY_NAMED = re.compile(r"Missing (argument|option)|requires an argument|expected one argument")
 """Prose may name a command or an option without what it takes."""
-OPTIONS_OF_OTHERS = {"--health-cmd", "--ouro-nodes", "--only", "--sizes", "--url", "--sanitizers"}
-"""Of Docker, of the plugin for pytest, of ``ourodb.sim.scale`` and ``tests.postgres.suites``."""
+OPTIONS_OF_OTHERS = {
+    "--health-cmd",
+    "--clean",
+    "--create",
+    "--ouro-nodes",
+    "--only",
+    "--sizes",
+    "--url",
+    "--sanitizers",
+}
+"""Of Docker, of pg_dump, of the plugin for pytest, of ``ourodb.sim.scale`` and ``tests.postgres.suites``."""
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)")
 SOURCE = re.compile(r"(?<![\w/.-])(?:benchmarks|deploy|docs|requirements|tests)/[\w./-]*\w")
 

@@ -47,7 +47,8 @@ def print_report(report: Any, render: Callable[[Any, int], RenderableType], *, a
 
 def sentence(text: str, style: str = "") -> Text:
     """A message among tables, folded as ``folding.say`` does it."""
-    return Text(folded(text, width()) if sys.stdout.isatty() else text, style=style)
+    lines = folded(text, width()) if sys.stdout.isatty() else text
+    return Text(lines, style=style, overflow="ignore" if " install " in text else None)
 
 
 def news(text: str) -> Text:

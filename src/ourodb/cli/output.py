@@ -25,6 +25,8 @@ _IN_A_COMMAND: Final = re.compile(rf"{_OPTION}(?!\S)|{_WORD}")
 _IN_A_SENTENCE: Final = re.compile(r"\S*`[^`]+`\S*|\(?\bouro [a-z-].*?(?:[,;:.)]+(?= )|(?= \()|$)|\S+")
 _COMMAND: Final = re.compile(r" +(\S*ouro|\S+ -m ourodb\.cli) [a-z-]")
 """A line that is indented, and is nothing but a command."""
+_INSTALLS: Final = re.compile(r"`[^`]* install ")
+"""Such a command may be longer than any line. The terminal wraps it, so that it can be copied."""
 
 
 def width(file: IO[str] | None = None) -> int:
@@ -49,7 +51,7 @@ def _folded(line: str, columns: int) -> str:
     room = columns - len(end)
     lines: list[str] = []
     for piece in (_IN_A_COMMAND if end else _IN_A_SENTENCE).findall(line):
-        fits = len(margin + INDENT + piece) <= room
+        fits = len(margin + INDENT + piece) <= room or _INSTALLS.match(piece)
         for word in [piece] if fits else re.findall(_WORD, piece) if end else piece.split():
             if lines and len(lines[-1]) + 1 + len(word) <= room:
                 lines[-1] += f" {word}"
