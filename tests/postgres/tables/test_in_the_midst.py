@@ -100,7 +100,7 @@ BEGIN
 COPY empty FROM STDIN
 B> INSERT INTO empty VALUES (1)
 COMMIT
-C> TABLE empty UNION ALL TABLE other
+C> INSERT INTO other VALUES (2); TABLE empty UNION ALL TABLE other
 SELECT count(*) FROM empty, other""",
     "a row is deleted where another has moved away": """
 UPDATE stock SET id = 9 WHERE id = 1; INSERT INTO stock VALUES (1, 'x', 50)
@@ -116,6 +116,9 @@ B> INSERT INTO kin VALUES (1)
 COMMIT
 BEGIN; UPDATE whole SET id = 3
 B> DELETE FROM whole WHERE id = 2
+COMMIT
+BEGIN; UPDATE whole SET id = 4; UPDATE whole SET id = 1; UPDATE whole SET id = 3
+B> DELETE FROM whole WHERE id = 3
 COMMIT""",
     "waiters keep no lock on the successors of their rows": """
 BEGIN; DELETE FROM stock WHERE id < 5; INSERT INTO stock SELECT generate_series(1, 4)
@@ -125,6 +128,33 @@ COMMIT
 UPDATE stock SET count = 9 WHERE id < 5
 SELECT FROM stock WHERE id = 5 FOR UPDATE NOWAIT
 B> UPDATE stock SET count = count + 1 WHERE id = 2; COMMIT""",
+    "an index's function catches errors while a claim meets an old entry": """
+CREATE FUNCTION fold(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END'
+CREATE UNIQUE INDEX ON stock (fold(code), fold(left(code, 0)))
+UPDATE stock SET code = CASE id WHEN 1 THEN 'c2' ELSE 'x' END WHERE id < 3
+CREATE OR REPLACE FUNCTION fold(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS
+    $$ BEGIN RETURN translate($1, '19', '81'); EXCEPTION WHEN OTHERS THEN RETURN NULL; END $$
+UPDATE stock SET code = 'y' WHERE id = 1
+UPDATE stock SET code = CASE id WHEN 2 THEN 'c9' ELSE 'z' END WHERE id IN (2, 3)""",
+    "a rule or COPY meets an exclusion constraint": """
+ALTER TABLE stock ADD EXCLUDE USING gist (int4range(count, count + 1) WITH &&)
+COPY stock FROM STDIN (FORMAT csv)
+    9,x,50
+    1,y,60
+COPY stock FROM STDIN
+CREATE RULE keep AS ON DELETE TO stock DO INSTEAD NOTHING
+ALTER TABLE stock ADD note text
+BEGIN; UPDATE stock SET note = 'x' WHERE id = 1
+B> UPDATE stock SET note = 'y' WHERE id = 2
+COMMIT""",
+    "a trigger keeps the row with the higher ctid": f"""
+{trigger("AFTER INSERT", "DELETE FROM stock a USING stock b WHERE a.count = b.count AND a.ctid < b.ctid")}
+INSERT INTO stock VALUES (0, 'x', 3)""",
+    "an upsert waits for its rows in their order": """
+B> BEGIN; INSERT INTO stock VALUES (9, 'x')
+INSERT INTO stock VALUES (8, 'x'), (2, 'y') ON CONFLICT (id) DO UPDATE SET count = 0
+B> UPDATE stock SET count = 50 WHERE id = 2
+B> ROLLBACK""",
     "a view's trigger leaves the rows alone": """
 CREATE VIEW front AS TABLE stock
 CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END'
@@ -145,7 +175,7 @@ def test_every_spelling_of_a_range_of_ctid_is_refused(url):
         "stock WHERE ctid < ('(' || 9 || ',0)')::tid",
         "stock WHERE ctid <= (SELECT '(9,0)'::tid)",
         "stock JOIN unnest('{\"(9,0)\"}'::tid[]) bound ON bound > ctid",
-        "stock WHERE (ctid, id) >= ('(9,0)', 1)",
+        "stock WHERE (ctid, id) >= (format('(%s,0)', 9)::tid, 1)",
     ]
     pairs = "SELECT count(*) FROM stock a JOIN stock b ON a.ctid < b.ctid"
     *refused, counted = play(url, STOCK + "".join(f"SELECT FROM {one}\n" for one in ranges) + pairs)[2:]

@@ -44,14 +44,18 @@ def test_a_query_that_waits_keeps_its_snapshot(tiny_url, plain_url, change):
     assert_same(tiny_url, plain_url, while_a_query_waits(change))
 
 
-def test_old_rows_that_lack_a_default_are_refused(url):
-    script = while_a_query_waits("ALTER TABLE t ADD x int DEFAULT 1; CLUSTER t USING t_pkey")
+@pytest.mark.parametrize(
+    "change", ["ADD x int DEFAULT 1; CLUSTER t USING t_pkey", "DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (v)"]
+)
+def test_old_rows_that_no_longer_fit_their_table_are_refused(url, change):
+    script = while_a_query_waits(f"ALTER TABLE t {change}")
     assert [one.error for one in play(url, script) if one.error] == ["40001"]
 
 
 def test_cursors_waiting_updates_and_repeatable_reads_keep_their_snapshots(url, plain_url):
     script = """BEGIN; DO $$ DECLARE c refcursor = 'c'; BEGIN OPEN c FOR SELECT look(); END $$
-B> UPDATE t SET v = v + 1
+B> UPDATE t SET v = v + 1; CREATE INDEX ON t (v)
+SELECT look()
 FETCH c
 COMMIT
 B> BEGIN; UPDATE t SET v = v + 1

@@ -40,9 +40,12 @@ static bool returns_ctid(const Scan *scan) {
     return bms_is_member(CTID_COLUMN, columns);
 }
 
-static void check_ctid_bound(Node *column, Node *bound) {
+/* ctids.c checks computed bounds, but not in a comparison of rows. */
+static void check_ctid_bound(Node *column, Node *bound, bool is_in_row) {
     if (!IsA(column, Var) || ((Var *)column)->varattno != SelfItemPointerAttributeNumber) return;
-    if (IsA(bound, Param) && ((Param *)bound)->paramkind == PARAM_EXTERN) ctid_check_bound(NULL);
+    bool is_unknown = IsA(bound, Param) ? ((Param *)bound)->paramkind == PARAM_EXTERN
+                                        : is_in_row && !IsA(bound, Const) && !contain_var_clause(bound);
+    if (is_unknown) ctid_check_bound(NULL);
     if (IsA(bound, Const) && !((Const *)bound)->constisnull)
         ctid_check_bound(DatumGetItemPointer(((Const *)bound)->constvalue));
 }
@@ -51,14 +54,14 @@ static void check_ctid_bound(Node *column, Node *bound) {
 static bool refuse_ctid_ranges(Node *node, void *context) {
     Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
     if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
-        check_ctid_bound(get_leftop(node), get_rightop(node));
-        check_ctid_bound(get_rightop(node), get_leftop(node));
+        check_ctid_bound(get_leftop(node), get_rightop(node), false);
+        check_ctid_bound(get_rightop(node), get_leftop(node), false);
     }
     if (node && IsA(node, RowCompareExpr)) {
         RowCompareExpr *rows = (RowCompareExpr *)node;
         for (int i = 0; i < list_length(rows->largs); i++) {
-            check_ctid_bound(list_nth(rows->largs, i), list_nth(rows->rargs, i));
-            check_ctid_bound(list_nth(rows->rargs, i), list_nth(rows->largs, i));
+            check_ctid_bound(list_nth(rows->largs, i), list_nth(rows->rargs, i), true);
+            check_ctid_bound(list_nth(rows->rargs, i), list_nth(rows->largs, i), true);
         }
     }
     return expression_tree_walker(node, refuse_ctid_ranges, context);

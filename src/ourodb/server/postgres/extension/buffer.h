@@ -34,7 +34,7 @@ typedef struct BufferItem {
 typedef enum {
     PAST_UNKNOWN,
     PAST_NONE,   /* A table that is new, truncated or altered. */
-    PAST_COPIED, /* A table whose rows were those of another space. */
+    PAST_COPIED, /* Its keys and values were those of another space. */
 } Past;
 
 typedef struct {

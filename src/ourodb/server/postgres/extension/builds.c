@@ -177,7 +177,10 @@ static void rekey(Build *build) {
     check_unused(table);
     LockRelation(table, AccessExclusiveLock);
     sort_rows(build);
+    Space *former = buffer_space(relation_space(table));
     load_sorted(build, build_new_space(table));
+    /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
+    if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
     foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
         if (!ReindexIsProcessingIndex(shape->index)) rebuild(table, shape->index);
     }

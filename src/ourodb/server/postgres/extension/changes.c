@@ -5,6 +5,7 @@
 #include "changes.h"
 
 #include "buffer.h"
+#include "claims.h"
 #include "copying.h"
 #include "entries.h"
 #include "keys.h"
@@ -81,6 +82,10 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
 
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
+    /* A claim in an index that drifts looks at the key's owner, which must not be half changed. */
+    foreach_ptr(IndexShape, shape, current_statement->claim_count > 0 ? shape_of_table(attempt->table)->indexes : NIL) {
+        if (shape->may_drift && shape->is_strict) claims_settle();
+    }
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
     BufferItem *item = buffer_find(row.key);
     Write *own = item ? item->write : NULL;
@@ -108,7 +113,7 @@ static Bytes primary_key_of(IndexShape *primary, TupleTableSlot *slot) {
 static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command) {
     HeapTuple tuple = ExecFetchSlotHeapTuple(slot, false, NULL);
     BufferItem *item = buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);
-    item->write->has_own_entries = current_statement->is_under_rules;
+    item->write->has_own_entries = current_statement->of_rules != NULL;
     return item;
 }
 
@@ -155,12 +160,17 @@ void change_insert_many(Relation table, TupleTableSlot **slots, int count, Comma
     Row *rows;
     Display *display = copying_begin_batch(table, count, &rows);
     Keeping keeping = table->trigdesc ? keeping_of_changes(table) : KEEP_NONE;
-    if (shape_of_table(table)->has_exclusion) keeping = KEEP_IDENTITY;
+    TableShape *shape = shape_of_table(table);
+    if (shape->has_exclusion) keeping = KEEP_IDENTITY;
     for (int i = 0; i < count; i++) {
         rows[i] = insert_row(table, slots[i], command);
+        /* The check of the batch's first row already meets the later ones. */
+        BufferItem *item = shape->has_exclusion && shape->primary ? buffer_find(rows[i].key) : NULL;
+        if (item) claim_written(table, shape->primary, item, item->write);
         ItemPointerData ctid = keeping == KEEP_NONE ? display_ctid(display, i) : ctid_keep(table, rows[i], keeping);
         stamp(table, slots[i], ctid, command, false);
     }
+    if (shape->has_exclusion) claims_settle();
     scratch_end();
 }
 
@@ -195,7 +205,16 @@ TM_Result change_delete(Relation table, ItemPointer ctid, CommandId command, Sna
     return result;
 }
 
-static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId command, bool changes_keys) {
+/* Whether the later actions of a rule find the entries of another version (cursor.c). */
+static bool is_ahead_of_rules(Row row, Snapshot snapshot) {
+    Snapshot shared = current_statement->of_rules;
+    if (!shared || space_is_private(buffer_space(row.key))) return false;
+    if (item_write_seen(buffer_find(row.key), InvalidCommandId)) return false;
+    return (snapshot != shared || ctid_was_locked(row)) && !row_is_visible(row, shared);
+}
+
+static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId command, bool changes_keys,
+                       bool renews_entries) {
     IndexShape *primary = shape_of_table(table)->primary;
     Bytes key = primary && changes_keys ? primary_key_of(primary, slot) : old.key;
     bool has_moved = !bytes_equal(key, old.key);
@@ -204,6 +223,7 @@ static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId 
     if (!changes_keys) head.keyed = row_head(old.value).keyed;
     BufferItem *item = put_row(table, key, head, slot, command);
     if (has_moved) move_away(table, as_marked(old), ROW_CHANGED_KEY, row_in(item), command);
+    else if (!renews_entries) item->write->has_own_entries &= item->write->older && item->write->older->has_own_entries;
     last_to_end_a_row = MyProc->vxid.lxid;
     return row_in(item);
 }
@@ -219,8 +239,9 @@ TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
     *indexes = TU_None;
     TM_Result result = take(&(Attempt){table, old, command, *mode, waits, crosscheck}, ctid, failure);
     if (result == TM_Ok) {
-        Row new = replace_row(table, old, slot, command, changes_keys);
-        if (entries_update(table, old, before, new, slot, command)) *indexes = TU_All;
+        bool renews_entries = is_ahead_of_rules(old, snapshot);
+        Row new = replace_row(table, old, slot, command, changes_keys, renews_entries);
+        if (entries_update(table, old, before, new, slot, command, renews_entries)) *indexes = TU_All;
         stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, ctid_was_locked(old));
         pgstat_count_heap_update(table, *indexes == TU_None, false);
     }
@@ -231,6 +252,7 @@ TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
 TM_Result change_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
+    claims_settle();
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
     TM_Result result = take(&attempt, ctid, failure);
     if (result == TM_WouldBlock && policy == LockWaitError)

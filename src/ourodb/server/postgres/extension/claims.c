@@ -10,6 +10,7 @@
 #include "copying.h"
 #include "entries.h"
 #include "refusals.h"
+#include "rewrites.h"
 #include "statement.h"
 #include "transaction.h"
 
@@ -105,7 +106,7 @@ static Way way_of(const Claim *claim, Oid locked_table) {
 /* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
 static void check_free_at_moment(Pair *pairs, List *claims) {
     View view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
-    gateway_get(CONNECTION_MAIN, view.moment, pairs, list_length(claims));
+    for (int at = 0; at < list_length(claims);) at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
     foreach_ptr(Claim, claim, claims) {
         Bytes before = pairs[foreach_current_index(claim)].value;
         if (!before.data || is_left_over(claim, view, before)) continue;

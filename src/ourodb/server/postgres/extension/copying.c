@@ -56,6 +56,7 @@ static void move_to_new_space(Relation relation) {
     }
     cursor_close(cursor);
     build_finish(new);
+    buffer_copies_space(new, old);
     if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
 }
 
@@ -66,9 +67,7 @@ static void move_table(Relation table) {
         move_to_new_space(index);
         index_close(index, NoLock);
     }
-    Bytes old = relation_space(table);
     move_to_new_space(table);
-    buffer_copies_space(relation_space(table), old);
 }
 
 static void make_room(Relation table) {

@@ -17,7 +17,8 @@
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 
-typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY } Place;
+/* Applications take the higher ctid for the newer row, so the transaction's own versions add OWN. */
+typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY, OWN } Place;
 
 enum { OFFSET_BITS = 15, NUMBER_BITS = 44, IDENTITIES_MAX = 7 * 1000 * 1000 };
 
@@ -108,7 +109,7 @@ static ItemPointerData keep_in_memory(Record record, Bytes key, Bytes value) {
     memcpy(copy + sizeof record + key.length, value.data, value.length);
     kept.records = lappend(kept.records, copy);
     kept.memory_bytes += GetMemoryChunkSpace(copy);
-    return ctid_of(IN_MEMORY, kept.start + list_length(kept.records) - 1);
+    return ctid_of(IN_MEMORY | (row_is_own(value) ? OWN : 0), kept.start + list_length(kept.records) - 1);
 }
 
 static void seek_file(uint64 offset) {
@@ -131,7 +132,7 @@ static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
     BufFileWrite(kept.file, key.data, key.length);
     BufFileWrite(kept.file, value.data, value.length);
     kept.file_bytes += sizeof record + key.length + value.length;
-    return ctid_of(IN_FILE, kept.start + offset);
+    return ctid_of(IN_FILE | (row_is_own(value) ? OWN : 0), kept.start + offset);
 }
 
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
@@ -221,14 +222,14 @@ static uint64 bits_of(ItemPointer ctid) {
 }
 
 static bool is_kept(ItemPointer ctid) {
-    uint64 place = bits_of(ctid) >> NUMBER_BITS;
+    uint64 place = bits_of(ctid) >> NUMBER_BITS & ~OWN;
     uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
     return place == IN_MEMORY ? number < (uint64)list_length(kept.records) : place == IN_FILE && number < kept.file_bytes;
 }
 
 Row ctid_row(Relation table, ItemPointer ctid) {
     uint64 bits = bits_of(ctid);
-    uint64 place = bits >> NUMBER_BITS;
+    uint64 place = bits >> NUMBER_BITS & ~OWN;
     uint64 number = (bits - kept.start) & NUMBER_MASK;
     if (place == ON_DISPLAY) return row_on_display(table, bits);
     if (!is_kept(ctid)) refuse_unknown();

@@ -14,7 +14,6 @@
 
 #include "claims.h"
 #include "keys.h"
-#include "statement.h"
 
 #include "access/nbtree.h"
 #include "access/xact.h"
@@ -233,7 +232,7 @@ void entries_delete(Relation table, Row row, CommandId command) {
 }
 
 bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after,
-                    CommandId command) {
+                    CommandId command, bool renews_all) {
     TableShape *of_table = shape_of_table(table);
     bool has_moved = !bytes_equal(old.key, new.key);
     bool needs_entries = has_moved;
@@ -241,8 +240,7 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
     foreach_ptr(IndexShape, shape, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
         bool may_await_check = shape->is_guarded && slot_is_current_xact_tuple(before);
-        if (has_moved || may_await_check || current_statement->is_under_rules ||
-            columns_differ(shape->inputs, before, after)) {
+        if (has_moved || may_await_check || renews_all || columns_differ(shape->inputs, before, after)) {
             delete_entry(shape, old, before, command);
             needs_entries = true;
         } else {

@@ -14,7 +14,8 @@ bool entry_insert(Relation table, Relation index, const Datum *values, const boo
 void entries_delete(Relation table, Row row, CommandId command);
 
 /* Deletes the entries that an update outdates. Returns whether the new version needs any. */
-bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command);
+bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command,
+                    bool renews_all);
 
 /* Another row with these values in a guarded unique index; it has no value if there is none. */
 Row entry_find_twin(Relation table, Relation index, View view, const Datum *values, const bool *nulls, Bytes row_key);

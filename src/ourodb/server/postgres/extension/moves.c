@@ -46,7 +46,8 @@ Departure move_departure_of(Relation table, Row row, Bytes stored) {
     /* Only a lock tells VALUE_MOVED from no value, and it keeps neither key. */
     transaction_lock_stored(corrections, lengthof(corrections), LockTupleKeyShare, LOCK_IF_PRESENT);
     if (corrections[0].value.data) return ROW_WAS_DELETED;
-    return corrections[1].value.data ? ROW_CHANGED_KEY : usual_departure(table);
+    /* A row that has come back through another partition has a new birth. */
+    return corrections[1].value.data && stored.length == 0 ? ROW_CHANGED_KEY : usual_departure(table);
 }
 
 Bytes move_follow(Row row, CommandId command) {

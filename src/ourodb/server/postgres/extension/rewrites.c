@@ -48,6 +48,12 @@ static MadeSpace trace_back(Bytes key, Moment moment) {
     return found;
 }
 
+bool rewrites_exist_after(Moment moment) {
+    MadeSpace last;
+    int64 count = journal_count(made_spaces);
+    return count > 0 && (!journal_read(made_spaces, count - 1, &last) || last.heard > moment_time(moment));
+}
+
 bool rewrites_is_later(Bytes prefix, Moment moment) { return trace_back(prefix, moment).time > 0; }
 
 /* Returns the space to read in place of a key's own, or NULL, and may lead `moment` to another. */
@@ -72,6 +78,10 @@ static Span transpose_span(Span span, const char *from, const char *to) {
 }
 
 int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
+    if (!rewrites_exist_after(*moment)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    for (int i = 1; i < count; i++) {
+        if (memcmp(pairs[i].key.data, pairs->key.data, SPACE_BYTES) != 0) count = i;
+    }
     MadeSpace made;
     const char *other = divert(pairs->key, &moment, &made);
     if (!other) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);

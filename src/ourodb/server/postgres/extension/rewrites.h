@@ -9,8 +9,10 @@ void rewrites_init(void);
 /* For each space that a commit has made, before its table locks end. */
 void rewrites_note(const Space *space, Moment time);
 
+bool rewrites_exist_after(Moment moment);
+
 bool rewrites_is_later(Bytes prefix, Moment moment);
 
-/* Like gateway_get_some and gateway_scan, for keys of one space. */
+/* Like gateway_get_some and gateway_scan. */
 int rewrites_get_some(Moment *moment, Pair *pairs, int count);
 int rewrites_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);

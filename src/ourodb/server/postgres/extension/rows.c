@@ -55,6 +55,12 @@ Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns) {
     return copy;
 }
 
+bool row_is_own(Bytes value) {
+    HeapTupleFields fields;
+    memcpy(&fields, value.data + sizeof(RowHead), sizeof fields);
+    return TransactionIdIsCurrentTransactionId(fields.t_xmin);
+}
+
 void row_mark_after_move(Bytes value) { ((RowHead *)value.data)->birth |= BIRTH_AFTER_MOVE; }
 
 void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {

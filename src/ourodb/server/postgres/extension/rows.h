@@ -55,6 +55,9 @@ Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId comm
 /* The same version of a row, with the same xmin, in another tuple. */
 Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns);
 
+/* Whether this transaction wrote the version. */
+bool row_is_own(Bytes value);
+
 /* Sets BIRTH_AFTER_MOVE in an aligned value. */
 void row_mark_after_move(Bytes value);
 

@@ -3,6 +3,7 @@
 #include "shapes.h"
 
 #include "births.h"
+#include "claims.h"
 #include "drift.h"
 #include "ourodb.h"
 #include "owners.h"
@@ -200,6 +201,8 @@ static bool compute_values(IndexShape *shape, TupleTableSlot *slot, IndexValues 
 
 bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
     if (!shape->may_drift) return compute_values(shape, slot, values);
+    /* A function may settle the claims, and these may need this very executor. */
+    claims_settle();
     Caller caller = owner_enter(shape->owner, shape->schema);
     bool is_indexed = compute_values(shape, slot, values);
     owner_leave(caller);

@@ -9,6 +9,7 @@
 #include "embargo.h"
 #include "large_objects.h"
 #include "ourodb.h"
+#include "rewrites.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
@@ -65,14 +66,14 @@ static bool has_rules(QueryDesc *query) {
 }
 
 static Statement statement_of(QueryDesc *query) {
-    return (Statement){
-        .memory = query->estate->es_query_cxt, .keeping = KEEP_IDENTITY, .is_under_rules = has_rules(query)};
+    Snapshot of_rules = has_rules(query) ? query->estate->es_snapshot : NULL;
+    return (Statement){.memory = query->estate->es_query_cxt, .keeping = KEEP_IDENTITY, .of_rules = of_rules};
 }
 
 static void enter(Statement *statement) {
     claims_settle();
     statement->outer = current_statement;
-    statement->is_under_rules |= current_statement->is_under_rules;
+    if (current_statement->of_rules) statement->of_rules = current_statement->of_rules;
     statement->subtransaction = GetCurrentSubTransactionId();
     statement->error_context = error_context_stack;
     GetUserIdAndSecContext(&statement->user, &statement->security_context);
@@ -95,6 +96,11 @@ pg_noreturn static void leave_with_error(Statement *statement) {
 static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     Statement statement = statement_of(query);
     statement.defers_claims = true;
+    /* Between two fetches, another statement may have planned a function's query with an index that is too new. */
+    bool is_fetch = ActivePortal && ActivePortal->queryDesc == query && ActivePortal->name[0] != '\0';
+    if (is_fetch && !IsolationUsesXactSnapshot() && query->plannedstmt->invalItems &&
+        rewrites_exist_after(*view_of(query->estate->es_snapshot).moment))
+        ResetPlanCache();
     enter(&statement);
     PG_TRY();
     {

@@ -4,6 +4,8 @@
 
 #include "ctids.h"
 
+#include "utils/snapshot.h"
+
 typedef struct Statement {
     struct Statement *outer;
     Node *utility;         /* NULL for a plan. */
@@ -11,7 +13,7 @@ typedef struct Statement {
     MemoryContext memory;  /* Lasts at least as long as the statement. */
     Keeping keeping;       /* For scans without advice. */
     uint64 sought_version; /* Of the row that the plan has found by one value of its primary key. */
-    bool is_under_rules;   /* It, or a statement around it, shares its moment with the later actions of a rule. */
+    Snapshot of_rules;       /* Which it, or a statement around it, shares with the later actions of a rule. */
     bool defers_claims;
     struct Claim *claims;
     int claim_count;
