@@ -37,7 +37,7 @@ help:
 	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"
 	@echo "make soak-hours a part of it: three real nodes for two hours, under load and faults; is anything lost, or leaking?"
 	@echo "make soak-postgres another: pgbench and migrations through 50 kills and pauses"
-	@echo "make soak-suites another: the tests of PostgreSQL, Django and SQLAlchemy, beside a plain PostgreSQL"
+	@echo "make soak-suites another: the tests of PostgreSQL, Django and SQLAlchemy, and seeded scripts, beside a plain PostgreSQL"
 	@echo "make check   ruff, mypy, import-linter"
 	@echo "make format  let ruff put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
@@ -155,6 +155,9 @@ soak-tests: setup
 soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --sanitizers
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression --tiny
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 2000
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 1000 --tiny
 
 SOAK_SECONDS ?= 7200
 

@@ -1,4 +1,6 @@
 """The same scripts on OuroDB and on a plain PostgreSQL, whose outcomes are the right ones.
 
 ``scripts`` has their form, and ``player`` runs them. ``comparison.assert_same`` takes a test's own script.
+``generator`` makes a script of a seed, from ``schemas`` and ``statements``. ``verdicts`` judges it, with the manual's
+``rules`` and a check of all ``indexes``. ``mistakes`` shows that this finds faults.
 """

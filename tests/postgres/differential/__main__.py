@@ -7,6 +7,7 @@ import queue
 import secrets
 import shutil
 import sys
+import tempfile
 import textwrap
 from collections import Counter
 from collections.abc import Iterator
@@ -18,16 +19,19 @@ from tests.harness import conda
 from tests.harness.authorities import hide_authorities
 from tests.harness.postgres import Postgres
 from tests.postgres.differential.generator import script_of
+from tests.postgres.differential.mistakes import MISTAKES, plant
 from tests.postgres.differential.scripts import Step, as_text, parse
 from tests.postgres.differential.verdicts import Judge, Verdict
 from tests.postgres.tiny import tiny_cluster
 
 from ourodb.server.postgres.programs import fetch_programs
 from ourodb.testing import cluster
+from ourodb.testing.ring import Ring
 
 COMMAND = "python -m tests.postgres.differential"
 REPORTS = Path("reports", "differential")
 PROGRESS_SCRIPTS = 100
+PLANTED = {mistake.name: mistake for mistake in MISTAKES}
 
 
 def seeds(text: str) -> range:
@@ -51,6 +55,9 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--tiny", action="store_true", help="make the node's inner bounds tiny")
     parser.add_argument("--jobs", type=int, default=4, metavar="N", help="scripts at once")
     parser.add_argument("--no-shrink", action="store_true", help="save differing scripts whole")
+    parser.add_argument(
+        "--plant", choices=PLANTED, metavar="NAME", help="a mistake of mistakes.py, with tiny bounds"
+    )
     given = parser.parse_args()
     if given.jobs < 1 or not (given.seeds or given.replay):
         parser.error("a run needs at least one job and one seed")
@@ -58,16 +65,29 @@ def arguments() -> argparse.Namespace:
 
 
 @contextmanager
+def node(given: argparse.Namespace) -> Iterator[Ring]:
+    if given.plant:
+        with tempfile.TemporaryDirectory() as folder, tiny_cluster(sources=plant(Path(folder))) as ring:
+            yield ring
+    else:
+        with tiny_cluster() if given.tiny else cluster(nodes=1, postgres=True) as ring:
+            yield ring
+
+
+@contextmanager
 def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
     """One for each job."""
-    node = tiny_cluster() if given.tiny else cluster(nodes=1, postgres=True)
     programs = conda.programs("postgresql")
-    with node as ring, Postgres(programs=programs, autovacuum="on", shared_preload_libraries="") as plain:
+    with (
+        node(given) as ring,
+        Postgres(programs=programs, autovacuum="on", shared_preload_libraries="") as plain,
+    ):
         idle = queue.SimpleQueue()
         for _ in range(given.jobs):
             name = plain.new_database()
             ring.psql(f"CREATE DATABASE {name}")
-            idle.put(Judge(ring.postgres_url(name), plain.url(name)))
+            url = ring.postgres_url(name)
+            idle.put(Judge(PLANTED[given.plant].url(url) if given.plant else url, plain.url(name)))
         try:
             yield idle
         finally:
@@ -75,7 +95,8 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
 
 
 def save(path: Path, steps: list[Step], finding: object, given: argparse.Namespace) -> str:
-    head = textwrap.indent(f"{COMMAND}{' --tiny' * given.tiny} --replay {path}\n{finding}\n", "-- ")
+    options = f" --plant {given.plant}" if given.plant else " --tiny" * given.tiny
+    head = textwrap.indent(f"{COMMAND}{options} --replay {path}\n{finding}\n", "-- ")
     path.write_text(head + as_text(steps))
     return head
 

@@ -144,9 +144,15 @@ class Generator:
         removes = (make.delete_one, make.delete_several, make.move_one, make.merge)
         self.say("BEGIN", dice.perhaps(0.5, f"{dice.choice(keeps)()} {ANY_ORDER}"), "SAVEPOINT a", by="B")
         self.say(f"{dice.pick(*keeps, *removes)()} {ANY_ORDER}", by="B")
-        waiter = dice.pick(
-            *keeps, *removes, make.insert, make.copy, make.loop, make.through_view, make.through_view
+        others = (
+            make.insert,
+            make.copy,
+            make.loop,
+            make.through_view,
+            make.computed_insert,
+            make.joined_update,
         )
+        waiter = dice.pick(*keeps, *removes, *others)
         self.say("BEGIN" + dice.perhaps(0.15, REPEATABLE), waiter())
         self.say(dice.perhaps(0.15, "ROLLBACK TO a"), by="B")
         self._release()
@@ -162,7 +168,9 @@ class Generator:
         action = dice.pick(
             "DELETE FROM t", "DELETE FROM t", f"UPDATE t SET {dice.pick('id = -id', 'k = -k')}"
         )
-        self.say("BEGIN", f"{action} WHERE id = {make.hot} {ANY_ORDER}", by="B")
+        # A trigger of A sees this row only after the wait.
+        witness = f"INSERT INTO t (id, v) VALUES ({2000 + len(self.steps)}, 1) {ANY_ORDER}"
+        self.say("BEGIN", witness, f"{action} WHERE id = {make.hot} {ANY_ORDER}", by="B")
         rows = [list(make.new_row()) for _ in range(dice.pick(2, 3))]
         rows[-2][dice.pick(0, 0, 1)] = make.hot
         rows[-1][4] = dice.pick(make.hot, None)

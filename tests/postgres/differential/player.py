@@ -8,6 +8,7 @@ still waits skips its steps.
 from __future__ import annotations
 
 import io
+import re
 import time
 import uuid
 from collections.abc import Iterator, Sequence
@@ -31,7 +32,7 @@ class Outcome:
 
     tag: str = ""
     rows: tuple[tuple[Any, ...], ...] = ()
-    """Sorted, unless the statement has ORDER BY or FETCH."""
+    """Sorted, unless the statement is a FETCH, or has an ORDER BY outside parentheses."""
     error: str = ""
     has_waited: bool = False
     message: str = field(default="", compare=False)
@@ -47,6 +48,12 @@ LOST = "lost"
 """Stands for the SQLSTATE of a lost connection."""
 
 
+def _has_order(text: str) -> bool:
+    while (outer := re.sub(r"\([^()]*\)", "", text)) != text:
+        text = outer
+    return "ORDER BY" in text or "FETCH" in text
+
+
 def _execute(connection: Any, text: str, data: str) -> Outcome:
     head, _, lines = text.partition("\n")
     try:
@@ -56,7 +63,7 @@ def _execute(connection: Any, text: str, data: str) -> Outcome:
                 return Outcome(f"COPY {cursor.rowcount}")
             cursor.execute(text)
             rows = cursor.fetchall() if cursor.description else []
-            if "ORDER BY" not in text and "FETCH" not in text:
+            if not _has_order(text):
                 rows.sort(key=repr)
             return Outcome(cursor.statusmessage, tuple(rows))
     except psycopg2.Error as error:

@@ -7,52 +7,89 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from tests.postgres.differential.comparison import Difference
-from tests.postgres.differential.scripts import Step
+from tests.postgres.differential.scripts import Step, as_text
+
+
+@dataclass(frozen=True)
+class Past:
+    """The statements before a step: of its transaction, of others' overlapping ones, and all since B last began."""
+
+    own: str
+    others: str
+    scene: str
 
 
 @dataclass(frozen=True)
 class Rule:
     name: str
     quotation: str
-    applies: Callable[[Difference, str, str], bool]
-    """Gets the statements of the session's transaction so far, and those that others ran in their overlapping ones."""
+    applies: Callable[[Difference, Past], bool]
 
 
 def _fails(difference: Difference, state: str, words: str) -> bool:
     return difference.ours.error == state and words in difference.ours.message
 
 
-def _changed_key(difference: Difference, own: str, others: str) -> bool:
-    return _fails(difference, "40001", "changed the row's primary key") and "SET id =" in others
+def _changed_key(difference: Difference, past: Past) -> bool:
+    return _fails(difference, "40001", "changed the row's primary key") and "SET id =" in past.others
 
 
-def _deleted_value(difference: Difference, own: str, others: str) -> bool:
+def _deleted_value(difference: Difference, past: Past) -> bool:
     takes_value = re.search("INSERT INTO t|THEN INSERT|COPY|SET (id|k) =", difference.step.text)
-    frees_value = re.search("DELETE|SET (id|k) =", others)
+    frees_value = re.search("DELETE|SET (id|k) =", past.others)
     return (
         _fails(difference, "40001", "concurrent delete")
-        and "REPEATABLE" in own
+        and "REPEATABLE" in past.own
         and bool(takes_value and frees_value)
     )
 
 
-def _prompt_duplicate(difference: Difference, own: str, others: str) -> bool:
-    meets_duplicate = difference.ours.error == "23505" or re.search(
-        "CONFLICT.* DO NOTHING", difference.step.text
-    )
-    only_wait_lacks = replace(difference.ours, has_waited=True) == difference.plain
-    return bool(meets_duplicate) and only_wait_lacks and " SET " in others
+def _skips_duplicates(step: Step) -> bool:
+    return re.search("CONFLICT.* DO NOTHING", step.text) is not None
 
 
-def _locked_duplicate(difference: Difference, own: str, others: str) -> bool:
-    meets_duplicate = difference.ours.error == "23505" or re.search(
-        "CONFLICT.* DO NOTHING", difference.step.text
+def _meets_duplicate(difference: Difference) -> bool:
+    return difference.ours.error == "23505" or _skips_duplicates(difference.step)
+
+
+def _prompt_duplicate(difference: Difference, past: Past) -> bool:
+    """At REPEATABLE READ, PostgreSQL's ON CONFLICT fails over the version for which it has waited."""
+    ours, plain = difference.ours, difference.plain
+    if (
+        ours.has_waited
+        or not plain.has_waited
+        or not _meets_duplicate(difference)
+        or " SET " not in past.others
+    ):
+        return False
+    fails_after_wait = (
+        "REPEATABLE" in past.own and _skips_duplicates(difference.step) and plain.error == "40001"
     )
+    return fails_after_wait or replace(ours, has_waited=True) == plain
+
+
+def _locked_duplicate(difference: Difference, past: Past) -> bool:
     only_wait_is_added = replace(difference.plain, has_waited=True) == difference.ours
-    return bool(meets_duplicate) and only_wait_is_added and "FOR UPDATE" in others
+    return _meets_duplicate(difference) and only_wait_is_added and "FOR UPDATE" in past.others
+
+
+def _one_version(difference: Difference, past: Past) -> bool:
+    ours, plain = difference.ours, difference.plain
+    lacks_one = (ours.tag, plain.tag) in (("INSERT 0 0", "INSERT 0 1"), ("INSERT 0 1", "INSERT 0 2"))
+    return "INTO inbox" in difference.step.text and ours.has_waited and plain.has_waited and lacks_one
+
+
+def _moved_row_is_free(difference: Difference, past: Past) -> bool:
+    moved = re.search(r"B> UPDATE t SET id = (\S+) .*\nBEGIN\n.*\bid = (-?\d+)", past.scene, re.DOTALL)
+    if not moved or not re.fullmatch("SELECT id FROM t FOR .* SKIP LOCKED", difference.step.text):
+        return False
+    new_key = -int(moved[2]) if moved[1] == "-id" else int(moved[1])
+    return sorted(difference.ours.rows) == sorted([*difference.plain.rows, (new_key,)])
 
 
 RULES = (
+    Rule("no lock on a moved row", "neither finds nor locks the row under its new key", _moved_row_is_free),
+    Rule("one version under a rule", "its later actions see only the new version", _one_version),
     Rule(
         "duplicate without a wait", "not for a change of the existing row's other columns", _prompt_duplicate
     ),
@@ -79,4 +116,5 @@ def rule_for(difference: Difference, steps: Sequence[Step]) -> Rule | None:
     own = "\n".join(step.text for step in steps[began:at] if step.session == session)
     first = min(_transaction_at(steps, name, began) for name in {step.session for step in steps})
     others = "\n".join(step.text for step in steps[first:at] if step.session != session)
-    return next((rule for rule in RULES if rule.applies(difference, own, others)), None)
+    past = Past(own, others, as_text(steps[:at]).rpartition("B> BEGIN")[2])
+    return next((rule for rule in RULES if rule.applies(difference, past)), None)

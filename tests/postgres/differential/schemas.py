@@ -35,6 +35,7 @@ ON_DEMAND = {
         "EXECUTE statement; RETURN 'done'; EXCEPTION WHEN integrity_constraint_violation THEN RETURN SQLSTATE",
     ),
     "members(": _function("members(int) RETURNS SETOF t STABLE", "RETURN QUERY SELECT * FROM t WHERE v = $1"),
+    "tally(": _function("tally(int) RETURNS int", "RETURN (SELECT sum(id) FROM t WHERE v = $1)"),
     "opened(": _function(
         "opened(name refcursor, query text) RETURNS refcursor", "OPEN name FOR EXECUTE query; RETURN name"
     ),
@@ -57,7 +58,10 @@ ON_OTHER_ROWS = (
     ("BEFORE INSERT", "NEW.n := (SELECT count(*) FROM t WHERE number(s) > 3)"),
     ("BEFORE INSERT", "DELETE FROM t WHERE v = NEW.v AND id % 3 = 0"),
     ("BEFORE INSERT", "UPDATE t SET n = n + 1 WHERE k = NEW.k; IF FOUND THEN RETURN NULL; END IF"),
-    ("AFTER INSERT", "DELETE FROM t WHERE v = NEW.v AND id >= NEW.id AND ctid <> NEW.ctid"),
+    (
+        "AFTER INSERT",
+        "DELETE FROM t WHERE v = NEW.v AND id >= NEW.id AND (tableoid, ctid) <> (TG_RELID, NEW.ctid)",
+    ),
     ("AFTER INSERT OR UPDATE", f"{SEEN} t WHERE id = NEW.id AND ctid <> NEW.ctid"),
     ("AFTER INSERT", "UPDATE t SET n = n + 1 WHERE id = NEW.id - 1"),
     ("AFTER INSERT", "IF (SELECT count(*) FROM t WHERE v = NEW.v) = 7 THEN RAISE 'full'; END IF"),
@@ -142,6 +146,8 @@ class Schema:
                 "", " ON DELETE CASCADE ON UPDATE CASCADE", " ON DELETE SET NULL", " INITIALLY DEFERRED"
             )
             made.append(f"ALTER TABLE c ADD FOREIGN KEY (parent) REFERENCES t (id){action}")
+        if dice.chance(0.15):
+            made.append("ALTER TABLE t ADD CHECK (up % 4 <> 0)")
         if self.has_plain_second_key and dice.chance(0.3):
             action = dice.pick("", " ON DELETE SET NULL")
             made.append(f"ALTER TABLE t ADD FOREIGN KEY (up) REFERENCES t (k){action}")

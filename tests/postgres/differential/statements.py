@@ -100,6 +100,29 @@ class Statements:
     def insert(self, rows: list[Row] | None = None) -> str:
         return f"INSERT INTO {INTO} {values(rows or self.rows(self.dice.pick(1, 2, 3, 5), 0.15))}"
 
+    def computed_insert(self) -> str:
+        """A function runs between the rows, and reads or writes their table."""
+        write = f"UPDATE t SET n = n + 1 WHERE {self.one()}"
+        call = self.dice.pick(
+            f"tally({self.group()})",
+            "(SELECT count(*) FROM members(v))",
+            "number(s)",
+            "s::int",
+            f"length(attempt('{write}'))",
+        )
+        rows = self.rows(3, 0.2)
+        if self.dice.chance(0.5):
+            return f"{self.insert(rows)} RETURNING id, {call}"
+        return f"INSERT INTO t SELECT id, k, v, s, up::int, {call} FROM ({values(rows)}) r (id, k, v, s, up)"
+
+    def joined_update(self) -> str:
+        source = self.dice.pick(
+            f"FROM (SELECT id, v FROM t WHERE {self.several()}) u WHERE t.id = u.id + {self.dice.pick(0, 1)}",
+            f"WHERE ctid = ANY (ARRAY(SELECT ctid FROM {self.schema.leaves[0]} WHERE {self.several()})) AND id > 0",
+            f"WHERE id = ANY (ARRAY(SELECT id FROM t ORDER BY {self.order()} LIMIT 3 FOR UPDATE SKIP LOCKED))",
+        )
+        return f"UPDATE t SET {NEXT_GROUP} {source}{self._returning()} {ANY_ORDER}"
+
     def copy(self, rows: list[Row] | None = None) -> str:
         lines = [",".join(map(str, row)).replace("None", "") for row in rows or self.rows(3, 0.2)]
         return "\n".join([f"COPY {INTO} FROM STDIN (FORMAT csv)", *lines])
@@ -176,7 +199,7 @@ class Statements:
         return self.dice.pick(
             self.insert, self.insert, self.upsert, self.upsert, self.merge, self.update_one, self.move_one,
             self.delete_one, self.update_several, self.update_several, self.move_several, self.delete_several,
-            self.loop, self.refer, self.through_view,
+            self.loop, self.refer, self.through_view, self.computed_insert, self.joined_update,
         )()  # fmt: skip
 
     def caught(self, statement: str) -> str:

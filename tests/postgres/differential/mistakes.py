@@ -1,0 +1,101 @@
+"""Mistakes for a copy of the extension's sources, one of each kind that the scripts are made to find.
+
+One copy has them all, so that one build and one node serve. A session makes the mistake that its setting names.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+from psycopg2.extensions import make_dsn
+
+from ourodb.server.postgres.library import SOURCES
+
+SETTING = "planted.mistake"
+HEAD = f"""#include "postgres.h"
+#include "utils/guc.h"
+#define IS_PLANTED(name) (strcmp(GetConfigOption("{SETTING}", true, false) ?: "", name) == 0)
+"""
+
+
+@dataclass(frozen=True)
+class Mistake:
+    """Replaces each ``right`` in a file. In ``wrong``, ``@`` is that text, and ``PLANTED`` the setting's choice."""
+
+    name: str
+    seed: int
+    file: str
+    right: str
+    wrong: str
+
+    def url(self, url: str) -> str:
+        return make_dsn(url, options=f"-c {SETTING}={self.name}")
+
+
+MISTAKES = (
+    Mistake(
+        "nested_statement_precedes_claims", 185, "statement.c", "\n    claims_settle();", "\nif (!PLANTED) @"
+    ),
+    Mistake(
+        "later_error_hides_duplicate", 2248, "claims.c", "!is_about_a_row(geterrcode())", "(PLANTED || @)"
+    ),
+    Mistake(
+        "caught_error_frees_repairs",
+        1,
+        "transaction.c",
+        "buffer_roll_back(first);",
+        "@ if (PLANTED) gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);",
+    ),
+    Mistake(
+        "full_batch_loses_a_repair",
+        1,
+        "repairs.c",
+        "if (repairs->entry_count == REPAIR_ENTRIES_MAX)",
+        "@ repairs->entry_count -= PLANTED; @",
+    ),
+    Mistake("row_in_file_gets_two_ctids", 10, "ctids.c", "keeping != KEEP_ROW", "(!PLANTED && @)"),
+    Mistake("current_of_stays_at_old_key", 12, "moves.c", "!write->moved_to", "(PLANTED || @)"),
+    Mistake(
+        "cursor_sees_later_writes",
+        46,
+        "buffer.c",
+        "write->seen_from > command",
+        "@ && !(PLANTED && write->older)",
+    ),
+    Mistake("rule_reads_outdated_entry", 817, "cursor.c", "row->has_own_entries", "!PLANTED && @"),
+    Mistake("waiter_takes_delete_for_move", 15, "moves.c", "corrections[0].value.data", "!PLANTED && @"),
+    Mistake(
+        "waiter_overwrites_newer_row", 111, "changes.c", "row_is_version(row, now.value)", "(PLANTED || @)"
+    ),
+    Mistake("view_locks_unchanged_rows", 329, "advice.c", "!is_view", "(PLANTED || @)"),
+    Mistake("upsert_reports_an_insert", 8, "changes.c", "ctid_was_locked(old)", "!PLANTED && @"),
+    Mistake(
+        "savepoint_keeps_a_write",
+        0,
+        "buffer.c",
+        "set_write(space, space->undo->item, space->undo->write);",
+        "if (!PLANTED || !space->undo->write) @",
+    ),
+    Mistake("full_page_ends_scan", 2, "transaction.c", "if (count < room)", "if (PLANTED || count < room)"),
+    Mistake(
+        "large_copy_loses_an_index",
+        16,
+        "copying.c",
+        "move_to_new_space(index);",
+        "if (PLANTED) build_new_space(index); else @",
+    ),
+)
+
+
+def plant(folder: Path) -> Path:
+    """Copy the sources there, with all mistakes."""
+    shutil.copytree(SOURCES, folder, dirs_exist_ok=True)
+    for mistake in MISTAKES:
+        path = folder / mistake.file
+        text = path.read_text().removeprefix(HEAD)
+        assert mistake.right in text, f"{mistake.file} has changed, and {mistake.name} needs another place"
+        wrong = mistake.wrong.replace("PLANTED", f'IS_PLANTED("{mistake.name}")').replace("@", mistake.right)
+        path.write_text(HEAD + text.replace(mistake.right, wrong))
+    return folder

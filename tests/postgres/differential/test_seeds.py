@@ -1,0 +1,65 @@
+"""Fixed seeds give PostgreSQL's outcomes, and find each planted mistake."""
+
+import pytest
+from tests.postgres.differential.comparison import Difference
+from tests.postgres.differential.generator import script_of
+from tests.postgres.differential.mistakes import MISTAKES, plant
+from tests.postgres.differential.player import Outcome
+from tests.postgres.differential.rules import RULES, rule_for
+from tests.postgres.differential.scripts import as_text, parse
+from tests.postgres.differential.verdicts import Judge
+from tests.postgres.tiny import ROOT, tiny_cluster
+
+
+@pytest.fixture(scope="module")
+def planted(postgres_programs, plain_postgres, tmp_path_factory):
+    with tiny_cluster(sources=plant(tmp_path_factory.mktemp("planted"))) as ring:
+        yield Judge(ring.postgres_url(), plain_postgres.url(plain_postgres.new_database()))
+
+
+@pytest.mark.parametrize(("server", "seeds"), [("url", range(100, 116)), ("tiny_url", range(116, 124))])
+def test_seeds_give_postgresqls_outcomes(request, plain_url, server, seeds):
+    judge, waits = Judge(request.getfixturevalue(server), plain_url), 0
+    for seed in seeds:
+        verdict = judge.verdict(script_of(seed))
+        assert not verdict.difference, f"seed {seed}: {verdict.difference}"
+        waits += verdict.counts["waits"]
+    assert waits
+
+
+@pytest.mark.parametrize("seed", sorted({mistake.seed for mistake in MISTAKES}))
+def test_a_mistakes_seed_passes_without_it(planted, seed):
+    difference = planted.verdict(script_of(seed)).difference
+    assert not difference, str(difference)
+
+
+@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
+def test_a_seed_finds_the_mistake(planted, mistake):
+    verdict = Judge(mistake.url(planted.url), planted.plain_url).verdict(script_of(mistake.seed))
+    assert verdict.difference, f"look for another seed with --plant {mistake.name}"
+
+
+def test_shrinking_keeps_only_what_the_difference_needs(plain_url):
+    steps = parse("SELECT 1\nCREATE TABLE t AS SELECT pg_backend_pid()\nSELECT 2\nTABLE t\nSELECT 3")
+    judge = Judge(plain_url, plain_url)
+    assert judge.shrink(steps, judge.verdict(steps).difference)[0] == [steps[1], steps[3]]
+
+
+def test_a_saved_seed_replays_the_same_steps():
+    for seed in range(20):
+        saved = parse(as_text(script_of(seed)))
+        assert list(map(vars, saved)) == list(map(vars, script_of(seed)))
+
+
+def test_the_manual_states_each_rule():
+    manual = " ".join((ROOT / "docs/applications/postgresql.md").read_text().split())
+    assert not [rule.quotation for rule in RULES if rule.quotation not in manual]
+
+
+@pytest.mark.parametrize(
+    ("then", "is_explained"), [("", True), ("B> COMMIT\nB> BEGIN\nB> DELETE FROM t\n", False)]
+)
+def test_a_rule_needs_its_cause_in_an_overlapping_transaction(then, is_explained):
+    steps = parse(f"B> BEGIN\nB> UPDATE t SET id = 2\n{then}DELETE FROM t")
+    ours = Outcome(error="40001", message="Another transaction changed the row's primary key.")
+    assert bool(rule_for(Difference(steps[-1], ours, Outcome("DELETE 0")), steps)) == is_explained
