@@ -115,6 +115,8 @@ class Schema:
         self.is_partitioned = dice.chance(0.2)
         self.leaves = ("t1", "t2") if self.is_partitioned else ("t",)
         self.key = dice.pick("PRIMARY KEY", "PRIMARY KEY", "PRIMARY KEY", "UNIQUE")
+        # A deferred check locks at the holder's commit, where the waiter may hold the row.
+        self.late_check = " DEFERRABLE" if is_shared else " INITIALLY DEFERRED"
         self.second_key = "UNIQUE (k)"
         if not is_shared and not self.is_partitioned and dice.chance(0.3):
             self.second_key = dice.pick("UNIQUE (k) DEFERRABLE", "EXCLUDE (k WITH =)")
@@ -143,7 +145,7 @@ class Schema:
         made = [self.index(name) for name in INDEXES if dice.chance(0.9 if name == "by_v" else 0.3)]
         if dice.chance(0.4):
             action = dice.pick(
-                "", " ON DELETE CASCADE ON UPDATE CASCADE", " ON DELETE SET NULL", " INITIALLY DEFERRED"
+                "", " ON DELETE CASCADE ON UPDATE CASCADE", " ON DELETE SET NULL", self.late_check
             )
             made.append(f"ALTER TABLE c ADD FOREIGN KEY (parent) REFERENCES t (id){action}")
         if dice.chance(0.15):
