@@ -153,6 +153,7 @@ def test_options_that_promise_too_much_get_warnings(secured):
         ("port = 1", "The node sets it"),
         ('"OuroDB".demands_tls = off', "The node sets it"),
         ("pre_auth_delay = 60", "--postgres-settings"),
+        ("dynamic_library_path = '/opt'", "--postgres-settings"),
         ("shared_preload_libraries = auto_explain", "other libraries"),
         ("ourodb.hba = '# none'", "has no rule"),
         (f"ourodb.hba = '{OWNER}\nhost all all all guess'", "line 2 of ourodb.hba: invalid authentication"),

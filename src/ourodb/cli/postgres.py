@@ -1,11 +1,13 @@
 """``ouro install-postgres``: fetches the PostgreSQL that ``--postgres`` needs."""
 
+import sys
+from contextlib import suppress
 from typing import Annotated
 
 import typer
 
 from ourodb.cli.arguments import AsJson
-from ourodb.cli.output import refuse, say_result
+from ourodb.cli.output import refuse, say, say_result
 from ourodb.errors import ConfigurationProblem
 
 
@@ -22,9 +24,21 @@ def install_postgres(
 ) -> int:
     """Fetch conda-forge's PostgreSQL for --postgres, and build our extension for it."""
     from ourodb.cli.postgres_setup import build_extension
-    from ourodb.server.postgres.programs import MAJOR, added_packages, fetch_programs
+    from ourodb.server.postgres.programs import (
+        INSTALLED,
+        MAJOR,
+        added_packages,
+        fetch_programs,
+        find_programs,
+    )
 
     names = " ".join(extensions or ()).replace(",", " ").lower().split()
+    with suppress(ConfigurationProblem):
+        if not ((own := find_programs()).parent / INSTALLED).exists():
+            say(
+                f"Nodes prefer the fetched PostgreSQL. To keep yours and its extensions: --postgres-bin {own}",
+                sys.stderr,
+            )
     try:
         programs = fetch_programs(["pgvector" if name == "vector" else name for name in names])
         library = build_extension(programs)

@@ -25,6 +25,7 @@ OWN_OPTIONS: Final = (
 """Options of ``ouro serve`` that ``up`` sets for each node itself."""
 TLS_FILES: Final = ("tls_cert", "tls_key", "tls_ca")
 PATHS: Final = ("config", "postgres_bin", *TLS_FILES)
+LOGIN_RULES: Final = "ourodb.hba"
 PROTECTIONS: Final = ("auth", "postgres_password", "tls_cert", "tls_ca", "tls_clients")
 
 
@@ -63,7 +64,7 @@ def merged(remembered: Sequence[str], new: Sequence[str], forget: Sequence[str] 
     """Return the ring's next options.
 
     Raises:
-        LayoutError: there is no such option to forget, or another ``--config`` would silently open the ring.
+        LayoutError: there is no such option to forget, or a new value would silently open the ring.
     """
     kept = _by_name(remembered, f"in the ring's {PLAN}")
     dropped = [name.strip(" -").replace("-", "_") for names in forget for name in names.split(",")]
@@ -77,6 +78,15 @@ def merged(remembered: Sequence[str], new: Sequence[str], forget: Sequence[str] 
         dropped += [*TLS_FILES, "tls", "tls_clients"]
     given = {name: _absolute(name, value) for name, value in _by_name(new).items()}
     options = _as_words({name: value for name, value in kept.items() if name not in dropped} | given)
+    settings = kept.get("postgres_settings", "") if "postgres_settings" not in dropped else ""
+    if (
+        LOGIN_RULES in settings.lower()
+        and LOGIN_RULES not in given.get("postgres_settings", settings).lower()
+    ):
+        raise LayoutError(
+            f"after --: these --postgres-settings replace some with {LOGIN_RULES}; set it again, or add"
+            " --forget postgres-settings"
+        )
     if "config" in given and "config" not in dropped:
         before, after = config_of(remembered).chosen(), config_of(options).chosen()
         for name in PROTECTIONS:

@@ -37,8 +37,6 @@ def objection(node: Member, one: Candidate) -> str:
     """Why a node shouldn't get the server, even on request; may be empty."""
     if one.state == DOWN:
         return "is down"
-    if one.problem:
-        return f"couldn't start PostgreSQL: {one.problem}"
     if is_leaving(node, one.id):
         return "is leaving the cluster"
     return "is slow" if one.id in node.peers.slow else ""
@@ -51,7 +49,7 @@ def best_heir(node: Member, *, must_be_fit: bool) -> NodeId:
         for one in candidates(node)
         if one.id != node.peers.me
         and one.state == STANDBY
-        and not objection(node, one)
+        and not (one.problem or objection(node, one))
         and not (must_be_fit and one.gave_up)
     ]
     return min(ranked)[-1] if ranked else NOBODY
@@ -67,6 +65,7 @@ def checked_heir(node: Member, wanted: NodeId) -> NodeId:
             f"no other node can take over; `ouro handover {node.peers.me}` restarts PostgreSQL where it is"
         )
     found = next((one for one in candidates(node) if one.id == heir), None)
+    # Only another start shows whether the operator has mended what failed the last one.
     reason = "runs without --postgres" if found is None else objection(node, found)
     if reason and heir != node.peers.me:
         raise InvalidRequest(f"node {heir} can't take over: it {reason}")

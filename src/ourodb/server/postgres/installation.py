@@ -105,7 +105,8 @@ class Installation:
                     self.write_certificates(folder, self.tls.pems)
                 folder.add_library(self._library, self.account)
                 problem = problem_of(self._chosen) if self._chosen else ""
-                if problem and not problem_of({}):
+                # Another node's server may hold all huge pages of the machine, and free them later.
+                if problem and problem_of(self._chosen | {"huge_pages": "try"}) and not problem_of({}):
                     raise ConfigurationProblem(f"--postgres-settings: PostgreSQL doesn't start: {problem}")
                 return problem
         finally:

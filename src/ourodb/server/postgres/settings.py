@@ -48,7 +48,15 @@ RESERVED: Final = ("ourodb.*", "unix_socket_*", "data_directory", "hba_file", "s
 """Patterns for what no operator sets, beside ``own_settings``. The two above are free."""
 USELESS: Final = ("archive_*", "synchronous_standby_names", "summarize_wal", "recovery_*", "restore_command")
 """These promise copies from PostgreSQL's own log, which has no rows."""
-LOCAL: Final = ("ssl_*_file", "ssl_crl_dir", "ident_file", "external_pid_file", "*_auth_delay")
+LOCAL: Final = (
+    "ssl_*_file",
+    "ssl_crl_dir",
+    "ident_file",
+    "external_pid_file",
+    "*_auth_delay",
+    "dynamic_library_path",
+    "extension_control_path",
+)
 """ALTER SYSTEM refuses these: they name a machine's files, or make a server look as if it hangs."""
 ASSIGNMENT: Final = re.compile(r"([a-z_][\w.]*)=(.*)", re.IGNORECASE | re.DOTALL)
 

@@ -5,6 +5,7 @@
 #include "libraries.h"
 
 #include "files.h"
+#include "refusals.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -18,7 +19,7 @@
 #include "storage/fd.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/guc.h"
+#include "utils/guc_tables.h"
 #include "utils/syscache.h"
 
 #define NOTES_FILE "ourodb_libraries"
@@ -120,6 +121,9 @@ void libraries_check(void) {
 }
 
 void libraries_check_available(const char *extension) {
+    /* No later server would find the library, and so none would start. */
+    if (find_option("dynamic_library_path", false, false, ERROR)->source > PGC_S_ARGV)
+        refuse("an extension from a session's own dynamic_library_path", "Give it to each node with --postgres-settings.");
     const char *package = package_of(extension);
     if (!package || extension_file_exists(extension) || OidIsValid(get_extension_oid(extension, true))) return;
     ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("extension \"%s\" is not available", extension),
