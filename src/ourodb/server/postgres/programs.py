@@ -95,7 +95,7 @@ def locked(folder: Path) -> Iterator[None]:
 
 def locale_environment() -> dict[str, str]:
     """Tells ``extension/locale_files.c`` where the fetched locales are, or will be."""
-    return {"OURODB_LOCALE_ARCHIVES": f"{cache_folder().absolute() / LOCALES}:{MACHINE_CACHE / LOCALES}"}
+    return {"FETCHED_LOCALE_ARCHIVES": f"{cache_folder().absolute() / LOCALES}:{MACHINE_CACHE / LOCALES}"}
 
 
 def _tell_stderr(line: str) -> None:

@@ -18,7 +18,7 @@
 #define SOURCES_LIST "/usr/share/i18n/SUPPORTED"
 
 /* installation.py sets it to the paths where a fetched archive may be, with colons between them. */
-#define ARCHIVES_VARIABLE "OURODB_LOCALE_ARCHIVES"
+#define ARCHIVES_VARIABLE "FETCHED_LOCALE_ARCHIVES"
 
 #define ARCHIVE_MAGIC 0xde020109
 
