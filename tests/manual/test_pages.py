@@ -54,8 +54,11 @@ OPTIONS_OF_OTHERS = {
     "--sizes",
     "--url",
     "--sanitizers",
+    "--tiny",
+    "--replay",
+    "--plant",
 }
-"""Of Docker, of pg_dump, of the plugin for pytest, of ``ourodb.sim.scale`` and ``tests.postgres.suites``."""
+"""Of Docker, of pg_dump, of the plugin for pytest, of ``ourodb.sim.scale`` and the tools in tests/postgres."""
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)")
 SOURCE = re.compile(r"(?<![\w/.-])(?:benchmarks|deploy|docs|requirements|tests)/[\w./-]*\w")
 
