@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.harness.authorities import hide_authorities
 from tests.postgres.suites import django, isolation, regression, short_regression, sqlalchemy
-from tests.postgres.suites.servers import SANITIZING_COMPILER, Server, three_nodes
+from tests.postgres.suites.servers import SANITIZING_COMPILER, Server, own_nodes
 
 from ourodb.server.postgres.programs import fetch_programs
 
@@ -46,7 +46,7 @@ def holds(name: str, given: argparse.Namespace) -> bool:
     folder.mkdir(parents=True, exist_ok=True)
     plain = suite.baseline(given.only)
     print(f"{name} on OuroDB", flush=True)
-    nodes = three_nodes(given.range_mb, folder, is_tiny=given.tiny)
+    nodes = own_nodes(given.range_mb, folder, is_tiny=given.tiny)
     with nullcontext(Server(given.url)) if given.url else nodes as server:
         ours = suite.run(server, given.only)
         (folder / "outcomes.json").write_text(json.dumps(ours, indent=0))

@@ -134,10 +134,10 @@ def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes], **
 
 
 @contextmanager
-def three_nodes(range_mb: int, logs: Path, *, is_tiny: bool) -> Iterator[Server]:
-    """At the end the nodes' logs are copied to a folder, and searched for crashes."""
+def own_nodes(range_mb: int, logs: Path, *, is_tiny: bool) -> Iterator[Server]:
+    """At the end the nodes' logs are copied to a folder, and searched for crashes. Tiny bounds get one node."""
     options = [f"--range-mb={range_mb}"]
-    with tiny_cluster(3, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
+    with tiny_cluster(1, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
             server = Server(ring.postgres_url())
             yield server

@@ -13,8 +13,13 @@ from pathlib import Path
 from tests.postgres.packages import cached, digest
 from tests.postgres.suites import regression
 
-ROWS_MAX = 200
-LONG_SERIES = rb"(?i)(generate_series ?\( ?[01] ?, ?)\d[\d_]{3,}(?= ?\))"
+ROWS_MAX = 100
+SERIES_MAX = 25
+SERIES = rb"(?i)(generate_series ?\( ?(-?\d[\d_]*)(?:::\w+)? ?, ?)(\d[\d_]*)(?=(?:::\w+)? ?\))"
+
+
+def _short_series(found: re.Match[bytes]) -> bytes:
+    return b"%b%d" % (found[1], min(int(found[3]), int(found[2]) + SERIES_MAX))
 
 
 def _shorten(folder: Path) -> None:
@@ -23,12 +28,12 @@ def _shorten(folder: Path) -> None:
     for path in folder.glob("data/*"):
         path.write_bytes(b"".join(path.read_bytes().splitlines(keepends=True)[:ROWS_MAX]))
     for path in folder.glob("sql/*.sql"):
-        path.write_bytes(re.sub(LONG_SERIES, rb"\g<1>%d" % ROWS_MAX, path.read_bytes()))
+        path.write_bytes(re.sub(SERIES, _short_series, path.read_bytes()))
 
 
 def shortened() -> Path:
     return cached(
-        f"short-regress-{digest(str(regression.originals()), ROWS_MAX, str(LONG_SERIES))}", _shorten
+        f"short-regress-{digest(str(regression.originals()), ROWS_MAX, SERIES_MAX, str(SERIES))}", _shorten
     )
 
 

@@ -141,6 +141,9 @@ ALTER TABLE stock ADD EXCLUDE USING gist (int4range(count, count + 1) WITH &&)
 COPY stock FROM STDIN (FORMAT csv)
     9,x,50
     1,y,60
+COPY stock FROM STDIN (FORMAT csv)
+    9,x,1
+    1,y,60
 COPY stock FROM STDIN
 CREATE RULE keep AS ON DELETE TO stock DO INSTEAD NOTHING
 ALTER TABLE stock ADD note text
@@ -155,6 +158,10 @@ B> BEGIN; INSERT INTO stock VALUES (9, 'x')
 INSERT INTO stock VALUES (8, 'x'), (2, 'y') ON CONFLICT (id) DO UPDATE SET count = 0
 B> UPDATE stock SET count = 50 WHERE id = 2
 B> ROLLBACK""",
+    "a cursor doesn't lock a row that its transaction has changed since": """
+BEGIN; DECLARE mine CURSOR FOR SELECT id FROM stock WHERE id < 3 FOR UPDATE
+UPDATE stock SET count = 0 WHERE id = 1; FETCH ALL mine
+B> SELECT id FROM stock FOR KEY SHARE SKIP LOCKED""",
     "a view's trigger leaves the rows alone": """
 CREATE VIEW front AS TABLE stock
 CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END'

@@ -93,8 +93,11 @@ static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *
     for (; own && !row_is_version(row, own->value); own = own->older) successor = own;
     if (own && own->seen_from > attempt->command) return TM_Invisible;
     TM_Result result = TM_Ok;
-    if (own) result = take_own(attempt, item);
-    else if (!space_is_private(buffer_space(row.key))) result = take_stored(attempt, successor != NULL, failure);
+    /* The plan skips a version that the transaction has ended, so its lock stays as weak as it is. */
+    Attempt needed = *attempt;
+    if (successor) needed.mode = LockTupleKeyShare;
+    if (own) result = take_own(&needed, item);
+    else if (!space_is_private(buffer_space(row.key))) result = take_stored(&needed, successor != NULL, failure);
     if (result != TM_Ok) return result;
     if (successor) {
         failure->xmax = GetCurrentTransactionId();
@@ -140,6 +143,13 @@ static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
     return row_in(put_row(table, key, row_new_head(), slot, command));
 }
 
+/* It joins the buffer with its first entry. Before, it could hide a stored row from the checks of earlier rows. */
+static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) {
+    pgstat_count_heap_insert(table, 1);
+    Bytes value = row_value(row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), RelationGetDescr(table), command);
+    return (Row){primary_key_of(shape_of_table(table)->primary, slot), value};
+}
+
 void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
                    struct BulkInsertStateData *bulk) {
     if (bulk && copying_line() > 0) {
@@ -163,14 +173,11 @@ void change_insert_many(Relation table, TupleTableSlot **slots, int count, Comma
     TableShape *shape = shape_of_table(table);
     if (shape->has_exclusion) keeping = KEEP_IDENTITY;
     for (int i = 0; i < count; i++) {
-        rows[i] = insert_row(table, slots[i], command);
-        /* The check of the batch's first row already meets the later ones. */
-        BufferItem *item = shape->has_exclusion && shape->primary ? buffer_find(rows[i].key) : NULL;
-        if (item) claim_written(table, shape->primary, item, item->write);
+        rows[i] = shape->has_exclusion && shape->primary ? pending_row(table, slots[i], command)
+                                                         : insert_row(table, slots[i], command);
         ItemPointerData ctid = keeping == KEEP_NONE ? display_ctid(display, i) : ctid_keep(table, rows[i], keeping);
         stamp(table, slots[i], ctid, command, false);
     }
-    if (shape->has_exclusion) claims_settle();
     scratch_end();
 }
 

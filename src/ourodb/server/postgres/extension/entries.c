@@ -182,9 +182,13 @@ void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values,
 
 static void put_entry(Relation table, IndexShape *shape, const Datum *values, const bool *nulls, Row row) {
     BufferItem *item = buffer_find(row.key);
-    Write *write = item->write;
-    /* A later row of COPY's batch may have the same key. */
-    while (!row_is_version(row, write->value)) write = write->older;
+    Write *write = item ? item->write : NULL;
+    /* A later row of COPY's batch may have the same key, or this one may be pending (changes.c). */
+    while (write && !row_is_version(row, write->value)) write = write->older;
+    if (!write) {
+        item = buffer_put(row.key, row.value, row_fields(row.value).t_field3.t_cid + 1);
+        write = item->write;
+    }
     if (shape->has_entries) {
         Bytes key = key_of_entry(shape, key_of_values(shape, values, nulls), nulls, row.key);
         Row owner = shape->is_strict && shape->is_invalid ? claim_or_find(table, shape, key) : (Row){0};

@@ -55,11 +55,13 @@ Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns) {
     return copy;
 }
 
-bool row_is_own(Bytes value) {
+HeapTupleFields row_fields(Bytes value) {
     HeapTupleFields fields;
     memcpy(&fields, value.data + sizeof(RowHead), sizeof fields);
-    return TransactionIdIsCurrentTransactionId(fields.t_xmin);
+    return fields;
 }
+
+bool row_is_own(Bytes value) { return TransactionIdIsCurrentTransactionId(row_fields(value).t_xmin); }
 
 void row_mark_after_move(Bytes value) { ((RowHead *)value.data)->birth |= BIRTH_AFTER_MOVE; }
 

@@ -55,6 +55,9 @@ Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId comm
 /* The same version of a row, with the same xmin, in another tuple. */
 Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns);
 
+/* The transaction and the command that wrote the version. */
+HeapTupleFields row_fields(Bytes value);
+
 /* Whether this transaction wrote the version. */
 bool row_is_own(Bytes value);
 
