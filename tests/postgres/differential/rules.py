@@ -12,11 +12,12 @@ from tests.postgres.differential.scripts import Step, as_text
 
 @dataclass(frozen=True)
 class Past:
-    """The statements before a step: of its transaction, of others' overlapping ones, and all since B last began."""
+    """The statements before a step: of its transaction, of others' overlapping ones, since B last began, and all."""
 
     own: str
     others: str
     scene: str
+    script: str
 
 
 @dataclass(frozen=True)
@@ -70,7 +71,9 @@ def _prompt_duplicate(difference: Difference, past: Past) -> bool:
 
 def _locked_duplicate(difference: Difference, past: Past) -> bool:
     only_wait_is_added = replace(difference.plain, has_waited=True) == difference.ours
-    return _meets_duplicate(difference) and only_wait_is_added and "FOR UPDATE" in past.others
+    may_skip = re.search(r"THEN RETURN NULL; END IF.*\n.*BEFORE UPDATE", past.script)
+    is_locked = "FOR UPDATE" in past.others or (may_skip and re.search("SET (id|k) =", past.others))
+    return _meets_duplicate(difference) and only_wait_is_added and bool(is_locked)
 
 
 def _one_version(difference: Difference, past: Past) -> bool:
@@ -93,7 +96,11 @@ RULES = (
     Rule(
         "duplicate without a wait", "not for a change of the existing row's other columns", _prompt_duplicate
     ),
-    Rule("duplicate of a locked row", "also waits for `FOR UPDATE`", _locked_duplicate),
+    Rule(
+        "duplicate of a locked row",
+        "`FOR UPDATE` and for a key's change that a trigger has skipped",
+        _locked_duplicate,
+    ),
     Rule("changed primary key", "a row whose primary key another transaction has changed", _changed_key),
     Rule("deleted unique value", "inserts a unique value that was deleted since", _deleted_value),
 )
@@ -116,5 +123,5 @@ def rule_for(difference: Difference, steps: Sequence[Step]) -> Rule | None:
     own = "\n".join(step.text for step in steps[began:at] if step.session == session)
     first = min(_transaction_at(steps, name, began) for name in {step.session for step in steps})
     others = "\n".join(step.text for step in steps[first:at] if step.session != session)
-    past = Past(own, others, as_text(steps[:at]).rpartition("B> BEGIN")[2])
+    past = Past(own, others, as_text(steps[:at]).rpartition("B> BEGIN")[2], as_text(steps[:at]))
     return next((rule for rule in RULES if rule.applies(difference, past)), None)
