@@ -49,8 +49,11 @@ def _skips_duplicates(step: Step) -> bool:
     return re.search("CONFLICT.* DO NOTHING", step.text) is not None
 
 
-def _meets_duplicate(difference: Difference) -> bool:
-    return difference.ours.error == "23505" or _skips_duplicates(difference.step)
+def _meets_duplicate(difference: Difference, past: Past) -> bool:
+    """A trigger of an insert may meet one too, and catch its error."""
+    catches = re.search(r"WHEN unique_violation.*\n.* INSERT ON t", past.script)
+    in_trigger = catches and re.match("COPY t|INSERT INTO t", difference.step.text)
+    return difference.ours.error == "23505" or _skips_duplicates(difference.step) or bool(in_trigger)
 
 
 def _prompt_duplicate(difference: Difference, past: Past) -> bool:
@@ -59,7 +62,7 @@ def _prompt_duplicate(difference: Difference, past: Past) -> bool:
     if (
         ours.has_waited
         or not plain.has_waited
-        or not _meets_duplicate(difference)
+        or not _meets_duplicate(difference, past)
         or " SET " not in past.others
     ):
         return False
@@ -73,7 +76,7 @@ def _locked_duplicate(difference: Difference, past: Past) -> bool:
     only_wait_is_added = replace(difference.plain, has_waited=True) == difference.ours
     may_skip = re.search(r"THEN RETURN NULL; END IF.*\n.*BEFORE UPDATE", past.script)
     is_locked = "FOR UPDATE" in past.others or (may_skip and re.search("SET (id|k) =", past.others))
-    return _meets_duplicate(difference) and only_wait_is_added and bool(is_locked)
+    return _meets_duplicate(difference, past) and only_wait_is_added and bool(is_locked)
 
 
 def _one_version(difference: Difference, past: Past) -> bool:
