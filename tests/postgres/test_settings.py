@@ -203,7 +203,7 @@ def test_rules_by_network_and_certificate(secured, tmp_path):
     assert "no pg_hba.conf entry" in login(secured, "bob")
     assert "requires TLS" in login(secured, sslmode="disable")
     assert "replication connections" in login(secured, replication="true")
-    alter(secured, "RESET ourodb.hba")
+    alter(secured, "RESET ourodb.hba", "RESET ourodb.ident")
     until(lambda: login(secured, "bob") == "scram-sha-256:bob")
 
 

@@ -69,7 +69,7 @@ def usable_settings(
             if name not in usable and not problem_of(usable | {name: value}):
                 usable[name] = value
     if RULES in stored and RULES not in usable:
-        # The first matching rule counts, so those before a bad one admit nobody whom all would reject.
+        # The first matching rule counts, so those before a bad one admit no client that all would reject.
         rules = stored[RULES].replace("\r\n", "\n").replace("\\\n", "").split("\n")
 
         def first(count: int) -> dict[str, str]:
