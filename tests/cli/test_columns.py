@@ -38,6 +38,12 @@ COPIES = "replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
 Typed = Callable[..., str]
 
 
+def too_wide(text: str) -> list[str]:
+    """A path or a command of pip stays whole on a line of its own, so that it can be copied."""
+    lines = [one for one in text.splitlines() if len(one) > COLUMNS]
+    return [one for one in lines if len(re.sub("`[^`]* install [^`]*`", "COMMAND", one).split()) > 1]
+
+
 class Terminal(io.StringIO):
     def isatty(self) -> bool:
         return True
@@ -61,8 +67,7 @@ def typed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Typed:
                 ended = end.code
         text = CONTROLS.sub("", terminal.getvalue())
         assert ended == code, text
-        # A path that is longer than a line stays whole.
-        assert not [one for one in text.splitlines() if len(one) > COLUMNS and len(one.split()) > 1], text
+        assert not too_wide(text), text
         assert "…" not in text, text
         return text
 
@@ -73,7 +78,8 @@ def test_help_and_errors_of_all_commands_fit(typed: Typed) -> None:
     typed("--help")
     for path, _ in _commands(ROOT):
         assert " ".join(path) in typed("", *path, "--help")
-        if path != ("ring",):
+        # These take what they don't know for a key, or pass it to psql.
+        if path not in (("ring",), ("psql",)):
             assert "--help" in typed("", *path, "--an-option-that-no-command-of-them-all-has-got", code=2)
     for name in INSTEAD:
         typed(name, code=2)
