@@ -114,8 +114,7 @@ def test_what_a_node_says_fits(tmp_path: Path) -> None:
         finally:
             node.terminate()
     os.close(terminal)
-    lines = CONTROLS.sub("", shown.decode()).splitlines()
-    assert not [one for one in lines if len(one) > COLUMNS and len(one.split()) > 1]
+    assert not too_wide(CONTROLS.sub("", shown.decode()))
 
 
 @pytest.fixture
