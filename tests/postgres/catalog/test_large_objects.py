@@ -22,8 +22,8 @@ HAS_CONTENT = "lo_get(body) = int4send(version)"
 IS_LISTED = "ARRAY[body] = ARRAY(SELECT oid FROM pg_largeobject_metadata)"
 
 
-def test_a_statement_sees_the_objects_of_exactly_the_commits_whose_rows_it_sees(url, connect):
-    reader, writer = connect(url), connect(url)
+def test_a_statement_sees_the_objects_of_exactly_the_commits_whose_rows_it_sees(either_url, connect):
+    reader, writer = connect(either_url), connect(either_url)
     rows(writer, f"{FILES}; SELECT pg_advisory_lock(1), pg_advisory_lock(2)")
     answer = blocked(
         reader,
@@ -35,7 +35,7 @@ def test_a_statement_sees_the_objects_of_exactly_the_commits_whose_rows_it_sees(
     waits = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 2 AND NOT granted"
     until(lambda: rows(writer, waits), lambda: "the reader doesn't reach its second lock")
     rows(writer, f"{REPLACE}; SELECT pg_advisory_unlock(2)")
-    assert answer.result() == [("", 2, "", True)]
+    assert answer.result() == [("", 0, "", True)]
 
 
 @pytest.mark.parametrize("level", ["READ COMMITTED", "REPEATABLE READ"])

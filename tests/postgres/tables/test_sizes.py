@@ -14,6 +14,7 @@ from tests.postgres.tables.sessions import outcome, run
 from ourodb.testing import cluster
 
 NOISE = Random(1).randbytes(4000).hex()
+ROWS_OVER_BUFFER = 2200
 COLUMNS = "(id int PRIMARY KEY, u int UNIQUE, padding text STORAGE EXTERNAL)"
 COUNTS = "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM t WHERE u BETWEEN -99999 AND 0)"
 STORAGE = "SELECT pg_relation_filenode('t')"
@@ -51,7 +52,7 @@ def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, conn
     one = connect(url)
     run(one, f"BEGIN; CREATE TABLE t {COLUMNS}; SAVEPOINT s")
     storage = run(one, STORAGE)
-    copy(one, range(600))
+    copy(one, range(ROWS_OVER_BUFFER))
     assert run(one, STORAGE) != storage
     run(one, "ROLLBACK TO s; RELEASE s")
     copy(one, range(400))
@@ -108,7 +109,7 @@ def test_an_older_cursor_never_sees_a_later_build_or_load(url, connect):
         ("TRUNCATE t", ""),
     ]:
         run(one, f"BEGIN; {before}; {declare}")
-        copy(one, range(2 if build else 400))
+        copy(one, range(2 if build else 400 if before else ROWS_OVER_BUFFER))
         assert run(one, f"{build}; SELECT n()") == [(1,)]
         assert outcome(one, "FETCH c") == "0A000"
         run(one, "ROLLBACK")
