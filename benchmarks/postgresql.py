@@ -27,7 +27,7 @@ from loads import FOR_TESTS, processor_s, settle
 from postgres_cluster import replicated
 
 from ourodb.config import SMALL_VARIABLE
-from ourodb.server.postgres.programs import find_programs
+from ourodb.postgres.programs import find_programs
 from ourodb.testing.ring import Ring
 
 CLIENTS: Final = 80

@@ -23,7 +23,7 @@ from typing import Final
 from loads import FOR_TESTS, processor_s
 
 from ourodb.base import limits
-from ourodb.server.postgres.programs import find_programs
+from ourodb.postgres.programs import find_programs
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
 

@@ -33,7 +33,7 @@ WORK: Final = ROOT / "build" / "wheels"
 SETTINGS: Final = tomllib.loads((ROOT / "pyproject.toml").read_text())
 SOURCES: Final = ("pyproject.toml", "setup.py", "mypyc.ini", "MANIFEST.in", "README.md", "LICENSE")
 REQUIREMENTS: Final = [ROOT / "requirements" / name for name in ("runtime.txt", "wheels.txt")]
-EXTENSION: Final = "ourodb/server/postgres/extension/"
+EXTENSION: Final = "ourodb/postgres/extension/"
 EXTENSION_LIBRARY: Final = f"{EXTENSION}ourodb.so"
 
 GLIBC: Final = (2, 28)
@@ -200,7 +200,7 @@ def postgres_extension(target: Target) -> Path | None:
     """Build the extension of PostgreSQL, and return the library; None if the target's headers can't be fetched."""
     sys.path.insert(0, str(ROOT / "src"))
     from ourodb.errors import ConfigurationProblem
-    from ourodb.server.postgres import library, programs
+    from ourodb.postgres import library, programs
 
     try:
         if target.machine == platform.machine():

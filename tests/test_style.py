@@ -31,7 +31,7 @@ SHELL = (
     "connectors",
     "server/net",
     "server/daemon.py",
-    "server/postgres",
+    "postgres",
     "server/sandbox",
     "testing",
     "sql",

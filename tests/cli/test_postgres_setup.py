@@ -9,7 +9,7 @@ import pytest
 from ourodb.cli import postgres_setup
 from ourodb.cli.application import run
 from ourodb.cluster.metadata.upgrade import HOLDS, how_to_upgrade
-from ourodb.server.postgres import programs
+from ourodb.postgres import programs
 
 
 def test_without_a_terminal_only_yes_fetches(

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ourodb.server.postgres.programs import (
+from ourodb.postgres.programs import (
     INSTALLED,
     PACKAGE,
     added_packages,

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Mapping
 
 from tests.harness.virtual_ring import Ring
 
-from ourodb.client.keys import Answer
 from ourodb.cluster.metadata.commands import LeadRange, PlaceRanges, SplitRange, TakeSeat
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
+from ourodb.postgres.key_client import Answer
 from ourodb.replication.ranges.open_transactions import protocol
 from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
 from ourodb.replication.ranges.open_transactions.protocol import MORE, NEW, OK

@@ -20,7 +20,7 @@ from ourodb.base.trust import Trust
 from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.config import Config
-from ourodb.server.postgres.installation import Installation
+from ourodb.postgres.installation import Installation
 from ourodb.testing import cluster
 from ourodb.testing.places import free_network, free_postgres_port
 from ourodb.testing.process import RingError, start_node, until

@@ -11,10 +11,10 @@ import pytest
 import uvloop
 
 from ourodb.base import limits
+from ourodb.postgres.account import Account
+from ourodb.postgres.folder import IMAGE_PIECE_BYTES, IMAGE_PREFIX
+from ourodb.postgres.gateway_socket import GatewaySocket
 from ourodb.replication.ranges.open_transactions import protocol
-from ourodb.server.postgres.account import Account
-from ourodb.server.postgres.folder import IMAGE_PIECE_BYTES, IMAGE_PREFIX
-from ourodb.server.postgres.gateway_socket import GatewaySocket
 from ourodb.testing.ring import Ring
 
 

@@ -20,13 +20,13 @@ import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.nodes import free_port
 
-from ourodb.client.keys import KeyClient
 from ourodb.client.local.authority import NODE
 from ourodb.config import Config
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.installation import Installation
-from ourodb.server.postgres.password import set_password
-from ourodb.server.postgres.stored_settings import SETTINGS_PREFIX
+from ourodb.postgres.installation import Installation
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.password import set_password
+from ourodb.postgres.stored_settings import SETTINGS_PREFIX
 from ourodb.testing import cluster
 from ourodb.testing.process import RingError, until
 from ourodb.testing.ring import Ring

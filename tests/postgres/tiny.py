@@ -14,7 +14,7 @@ from ourodb import cli
 from ourodb.base import limits
 from ourodb.base.children import child_command
 from ourodb.client.local.process import start_detached
-from ourodb.server.postgres import library
+from ourodb.postgres import library
 from ourodb.sim.knobs import OF_SEAT
 from ourodb.testing.ring import Ring, RingNode
 

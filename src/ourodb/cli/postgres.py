@@ -24,7 +24,7 @@ def install_postgres(
 ) -> int:
     """Fetch conda-forge's PostgreSQL for --postgres, and build our extension for it."""
     from ourodb.cli.postgres_setup import build_extension
-    from ourodb.server.postgres.programs import (
+    from ourodb.postgres.programs import (
         INSTALLED,
         MAJOR,
         added_packages,

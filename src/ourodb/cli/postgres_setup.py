@@ -18,8 +18,8 @@ from ourodb.cli.output import agrees, say
 from ourodb.client.admin import AdminClient, AdminError, NoAnswerError
 from ourodb.cluster.gossip.features import RELEASE_4
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.library import find_library
-from ourodb.server.postgres.programs import MAJOR, cache_folder, fetch_programs, find_programs
+from ourodb.postgres.library import find_library
+from ourodb.postgres.programs import MAJOR, cache_folder, fetch_programs, find_programs
 
 START_SECONDS_MAX: Final = 120.0
 LOOK_EVERY_S: Final = 0.25

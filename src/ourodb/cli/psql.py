@@ -35,7 +35,7 @@ from ourodb.client.local.layout import LayoutError
 from ourodb.client.local.ring import PASSWORD_VARIABLE, LocalRing, data_option, ring_around, shown
 from ourodb.config import expanded
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.programs import MAJOR
+from ourodb.postgres.programs import MAJOR
 
 TAKEOVER_SECONDS_MAX: Final = 30.0
 SERVICE: Final = "ourodb"

@@ -48,10 +48,10 @@ from ourodb.cql.schema.virtual import ClientInfo, Row
 from ourodb.errors import ConfigurationProblem, OuroError, YetToHandOver
 from ourodb.node.member import Member
 from ourodb.node.node import Node
+from ourodb.postgres.activity import Activity
 from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
-from ourodb.server.admin.activity import Activity
 from ourodb.server.admin.backup_routes import BackupRoutes
 from ourodb.server.admin.bodies import Scope
 from ourodb.server.admin.handover import Handovers
@@ -94,7 +94,7 @@ from ourodb.storage.engine.inventory import Ascending
 from ourodb.storage.engine.rocks import RocksStore
 
 if TYPE_CHECKING:
-    from ourodb.server.postgres.supervisor import Supervisor
+    from ourodb.postgres.supervisor import Supervisor
 
 log = structlog.get_logger()
 
@@ -163,7 +163,7 @@ class Daemon:
         self._handovers: Handovers | None = None
         self._postgres: Supervisor | None = None
         if config.postgres:
-            from ourodb.server.postgres.installation import Installation
+            from ourodb.postgres.installation import Installation
 
             self._installation = Installation(config, self.tls)
         self.store = RocksStore(
@@ -273,7 +273,7 @@ class Daemon:
 
     def start_postgres(self) -> None:
         """Stand for the seat. An error in the supervisor ends the node, which may else hold a seat without a server."""
-        from ourodb.server.postgres.supervisor import Supervisor
+        from ourodb.postgres.supervisor import Supervisor
 
         def on_done(task: asyncio.Task[None]) -> None:
             if not task.cancelled() and (error := task.exception()) and not self.ended.done():

@@ -7,7 +7,7 @@ import pytest
 from tests.postgres.catalog.servers import new_seat, open_store, value
 from tests.postgres.tables.sessions import outcome, run
 
-from ourodb.server.postgres.folder import SPACE
+from ourodb.postgres.folder import SPACE
 
 PATHS = """
 CREATE TABLE paths (id int PRIMARY KEY, path ltree UNIQUE, note text);

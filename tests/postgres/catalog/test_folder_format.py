@@ -2,7 +2,7 @@
 
 import pytest
 
-from ourodb.server.postgres.folder import FolderError, check_format
+from ourodb.postgres.folder import FolderError, check_format
 
 OWN = {"format": 1, "major": 18, "layout": "64-bit little-endian"}
 

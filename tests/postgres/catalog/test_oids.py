@@ -3,7 +3,7 @@
 from tests.postgres.catalog.servers import new_seat, open_store, value
 from tests.postgres.tables.sessions import blocked, outcome, run
 
-from ourodb.server.postgres.folder import OID_CEILING_KEY
+from ourodb.postgres.folder import OID_CEILING_KEY
 from ourodb.testing import cluster
 
 TABLE = "CREATE TABLE {0} (id serial PRIMARY KEY, name text UNIQUE); INSERT INTO {0} (name) VALUES ('{0}')"

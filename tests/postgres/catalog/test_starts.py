@@ -12,9 +12,9 @@ from tempfile import TemporaryDirectory
 import pytest
 from tests.backup.commands import answer, home, ouro_here
 
-from ourodb.client.keys import KeyClient
-from ourodb.server.postgres.folder import FORMAT_KEY
-from ourodb.server.postgres.library import header_folders
+from ourodb.postgres.folder import FORMAT_KEY
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.library import header_folders
 from ourodb.testing import cluster
 from ourodb.testing.process import RingError, until
 from ourodb.testing.ring import Ring

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from tests.postgres.catalog.servers import new_seat, rows, run, value
 
-from ourodb.client.keys import KeyClient
-from ourodb.server.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
 from ourodb.testing import cluster
 
 WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint, txid_current()"

@@ -24,7 +24,7 @@ from tests.postgres.differential.scripts import Step, as_text, parse
 from tests.postgres.differential.verdicts import Judge, Verdict
 from tests.postgres.tiny import tiny_cluster
 
-from ourodb.server.postgres.programs import fetch_programs
+from ourodb.postgres.programs import fetch_programs
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from psycopg2.extensions import make_dsn
 
-from ourodb.server.postgres.library import SOURCES
+from ourodb.postgres.library import SOURCES
 
 SETTING = "planted.mistake"
 HEAD = f"""#include "postgres.h"

@@ -11,7 +11,7 @@ from tests.postgres.tiny import QUICK_COMPILER
 
 from ourodb.base.children import child_command
 from ourodb.client.local.process import start_detached
-from ourodb.server.postgres.library import COMPILER_VARIABLE
+from ourodb.postgres.library import COMPILER_VARIABLE
 from ourodb.testing.ring import Ring, RingNode
 
 

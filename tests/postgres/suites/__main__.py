@@ -13,7 +13,7 @@ from tests.harness.authorities import hide_authorities
 from tests.postgres.suites import django, isolation, regression, short_regression, sqlalchemy
 from tests.postgres.suites.servers import SANITIZING_COMPILER, Server, own_nodes
 
-from ourodb.server.postgres.programs import fetch_programs
+from ourodb.postgres.programs import fetch_programs
 
 SUITES = {"regression": regression, "isolation": isolation, "django": django, "sqlalchemy": sqlalchemy}
 REPORTS = Path("reports", "suites")

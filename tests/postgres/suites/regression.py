@@ -15,7 +15,7 @@ from tests.postgres.suites.servers import PROGRAMS, Server, on_plain
 from tests.postgres.suites.statements import KINDS, ORDER, PLAN, SAME, Statement, compare
 from tests.postgres.suites.verdicts import Outcomes, Verdict
 
-from ourodb.server.postgres.collations import FREE_OIDS
+from ourodb.postgres.collations import FREE_OIDS
 
 SHARE_MIN = 0.99
 SCRIPT_S = 900

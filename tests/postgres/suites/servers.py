@@ -21,7 +21,7 @@ from tests.postgres.packages import cached, digest
 from tests.postgres.suites.verdicts import Outcomes
 from tests.postgres.tiny import tiny_cluster
 
-from ourodb.server.postgres.folder import INITDB_OPTIONS
+from ourodb.postgres.folder import INITDB_OPTIONS
 from ourodb.testing import cluster
 from ourodb.testing.process import until
 

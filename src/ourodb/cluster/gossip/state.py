@@ -82,11 +82,11 @@ SLOW: Final = "slow"
 VIEWS_BUILT: Final = "views_built"
 """It has built all materialized views up to this incarnation; not sent if there are no views."""
 POSTGRES: Final = "postgres"
-"""The address and state of its PostgreSQL, for display (``server.admin.postgres``); sent only with --postgres."""
+"""The address and state of its PostgreSQL, for display (``postgres.status``); sent only with --postgres."""
 POSTGRES_TROUBLES: Final = "postgres_troubles"
 """The count of its servers' recent crashes, a blank, and why it has lately handed PostgreSQL over, if it has."""
 POSTGRES_OPTIONS: Final = "postgres_options"
-"""A fingerprint of its --postgres-password, and a warning (``server.admin.postgres_options``)."""
+"""A fingerprint of its --postgres-password, and a warning (``postgres.status_options``)."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64

@@ -16,8 +16,8 @@ from ourodb.cluster.topology.moves import LEAVE
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
+from ourodb.postgres.status import DOWN, SERVING, STANDBY, STOPPING, Candidate, candidates
 from ourodb.server.admin import bodies
-from ourodb.server.admin.postgres import DOWN, SERVING, STANDBY, STOPPING, Candidate, candidates
 from ourodb.server.net.admin import answered
 
 HAND_OVER: Final = "postgres_hand_over"

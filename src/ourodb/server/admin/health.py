@@ -8,12 +8,12 @@ from typing import Final
 from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
 from ourodb.base.ports import Space
 from ourodb.node.member import Member
+from ourodb.postgres.option_warnings import warnings_of_options
+from ourodb.postgres.status import warnings_of_postgres
 from ourodb.replication.consistency import quorum
 from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
-from ourodb.server.admin.postgres import warnings_of_postgres
-from ourodb.server.admin.postgres_options import warnings_of_options
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
 

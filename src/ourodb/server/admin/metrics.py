@@ -23,11 +23,11 @@ from ourodb.base.observe.metrics import ERROR_NAMES, STEPS, VERBS, VERBS_OF_TABL
 from ourodb.base.ports import MICROS, MS_NS, NodeId
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
+from ourodb.postgres.activity import Activity
+from ourodb.postgres.activity_file import COMMANDS, ERRORS, OUTCOMES, WAITS
+from ourodb.postgres.status import LocalServer, candidates
 from ourodb.replication.detours import broken_links
-from ourodb.server.admin.activity import Activity
-from ourodb.server.admin.activity_file import COMMANDS, ERRORS, OUTCOMES, WAITS
 from ourodb.server.admin.backups import is_overdue
-from ourodb.server.admin.postgres import LocalServer, candidates
 from ourodb.server.net.clients import ClientServer
 from ourodb.server.net.peers import PeerTransport
 from ourodb.storage.engine.inventory import DataFile

@@ -26,13 +26,13 @@ from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
+from ourodb.postgres.status import postgres_report
 from ourodb.replication.ranges.placement.split_point import key_type
 from ourodb.server.admin import bodies
 from ourodb.server.admin.backups import backups_report
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.last_hour import LastHour
 from ourodb.server.admin.operations import healing_report, operations_report
-from ourodb.server.admin.postgres import postgres_report
 from ourodb.server.admin.ranges import bounds_of
 from ourodb.server.admin.status import (
     PRIMARY,

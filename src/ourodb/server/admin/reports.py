@@ -14,12 +14,12 @@ from ourodb.base import limits
 from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
+from ourodb.postgres.activity import Activity
+from ourodb.postgres.relations import Relations
 from ourodb.server.admin import bodies
-from ourodb.server.admin.activity import Activity
 from ourodb.server.admin.answers import no_table
 from ourodb.server.admin.overview import Overview, distinct_slow
 from ourodb.server.admin.ranges import ranges_report
-from ourodb.server.admin.relations import Relations
 from ourodb.server.admin.tables import Tables
 from ourodb.server.net.admin import answered
 

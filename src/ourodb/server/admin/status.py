@@ -21,6 +21,7 @@ from ourodb.cql.schema.names import CLOSED_KEYSPACE, is_system_keyspace
 from ourodb.cql.types.base import CqlType
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
+from ourodb.postgres.status import postgres_report
 from ourodb.replication.consistency import quorum, replicas
 from ourodb.replication.ring.streaming.receiver import Progress
 from ourodb.server.admin import bodies
@@ -28,7 +29,6 @@ from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.admin.backups import backups_report
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
-from ourodb.server.admin.postgres import postgres_report
 from ourodb.server.admin.ranges import printed_value, space_text
 from ourodb.server.admin.upgrade import warnings_of_upgrade
 from ourodb.server.admin.vitals import vitals_of

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.library import build
+from ourodb.postgres.library import build
 
 pytestmark = pytest.mark.slow
 

@@ -25,11 +25,12 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
-from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
-from ourodb.replication.ranges.open_transactions.session import CLIENT_LEFT
-from ourodb.server.admin.activity import Activity
-from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
-from ourodb.server.admin.postgres import (
+from ourodb.postgres.activity import Activity
+from ourodb.postgres.gateway_socket import GatewaySocket
+from ourodb.postgres.installation import Installation
+from ourodb.postgres.option_warnings import announce_options, passwords_agree
+from ourodb.postgres.server import Server
+from ourodb.postgres.status import (
     FAILED,
     NOT_DURABLE,
     SERVING,
@@ -42,11 +43,10 @@ from ourodb.server.admin.postgres import (
     candidates,
     postgres_report,
 )
-from ourodb.server.admin.postgres_options import announce_options, passwords_agree
-from ourodb.server.postgres.gateway_socket import GatewaySocket
-from ourodb.server.postgres.installation import Installation
-from ourodb.server.postgres.server import Server
-from ourodb.server.postgres.troubles import Troubles
+from ourodb.postgres.troubles import Troubles
+from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
+from ourodb.replication.ranges.open_transactions.session import CLIENT_LEFT
+from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 
 log = structlog.get_logger()
 

@@ -11,13 +11,13 @@ from typing import NoReturn
 
 import msgspec
 
-from ourodb.client.keys import KeyClient
-from ourodb.server.postgres import folder as data_folder
-from ourodb.server.postgres.account import Account
-from ourodb.server.postgres.password import set_password
-from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.settings import PRELOADED, as_arguments
-from ourodb.server.postgres.stored_settings import apply_stored
+from ourodb.postgres import folder as data_folder
+from ourodb.postgres.account import Account
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.password import set_password
+from ourodb.postgres.run_folder import RunFolder
+from ourodb.postgres.settings import PRELOADED, as_arguments
+from ourodb.postgres.stored_settings import apply_stored
 
 
 class Launch(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ourodb.client.keys import KeyClient
+from ourodb.postgres.key_client import KeyClient
 
 CEILING_KEY: Final = (1).to_bytes(8) + b"xids"
 """Holds the end of the last block, with its epoch, in eight bytes."""

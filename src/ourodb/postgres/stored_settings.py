@@ -11,12 +11,12 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from ourodb.client.keys import KeyClient
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.folder import SPACE
-from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.settings import PRELOADED, RULES, as_file
-from ourodb.server.postgres.trial import run_trial
+from ourodb.postgres.folder import SPACE
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.run_folder import RunFolder
+from ourodb.postgres.settings import PRELOADED, RULES, as_file
+from ourodb.postgres.trial import run_trial
 
 SETTINGS_PREFIX: Final = SPACE.pack(0, 1) + b"setting/"
 """The name follows, in lower case. The value has ``=`` before it."""

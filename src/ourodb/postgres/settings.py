@@ -16,7 +16,7 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.config import Config
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.run_folder import RunFolder
+from ourodb.postgres.run_folder import RunFolder
 
 DEFAULTS: Final = {
     "log_line_prefix": "[%p] %q%u@%d ",

@@ -14,16 +14,14 @@ from ourodb.client.credentials import read_password
 from ourodb.client.local.ring import ring_around
 from ourodb.config import CORES_VARIABLE, Config, expanded
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.net.sockets import bind
-from ourodb.server.net.tls import Pems, Tls
-from ourodb.server.postgres import folder as data_folder
-from ourodb.server.postgres.account import find_account
-from ourodb.server.postgres.launch import Launch
-from ourodb.server.postgres.library import find_library, sanitizer_environment
-from ourodb.server.postgres.password import fingerprint
-from ourodb.server.postgres.programs import find_programs, locale_environment
-from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.settings import (
+from ourodb.postgres import folder as data_folder
+from ourodb.postgres.account import find_account
+from ourodb.postgres.launch import Launch
+from ourodb.postgres.library import find_library, sanitizer_environment
+from ourodb.postgres.password import fingerprint
+from ourodb.postgres.programs import find_programs, locale_environment
+from ourodb.postgres.run_folder import RunFolder
+from ourodb.postgres.settings import (
     DEFAULTS,
     RULES,
     as_arguments,
@@ -34,8 +32,10 @@ from ourodb.server.postgres.settings import (
     own_settings,
     useless_among,
 )
-from ourodb.server.postgres.trial import run_trial, trial_script
-from ourodb.server.postgres.warden import FATAL
+from ourodb.postgres.trial import run_trial, trial_script
+from ourodb.postgres.warden import FATAL
+from ourodb.server.net.sockets import bind
+from ourodb.server.net.tls import Pems, Tls
 
 INHERITED: Final = ("PATH", "LD_LIBRARY_PATH")
 """The node's other variables may hold its secret, or the keys of its backups."""

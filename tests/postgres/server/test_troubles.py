@@ -1,6 +1,6 @@
 """When a node gives PostgreSQL up. If this fails, the server stays on a bad node, or wanders without end."""
 
-from ourodb.server.postgres.troubles import Troubles
+from ourodb.postgres.troubles import Troubles
 
 MINUTE_MS = 60_000
 

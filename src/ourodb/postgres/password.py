@@ -12,10 +12,10 @@ import os
 import subprocess
 from typing import Final
 
-from ourodb.client.keys import KeyClient
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.folder import SPACE
-from ourodb.server.postgres.settings import as_arguments
+from ourodb.postgres.folder import SPACE
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.settings import as_arguments
 
 PASSWORD_KEY: Final = SPACE.pack(0, 1) + b"password"
 """Holds a salt, which never changes, and the hash of the value that was set last."""

@@ -14,13 +14,13 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.children import child_command
-from ourodb.server.admin.activity import Activity
-from ourodb.server.admin.activity_file import initial_content
+from ourodb.postgres import warden
+from ourodb.postgres.activity import Activity
+from ourodb.postgres.activity_file import initial_content
+from ourodb.postgres.gateway_socket import GatewaySocket
+from ourodb.postgres.installation import Installation
+from ourodb.postgres.run_folder import RunFolder
 from ourodb.server.net.tls import Pems
-from ourodb.server.postgres import warden
-from ourodb.server.postgres.gateway_socket import GatewaySocket
-from ourodb.server.postgres.installation import Installation
-from ourodb.server.postgres.run_folder import RunFolder
 
 log = structlog.get_logger()
 

@@ -33,9 +33,9 @@ from ourodb.base import limits
 from ourodb.base.children import PR_SET_PDEATHSIG
 from ourodb.base.observe.log import configure_logging
 from ourodb.client.local.process import how_it_ended
-from ourodb.server.postgres.launch import Launch, become_postmaster
-from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.server_log import ServerLog
+from ourodb.postgres.launch import Launch, become_postmaster
+from ourodb.postgres.run_folder import RunFolder
+from ourodb.postgres.server_log import ServerLog
 
 ENTRY: Final = f"{__name__}:main"
 BEAT: Final = b"."

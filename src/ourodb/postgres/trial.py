@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.server.postgres.account import Account
-from ourodb.server.postgres.folder import INITDB_OPTIONS
-from ourodb.server.postgres.run_folder import RunFolder
-from ourodb.server.postgres.settings import as_arguments
+from ourodb.postgres.account import Account
+from ourodb.postgres.folder import INITDB_OPTIONS
+from ourodb.postgres.run_folder import RunFolder
+from ourodb.postgres.settings import as_arguments
 
 SCRIPT: Final = """\
 # Ends with 0 if PostgreSQL starts with the node's settings and these arguments, and else prints why not.

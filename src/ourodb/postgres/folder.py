@@ -21,18 +21,18 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from ourodb.client.keys import KeyClient
 from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.errors import OuroError
-from ourodb.replication.ranges.open_transactions.protocol import LEVEL
-from ourodb.server.admin.stored_names import (
+from ourodb.postgres import collations, xids
+from ourodb.postgres.key_client import KeyClient
+from ourodb.postgres.stored_names import (
     DATABASES_PREFIX,
     FIRST_USER_OID,
     HEADER_LENGTH_AT,
     INITIAL_DATABASES,
     ROW_DELETED,
 )
-from ourodb.server.postgres import collations, xids
+from ourodb.replication.ranges.open_transactions.protocol import LEVEL
 
 FIRST_FORMAT: Final = 1
 FORMAT: Final = 2

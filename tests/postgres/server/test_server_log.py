@@ -11,7 +11,7 @@ import pytest
 import structlog
 
 from ourodb.base.limits import POSTGRES_LOG_LINE_BYTES_MAX as MOST
-from ourodb.server.postgres import server_log
+from ourodb.postgres import server_log
 
 
 @pytest.mark.parametrize("size", [MOST - 5, MOST - 2, MOST - 1, MOST, 3 * MOST])

@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ourodb.base import limits
-from ourodb.server.postgres.account import Account
+from ourodb.postgres.account import Account
 
 
 class RunFolder:

@@ -17,9 +17,9 @@ from typing import Final, cast
 import structlog
 
 from ourodb.base import limits
+from ourodb.postgres.account import Account
 from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
 from ourodb.replication.ranges.open_transactions.session import Session
-from ourodb.server.postgres.account import Account
 
 log = structlog.get_logger()
 

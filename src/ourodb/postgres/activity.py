@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ourodb.base.observe.metrics import STEPS, Tally
 from ourodb.node.member import Member
-from ourodb.server.admin.activity_file import ERRORS, WAITS, ActivityFile, Counts
+from ourodb.postgres.activity_file import ERRORS, WAITS, ActivityFile, Counts
 
 RATE_SAMPLES: Final = 5
 SAMPLE_MS: Final = 900

@@ -16,9 +16,9 @@ from ourodb.cli import up
 from ourodb.client.local import layout
 from ourodb.config import Config, load
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres import programs
-from ourodb.server.postgres.installation import Installation
-from ourodb.server.postgres.settings import chosen_settings, login_rules
+from ourodb.postgres import programs
+from ourodb.postgres.installation import Installation
+from ourodb.postgres.settings import chosen_settings, login_rules
 
 
 def test_only_loopback_is_trusted() -> None:
@@ -118,7 +118,5 @@ def test_a_ring_keeps_its_postgres_until_it_is_turned_off(tmp_path: Path) -> Non
 
 @pytest.mark.slow
 def test_a_node_without_the_option_imports_none_of_it() -> None:
-    program = (
-        "import sys, ourodb.cli.serve, ourodb.server.daemon; print('ourodb.server.postgres' in sys.modules)"
-    )
+    program = "import sys, ourodb.cli.serve, ourodb.server.daemon; print('ourodb.postgres' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"

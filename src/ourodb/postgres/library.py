@@ -25,7 +25,7 @@ from ourodb.base import limits
 from ourodb.base.installer import how_to_install
 from ourodb.base.machine import usable_cores
 from ourodb.errors import ConfigurationProblem
-from ourodb.server.postgres.programs import (
+from ourodb.postgres.programs import (
     HOW_TO_FETCH,
     MACHINE_CACHE,
     MAJOR,
