@@ -10,10 +10,10 @@ from ourodb.cluster.metadata.commands import LeadRange, PlaceRanges, SplitRange,
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
 from ourodb.postgres.key_client import Answer
-from ourodb.replication.ranges.open_transactions import protocol
-from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
-from ourodb.replication.ranges.open_transactions.protocol import MORE, NEW, OK
-from ourodb.replication.ranges.open_transactions.rows import key_of, position_of
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.messages import protocol
+from ourodb.replication.kv.messages.protocol import MORE, NEW, OK
+from ourodb.replication.kv.messages.rows import key_of, position_of
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
 

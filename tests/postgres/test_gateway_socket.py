@@ -14,7 +14,7 @@ from ourodb.base import limits
 from ourodb.postgres.account import Account
 from ourodb.postgres.folder import IMAGE_PIECE_BYTES, IMAGE_PREFIX
 from ourodb.postgres.gateway_socket import GatewaySocket
-from ourodb.replication.ranges.open_transactions import protocol
+from ourodb.replication.kv.messages import protocol
 from ourodb.testing.ring import Ring
 
 

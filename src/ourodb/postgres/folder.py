@@ -32,7 +32,7 @@ from ourodb.postgres.stored_names import (
     INITIAL_DATABASES,
     ROW_DELETED,
 )
-from ourodb.replication.ranges.open_transactions.protocol import LEVEL
+from ourodb.replication.kv.messages.protocol import LEVEL
 
 FIRST_FORMAT: Final = 1
 FORMAT: Final = 2

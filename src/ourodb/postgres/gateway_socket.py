@@ -18,8 +18,8 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.postgres.account import Account
-from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
-from ourodb.replication.ranges.open_transactions.session import Session
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.gateway.session import Session
 
 log = structlog.get_logger()
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ourodb.errors import OuroError
-from ourodb.replication.ranges.open_transactions import protocol
+from ourodb.replication.kv.messages import protocol
 
 SCAN_ROWS: Final = 1_000
 

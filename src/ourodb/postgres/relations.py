@@ -18,12 +18,12 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.node.member import Member
 from ourodb.postgres.stored_names import Relation, read_databases, read_relations
 from ourodb.replication.consistency import quorum
-from ourodb.replication.ranges.open_transactions.clock import SeatClock
-from ourodb.replication.ranges.open_transactions.read_requests import SeatRanges
-from ourodb.replication.ranges.open_transactions.requests import Refused
-from ourodb.replication.ranges.open_transactions.rows import position_of
-from ourodb.replication.ranges.open_transactions.sizes import Scales, parts_of, scan_newest
-from ourodb.replication.ranges.open_transactions.weighing import Page, Scanner, Size, total
+from ourodb.replication.kv.gateway.clock import SeatClock
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.sizes import Scales, parts_of, scan_newest
+from ourodb.replication.kv.gateway.weighing import Page, Scanner, Size, total
+from ourodb.replication.kv.messages.rows import position_of
 
 UNFINISHED: Final = "the node is still measuring them"
 TAKEN_OVER: Final = "PostgreSQL has just started anew"

@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.replication.ranges.open_transactions.spaces import end_of
-from ourodb.replication.ranges.open_transactions.weighing import Scanner
+from ourodb.replication.kv.gateway.spaces import end_of
+from ourodb.replication.kv.gateway.weighing import Scanner
 
 DATABASES_PREFIX: Final = (2).to_bytes(8) + b"r" + (1262).to_bytes(4)
 """Of the rows of pg_database."""

@@ -44,8 +44,8 @@ from ourodb.postgres.status import (
     postgres_report,
 )
 from ourodb.postgres.troubles import Troubles
-from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
-from ourodb.replication.ranges.open_transactions.session import CLIENT_LEFT
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.gateway.session import CLIENT_LEFT
 from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 
 log = structlog.get_logger()

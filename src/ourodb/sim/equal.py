@@ -11,7 +11,7 @@ from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import CLOSED_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
-from ourodb.replication.ranges.open_transactions.rows import value_of
+from ourodb.replication.kv.messages.rows import value_of
 from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifier import Drift

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pytest
-from tests.replication.ranges.open_transactions import (
+from tests.replication.kv import (
     test_clock,
     test_commit,
     test_locks,
@@ -21,34 +21,36 @@ from tests.replication.ranges.open_transactions import (
     test_reads,
     test_seat,
 )
-from tests.replication.ranges.open_transactions.locking import two_ranges
+from tests.replication.kv.locking import two_ranges
 from tests.sim.planted.hunt import Mistake, hunt
 
 from ourodb.base import limits
 from ourodb.cluster.metadata import seat_rules
 from ourodb.cql.schema.model import GLOBAL
+from ourodb.replication.kv.gateway import commit, errand
+from ourodb.replication.kv.gateway.clock import SeatClock
+from ourodb.replication.kv.gateway.commit import Commit
+from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.gateway.leaders import Leaders
+from ourodb.replication.kv.gateway.loading import Loader
+from ourodb.replication.kv.gateway.read_requests import SeatRequest
+from ourodb.replication.kv.gateway.records import Records
+from ourodb.replication.kv.gateway.requests import OWN_SPACE
+from ourodb.replication.kv.gateway.seat import Candidate
+from ourodb.replication.kv.gateway.session import Session
+from ourodb.replication.kv.gateway.spaces import Spaces
+from ourodb.replication.kv.gateway.transaction import Transaction
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.floors import Floors
+from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT
+from ourodb.replication.kv.replica import turn
+from ourodb.replication.kv.replica.leader_step import LeaderStep
+from ourodb.replication.kv.replica.lock_server import LockServer
+from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.kv.replica.turn import Turn
+from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.messages import NotKept
-from ourodb.replication.ranges.open_transactions import commit, errand, steps, turn
-from ourodb.replication.ranges.open_transactions.clock import SeatClock
-from ourodb.replication.ranges.open_transactions.commit import Commit
-from ourodb.replication.ranges.open_transactions.confirmation import SeatConfirmation
-from ourodb.replication.ranges.open_transactions.floors import Floors
-from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
-from ourodb.replication.ranges.open_transactions.leader_step import LeaderStep
-from ourodb.replication.ranges.open_transactions.leaders import Leaders
-from ourodb.replication.ranges.open_transactions.loading import Loader
-from ourodb.replication.ranges.open_transactions.lock_server import LockServer
-from ourodb.replication.ranges.open_transactions.protocol import IF_ABSENT, IF_PRESENT
-from ourodb.replication.ranges.open_transactions.read_requests import SeatRequest
-from ourodb.replication.ranges.open_transactions.read_server import SeatReadServer
-from ourodb.replication.ranges.open_transactions.records import Records
-from ourodb.replication.ranges.open_transactions.requests import OWN_SPACE
-from ourodb.replication.ranges.open_transactions.seat import Candidate
-from ourodb.replication.ranges.open_transactions.session import Session
-from ourodb.replication.ranges.open_transactions.spaces import Spaces
-from ourodb.replication.ranges.open_transactions.transaction import Transaction
-from ourodb.replication.ranges.open_transactions.turn import Turn
-from ourodb.replication.ranges.open_transactions.versions import Versions
 from ourodb.replication.ranges.replica import row_locks
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim import ouro, run

@@ -114,7 +114,7 @@ class Verb(IntEnum):
     RANGE_READ = 39
     """Reads of one range; see ``replication.ranges.read_messages``."""
     SEAT_READ = 58
-    """A question of a seat's gateway; see ``replication.ranges.open_transactions.read_messages``."""
+    """A question of a seat's gateway; see ``replication.kv.messages.read_messages``."""
     RANGE_WRITE = 40
     """Writes and commands for the leader of one range."""
     NOTICES = 57

@@ -12,7 +12,7 @@ leader answers whenever some items have ended, until all have. A leader that fai
 ``Prepare``    Write its intents under that lock; in its first range, commit.
 ``Resolve``    A transaction has ended: apply its intents, or remove them.
 ``Status``     Has a transaction committed? If it hasn't, it never will, unless the answer says ``has_intent``.
-``RowRequest`` A step of an open transaction (``open_transactions.steps``).
+``RowRequest`` A step of an open transaction (``kv.messages.steps``).
 =============  =========================================================================================================
 """
 

@@ -25,7 +25,7 @@ from ourodb.cql.types.text import BLOB, BlobType
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum
-from ourodb.replication.ranges.open_transactions.protocol import SPACE_BYTES
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES
 from ourodb.replication.ranges.placement.range_merge import Progress
 from ourodb.replication.ranges.placement.split_point import key_type, middle
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census

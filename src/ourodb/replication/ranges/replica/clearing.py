@@ -1,6 +1,6 @@
 """Deletes a span of a table's rows by one entry of the log, without tombstones or old values.
 
-That is only for rows that no client will write again (``open_transactions.cleaner``). So a replica may do it twice, or
+That is only for rows that no client will write again (``kv.gateway.cleaner``). So a replica may do it twice, or
 late. A *clearing* travels as a mutation of no table: its position is the start of the span, and its only suffix is
 ``u32 the table's incarnation | u64 the time since which no read needs the rows | the end of the span``.
 """

@@ -10,9 +10,9 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import VERSION_MAX
 from ourodb.cql.wire.responses import encode_error
 from ourodb.errors import OuroError, RequestError
+from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.messages import Aborted, NotLeading, encode_failure
 from ourodb.replication.ranges.client.writes import MESSAGE_BYTES
-from ourodb.replication.ranges.open_transactions.lock_server import LockServer
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.transactions.branch import Branches

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Protocol
 
-from ourodb.replication.ranges.open_transactions.protocol import (
+from ourodb.replication.kv.messages.protocol import (
     DROPPED,
     IF_ABSENT,
     IF_PRESENT,

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Final
 
-from ourodb.replication.ranges.open_transactions import protocol
+from ourodb.replication.kv.messages import protocol
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.constraints import Table
 from ourodb.sim.checkers.transcripts import Hold, Look, Rows, Transcript

@@ -11,7 +11,7 @@ from ourodb.cluster.metadata.commands import LeadRange, SplitRange, TakeSeat
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
-from ourodb.replication.ranges.open_transactions.rows import position_of
+from ourodb.replication.kv.messages.rows import position_of
 from ourodb.server.admin import bodies, ranges
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 
 from ourodb.base.ports import Link
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.ranges.open_transactions import protocol
-from ourodb.replication.ranges.open_transactions.gateway import SeatGateway
-from ourodb.replication.ranges.open_transactions.session import Session
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.gateway.session import Session
+from ourodb.replication.kv.messages import protocol
 from ourodb.sim.machine import Process
 from ourodb.sim.tasks import MS, US, Promise
 from ourodb.sim.trace import Kind

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ourodb.base.ports import MICROS
-from ourodb.replication.ranges.open_transactions.protocol import SPACE_BYTES, UPDATE
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES, UPDATE
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.transcripts import Transcript, check_transcripts
 from ourodb.sim.history import Operation, Outcome

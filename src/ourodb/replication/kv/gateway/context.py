@@ -1,0 +1,46 @@
+"""What a seat's gateway gets from its node, and what its sessions share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ourodb.base.ports import Clock
+from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.sizes import Sizes
+from ourodb.replication.kv.gateway.spaces import Spaces
+from ourodb.replication.kv.gateway.transaction import Transactions
+from ourodb.replication.kv.replica.lock_server import LockServer
+from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.ranges.client.requests import RangeClient
+
+
+@dataclass(frozen=True, slots=True)
+class SeatContext:
+    """The parts that every member has, since it may hold replicas for another's seat."""
+
+    client: RangeClient
+    read_server: SeatReadServer
+    lock_server: LockServer
+    clock: Clock
+
+
+class Counters:
+    """A gateway's requests, and the outcomes of those that are commits."""
+
+    def __init__(self) -> None:
+        self.requests = 0
+        self.commits = 0
+        self.aborts = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SessionContext:
+    """``SeatGateway`` builds it."""
+
+    ranges: SeatRanges
+    confirmation: SeatConfirmation
+    transactions: Transactions
+    spaces: Spaces
+    counters: Counters
+    sizes: Sizes

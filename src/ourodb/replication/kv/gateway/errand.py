@@ -1,0 +1,171 @@
+"""Has the leaders carry out one step for any number of keys, through elections, splits and merges.
+
+Each range gets one piece at a time. A piece that a leader refuses, or doesn't answer, is cut anew by the ranges as they
+are then, and sent again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, Ticket
+from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.ranges.client.requests import RETRY_MS
+
+Answer = Callable[[int, int, list[bytes | None]], None]
+"""Takes the status, the moment and the cells of an answer to the client."""
+
+_POLL_AGAIN_MS: Final = 2
+
+_FAILURES: Final = {
+    steps.AGAIN: (protocol.ABORTED, "a range has had no leader for too long; see ouro status"),
+    steps.WAITING: (protocol.ABORTED, "an earlier commit of the same rows is still being applied; try again"),
+    steps.STUCK: (protocol.ABORTED, "another transaction holds a key that the commit writes; try again"),
+    steps.LOST: (
+        protocol.ABORTED,
+        "the transaction has lost a lock, since its range's leader has changed; try again",
+    ),
+    steps.DEPOSED: (protocol.ABORTED, "another server has taken over; connect again"),
+    steps.CROWDED: (
+        protocol.TOO_LARGE,
+        "a node has no room for more row locks (--postgres-keys); lock fewer rows, or run large transactions in turn",
+    ),
+    steps.FULL: (protocol.DISK_FULL, ""),
+    steps.BROKEN: (protocol.FAILED, ""),
+}
+
+
+def answer_failure(answer: Answer, reply: Reply) -> None:
+    """Tell the client of the reply with which an errand has failed."""
+    status, text = _FAILURES[reply.status]
+    answer(status, 0, [text.encode() or reply.detail])
+
+
+def answer_too_large(answer: Answer, keys_max: int) -> None:
+    text = (
+        f"a transaction may lock and write {keys_max:,} rows and index entries (--postgres-keys), and lock"
+        f" {limits.OPEN_LOCKED_BYTES_MAX // limits.MIB} MiB of keys; use smaller transactions"
+    )
+    answer(protocol.TOO_LARGE, 0, [text.encode()])
+
+
+def is_stuck(leaders: Leaders, ticket: Ticket, reply: Reply, waited_ms: int) -> bool:
+    """Whether a commit gives up its wait. No deadlock detector sees it, so of two the younger one yields."""
+    most_ms = limits.COMMIT_WAIT_MS_MAX * (1 if reply.detail < ticket.id else 2)
+    return reply.status == steps.WAITING and waited_ms >= most_ms and leaders.is_undecided(reply.detail)
+
+
+class Errand:
+    """One step for ascending keys.
+
+    Attributes:
+        mode, flags, tag, at_us: those of its requests.
+        on_piece: called with the keys and the reply of each piece that is done or waits.
+    """
+
+    def __init__(self, leaders: Leaders, ticket: Ticket, step: int, keys: list[bytes], done: OnReply) -> None:
+        """
+        Args:
+            done: called with the last reply, or the first that is a failure.
+        """
+        self.keys = keys
+        self.mode = self.flags = self.tag = self.at_us = 0
+        self.on_piece: Callable[[list[bytes], Reply], None] | None = None
+        self._leaders = leaders
+        self._ticket = ticket
+        self._step = step
+        self._done: OnReply | None = done
+        self._spans = [(0, len(keys))]
+        """The keys that are still to be sent, the next ones last."""
+        self._in_flight = 0
+        self._progress_ms = leaders.peers.now_ms()
+
+    def go_on(self) -> None:
+        """Send the pieces that there is room for. Locks are taken in the order of their keys."""
+        most = (
+            len(self.keys) if len(self.keys) <= limits.OPEN_PIECE_KEYS_MAX else limits.OPEN_PIECES_AT_ONCE_MAX
+        )
+        while (
+            self._done is not None
+            and self._spans
+            and self._in_flight < (1 if self._step == steps.LOCK else most)
+        ):
+            start, last = self._spans.pop()
+            end = self._leaders.range_end(self.keys, start, last)
+            if end < last:
+                self._spans.append((end, last))
+            self._in_flight += 1
+            self._send(self.keys[start : self._ticket.piece_end(self.keys, start, end)], start, end)
+
+    def stop(self) -> None:
+        """Send and report nothing more."""
+        self._done = self.on_piece = None
+
+    def _send(self, piece: list[bytes], start: int, end: int) -> None:
+        heard = partial(self._heard, piece, start, end)
+        if self._step == steps.LOAD:
+            self._leaders.send(self._ticket.request(steps.HOLD, piece[:1]), partial(self._load, piece, heard))
+        else:
+            request = self._ticket.request(self._step, piece)
+            request.mode, request.flags, request.tag, request.at_us = (
+                self.mode,
+                self.flags,
+                self.tag,
+                self.at_us,
+            )
+            self._leaders.send(request, heard)
+
+    def _load(self, piece: list[bytes], heard: OnReply, held: Reply) -> None:
+        """Write a piece under the grant that it has just got, so that a late copy finds none."""
+        if held.status == steps.DONE and self._done is not None:
+            request = self._ticket.request(steps.LOAD, piece)
+            request.grants, request.at_us = [held.detail], self._leaders.clock.now_us() + 1
+            self._leaders.send(request, heard)
+        else:
+            heard(held)
+
+    def _heard(self, piece: list[bytes], start: int, end: int, reply: Reply) -> None:
+        status, now_ms = reply.status, self._leaders.peers.now_ms()
+        if self.on_piece is not None and status <= steps.WAITING:
+            self.on_piece(piece, reply)
+        if self._done is None or not reply.is_final:
+            return
+        may_wait = status == steps.WAITING and (self._step == steps.LOCK or self._leaders.is_ending(reply))
+        if status == steps.DONE or may_wait:
+            self._progress_ms = now_ms
+        may_repeat = status <= steps.AGAIN or (status == steps.LOST and self._step == steps.LOAD)
+        if status == steps.DONE:
+            self._resume(start + (len(reply.records) or len(piece)), end)
+            if not self._in_flight:
+                self._end(reply)
+        elif is_stuck(self._leaders, self._ticket, reply, now_ms - self._progress_ms):
+            self._end(Reply(steps.STUCK))
+        elif (
+            may_repeat
+            and now_ms - self._progress_ms < limits.OPEN_PATIENCE_MS
+            and not self._is_in_vain(piece)
+        ):
+            delay_ms = _POLL_AGAIN_MS if status == steps.WAITING else RETRY_MS
+            self._leaders.after(delay_ms, partial(self._resume, start, end))
+        else:
+            self._end(reply)
+
+    def _is_in_vain(self, piece: list[bytes]) -> bool:
+        """Clients that each waited anew for a lost range would take all connections. A cleanup has no client."""
+        return self._step < steps.RELEASE and self._leaders.is_away(piece[:1], limits.OPEN_PATIENCE_MS)
+
+    def _resume(self, start: int, end: int) -> None:
+        self._in_flight -= 1
+        if start < end:
+            self._spans.append((start, end))
+        self.go_on()
+
+    def _end(self, reply: Reply) -> None:
+        done = self._done
+        self.stop()
+        if done is not None:
+            done(reply)

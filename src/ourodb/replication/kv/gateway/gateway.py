@@ -1,0 +1,132 @@
+"""The gateway of a seat, through which its clients read, lock and commit.
+
+It opens in two steps. The *fence* is an entry in every range that names the seat's epoch: from there on the range takes
+nothing of an earlier seat, and the answers set the clock and the floors. Then it reads the states of the spaces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.replication.kv.gateway.cleaner import Cleaner
+from ourodb.replication.kv.gateway.clock import SeatClock
+from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
+from ourodb.replication.kv.gateway.context import Counters, SeatContext, SessionContext
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.reads import Read, SpanRead
+from ourodb.replication.kv.gateway.requests import OWN_SPACE
+from ourodb.replication.kv.gateway.session import Session
+from ourodb.replication.kv.gateway.sizes import Sizes
+from ourodb.replication.kv.gateway.spaces import end_of
+from ourodb.replication.kv.gateway.transaction import Transactions
+from ourodb.replication.kv.messages.protocol import MORE, OK, SPACE_BYTES, decode_cells
+from ourodb.replication.kv.messages.read_messages import Advance, Answer
+
+
+class SeatGateway:
+    """The gateway of one seat, which the node's view must have.
+
+    Attributes:
+        sessions: the open ones, each with what closes its connection.
+    """
+
+    def __init__(self, node: SeatContext, seat: int, on_ended: Callable[[str], None]) -> None:
+        """
+        Args:
+            on_ended: called with the reason once the gateway has closed by itself.
+        """
+        self.seat = seat
+        self.counters = Counters()
+        self.sessions: dict[Session, Callable[[], None]] = {}
+        self._on_ended = on_ended
+        self._unfenced = 0
+        clock = SeatClock(node.clock.wall_us)
+        self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
+        transactions = Transactions(node.lock_server, CLOSED_KEYSPACE, seat, clock, ranges.floors, self._end)
+        self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
+        spaces = self.cleaner.spaces
+        self._context = SessionContext(
+            ranges, SeatConfirmation(ranges), transactions, spaces, self.counters, Sizes(ranges, spaces)
+        )
+
+    def open(self, done: Callable[[], None]) -> None:
+        """Call ``done`` once clients may connect. The gateway tries until then, or until it is closed."""
+        ranges = self._ranges
+        # A range that was split or merged meanwhile has no floor.
+        unfenced = [range_ for range_ in ranges.all() if ranges.floors.of(range_) is None]
+        self._unfenced = len(unfenced)
+        for range_ in unfenced:
+            ranges.ask(range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, done))
+        if not unfenced:
+            self._read_states(OWN_SPACE, done)
+
+    def _fenced(self, done: Callable[[], None], answer: Answer) -> None:
+        self._unfenced -= 1
+        if not self._unfenced:
+            self._ranges.client.scheduler.soon(partial(self.open, done))
+
+    def _read_states(self, first: bytes, done: Callable[[], None]) -> None:
+        read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._have_states, first, done))
+        SpanRead(read, first, end_of(OWN_SPACE), limits.GATEWAY_SCAN_KEYS_MAX, False, has_times=True).start()
+
+    def _have_states(
+        self, first: bytes, done: Callable[[], None], status: int, body: bytes, flags: int
+    ) -> None:
+        scheduler = self._ranges.client.scheduler
+        if status != OK:
+            scheduler.after(limits.GATEWAY_PATIENCE_MS, partial(self._read_states, first, done))
+            return
+        cells = [cell or b"" for cell in decode_cells(body)]
+        for key, value in zip(cells[::2], cells[1::2], strict=False):
+            self._context.spaces.note(key[SPACE_BYTES:], value[:1], int.from_bytes(value[-8:], "big"))
+        if flags & MORE:
+            scheduler.soon(partial(self._read_states, cells[-1], done))
+        else:
+            self._ranges.clock.opened_us = self._ranges.clock.now_us()
+            done()
+
+    def connect(
+        self,
+        send: Callable[[bytes], None],
+        close: Callable[[], None],
+        set_reading: Callable[[bool], None] | None = None,
+    ) -> Session:
+        """Begin the session of a new connection.
+
+        Args:
+            close: called once when the session ends, for any reason.
+            set_reading: says whether the session has room for more requests.
+        """
+        session = Session(self._context, send, set_reading, self._forget)
+        self.sessions[session] = close
+        if self._ranges.is_closed:
+            session.close()
+        return session
+
+    def _forget(self, session: Session) -> None:
+        self.sessions.pop(session)()
+
+    def set_draining(self, is_draining: bool) -> None:
+        """While it drains, it refuses new commits. Those in flight go on, and so do reads."""
+        self._ranges.is_draining = is_draining
+
+    @property
+    def has_commits(self) -> bool:
+        """Whether a client waits for the outcome of one."""
+        return any(session.is_committing for session in self.sessions)
+
+    def close(self) -> None:
+        """Close all sessions, and give no further answer."""
+        if not self._ranges.is_closed:
+            self._ranges.is_closed = True
+            self._context.transactions.close()
+            for session in list(self.sessions):
+                session.close()
+
+    def _end(self, reason: str) -> None:
+        if not self._ranges.is_closed:
+            self.close()
+            self._on_ended(reason)

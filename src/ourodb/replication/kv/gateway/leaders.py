@@ -1,0 +1,203 @@
+"""A seat's way to the leaders: it cuts keys into pieces by range, sends steps, and lists the open transactions."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import RequestError
+from ourodb.replication.kv.gateway.clock import SeatClock
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.floors import Floors
+from ourodb.replication.kv.messages.rows import position_of
+from ourodb.replication.kv.messages.steps import Reply, decode_reply
+from ourodb.replication.kv.replica.lock_server import LockServer
+from ourodb.replication.peers import RequestClass
+from ourodb.replication.ranges.client.writes import MESSAGE_BYTES, Request
+from ourodb.replication.ranges.replica.row_locks import FIRST_TERM
+from ourodb.replication.ranges.routes import RangeRoute
+from ourodb.replication.ranges.transactions.notices import SeatHeartbeat
+from ourodb.replication.ranges.write_messages import Outcome, RowRequest
+
+OnReply = Callable[[Reply], None]
+
+_KEY_COPIES: Final = 6
+_INTENT_BYTES: Final = 160
+"""An intent has two positions, each up to three times as long as the key, and so much beside anchor and value."""
+
+
+class Ticket:
+    """A transaction as its leaders know it.
+
+    Attributes:
+        grants: the name of the grant of each key that it holds.
+        writes, anchor: of a commit or a load: the values by key, and the position of the record.
+        is_decided: its client has the outcome, and only its cleanup is left.
+        unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
+    """
+
+    def __init__(self, id: bytes) -> None:
+        self.id = id
+        self.turn = 0
+        self.grants: dict[bytes, bytes] = {}
+        self.writes: dict[bytes, bytes | None] = {}
+        self.anchor = b""
+        self.is_decided = False
+        self.unlocking = 0
+
+    def request(self, step: int, keys: list[bytes]) -> RowRequest:
+        """Its next request, with the grants and values that the step needs."""
+        self.turn += 1
+        request = RowRequest(step, self.id, self.turn, keys)
+        if step in (steps.LOCK, steps.CONFIRM, steps.PREPARE, steps.COMMIT):
+            request.grants = [self.grants.get(key, b"") for key in keys]
+        if step in (steps.PREPARE, steps.COMMIT, steps.LOAD):
+            request.values = [self.writes.get(key, steps.LOCKED) for key in keys]
+            request.anchor = self.anchor
+        return request
+
+    def piece_end(self, keys: list[bytes], start: int, end: int) -> int:
+        """Where the piece ends that begins at ``start``."""
+        end, size = min(end, start + limits.OPEN_PIECE_KEYS_MAX), 0
+        for at in range(start, end):
+            value = self.writes.get(keys[at]) or b""
+            size += _KEY_COPIES * len(keys[at]) + len(value) + len(self.anchor) + _INTENT_BYTES
+            if size > limits.OPEN_PIECE_BYTES_MAX:
+                return max(at, start + 1)
+        return end
+
+
+class Leaders:
+    """The leaders of the keyspace, as one seat's gateway sees them. Once closed, it sends and delivers nothing."""
+
+    def __init__(
+        self, server: LockServer, keyspace: str, seat: int, clock: SeatClock, floors: Floors
+    ) -> None:
+        self.clock = clock
+        self.peers = server.shared.client.peers
+        self.slicer = server.shared.slicer
+        self.server = server
+        self.seat = seat
+        self.is_closed = False
+        self._client = server.shared.client
+        self._writes = server.shared.writes
+        self._notices = server.notices
+        self._keyspace = keyspace
+        self.floors = floors
+        self._last = 0
+        self._listed: dict[bytes, Ticket] = {}
+        self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
+
+    def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
+        self._client.scheduler.after(delay_ms, partial(self._unless_closed, callback))
+
+    def _unless_closed(self, callback: Callable[[], None]) -> None:
+        if not self.is_closed:
+            callback()
+
+    # Heartbeats
+
+    def open(self) -> Ticket:
+        """Begin a transaction, which heartbeats list until ``end``."""
+        self._last += 1
+        ticket = Ticket(steps.id_of(self.seat, self._last))
+        self._listed[ticket.id] = ticket
+        self._alarm.arm()
+        return ticket
+
+    def end(self, ticket: Ticket) -> None:
+        """Stop listing a transaction. Its leaders then clean up whatever it has left."""
+        self._listed.pop(ticket.id, None)
+
+    def is_undecided(self, transaction: bytes) -> bool:
+        """If not, a wait for this transaction ends without any client's doing."""
+        return transaction in self._listed and not self._listed[transaction].is_decided
+
+    def is_unlocking(self, transaction: bytes) -> bool:
+        """Whether an undecided transaction may still hold locks that its client has given up."""
+        return self._listed[transaction].unlocking > 0
+
+    def is_ending(self, reply: Reply) -> bool:
+        """Whether a step waits for a transaction whose cleanup makes progress, however long that takes."""
+        holder = self._listed.get(reply.detail) if reply.status == steps.WAITING else None
+        return holder is not None and holder.is_decided
+
+    def _beat(self) -> None:
+        if self.is_closed:
+            return
+        if self._listed:
+            self._alarm.arm()
+        heartbeat = SeatHeartbeat(steps.id_of(self.seat, self._last), list(self._listed))
+        ranges = self._client.range_store.view.ranges.values()
+        for node in sorted(
+            {node for each in ranges if each.keyspace == self._keyspace for node in each.holders}
+        ):
+            self._notices.send(node, heartbeat)
+
+    # Ranges
+
+    def _route(self, position: bytes) -> RangeRoute:
+        route = self._client.fetches.routing.find(self._keyspace, position)
+        assert isinstance(route, RangeRoute)
+        return route
+
+    def _range_of(self, key: bytes) -> Range:
+        range_ = self._route(position_of(key)).range
+        assert range_ is not None
+        return range_
+
+    def is_away(self, keys: list[bytes], for_ms: int = 0) -> bool:
+        """Whether the range of one of these ascending keys has lacked its majority for so long."""
+        at = 0
+        while self.peers.down_since_ms and at < len(keys):
+            if self._client.is_away(self._range_of(keys[at]), for_ms):
+                return True
+            at = self.range_end(keys, at, len(keys))
+        return False
+
+    def range_start(self, keys: list[bytes], at: int) -> int:
+        """The index of the first of ascending keys that lies in the same range as this one."""
+        return at and bisect_left(keys, self._range_of(keys[at]).start, 0, at, key=position_of)
+
+    def range_end(self, keys: list[bytes], at: int, end: int) -> int:
+        """The index after the last such key, or ``end`` if that is less."""
+        bound = self._range_of(keys[at]).end if at + 1 < end else None
+        return end if bound is None else bisect_left(keys, bound, at + 1, end, key=position_of)
+
+    # Steps
+
+    def send(self, item: RowRequest, done: OnReply) -> None:
+        """Send a step, with the others of this loop pass, to the leader of its first key; ``done`` is called later."""
+        if self.is_closed:
+            return
+        position = position_of(item.keys[0]) if item.keys else item.anchor
+        size = 0
+        for value in item.values:
+            size += _INTENT_BYTES + (len(value) if isinstance(value, bytes) else 0)
+        kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
+        route, heard = self._route(position), partial(self._heard, item.step, done)
+        if item.step == steps.LOCK and route.range is not None:
+            item.since, item.term = route.range.since, max(self.floors.term_of(route.range.id), FIRST_TERM)
+        self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, heard))
+
+    def _heard(self, step: int, done: OnReply, outcome: Outcome | RequestError) -> None:
+        if self.is_closed:
+            return
+        reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
+        has_written = reply.status == steps.DONE and steps.PREPARE <= step <= steps.LOAD
+        if has_written or reply.term > self.floors.term_of(reply.range):
+            self.floors.note(reply.range, reply.index, reply.term)
+        elif reply.is_final and self._is_stale(reply):
+            reply = Reply(steps.AGAIN)
+        self.clock.hear(reply.at_us)
+        done(reply)
+
+    def _is_stale(self, reply: Reply) -> bool:
+        """Whether a later leader has answered this seat."""
+        return reply.term < self.floors.term_of(reply.range)

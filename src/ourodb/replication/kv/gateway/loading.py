@@ -1,0 +1,116 @@
+"""Carries out a transaction's LOADs, and adds the states of its spaces to its commit (``spaces``)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.replication.kv.gateway.errand import Answer
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.reads import Read, SpanRead
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.spaces import (
+    ABANDONED,
+    BUILDING,
+    DEAD,
+    Spaces,
+    end_of,
+    state_key,
+)
+from ourodb.replication.kv.gateway.transaction import Transactions
+from ourodb.replication.kv.messages.protocol import (
+    ABORTED,
+    FAILED,
+    MADE,
+    OK,
+    SPACE_BYTES,
+    decode_cells,
+)
+
+
+class Loader:
+    """The spaces that one session's transaction builds.
+
+    Attributes:
+        building: those whose state is committed.
+        spoiled: those of which a LOAD has failed. They never become live, though a savepoint may swallow the error.
+    """
+
+    def __init__(self, ranges: SeatRanges, transactions: Transactions, spaces: Spaces) -> None:
+        self.building: dict[bytes, None] = {}
+        self.spoiled: dict[bytes, None] = {}
+        self._ranges = ranges
+        self._transactions = transactions
+        self._spaces = spaces
+
+    def load(self, keys: list[bytes], values: list[bytes | None], done: Answer) -> None:
+        """Write ascending keys. Raises ``Refused``."""
+        space = keys[0][:SPACE_BYTES]
+        if not keys[-1].startswith(space):
+            raise Refused("the keys of a load lie in several spaces")
+        write = partial(self._transactions.begin().load, keys, values, done)
+        self._check_whole(space)
+        if space in self.building:
+            write()
+            return
+        self._spaces.check_new(space)
+        self._spaces.states[space] = BUILDING
+        begun = partial(self._begun, space, write, done)
+        # A space with rows is live, and a failed build would have the cleaner take them.
+        read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._looked, space, begun))
+        SpanRead(read, space, end_of(space), 1, False).start()
+
+    def _looked(self, space: bytes, begun: Answer, status: int, cells: bytes, flags: int) -> None:
+        if status != OK:
+            begun(status, 0, decode_cells(cells))
+        elif cells:
+            begun(FAILED, 0, [f"the space {space.hex()} has rows; load a new one".encode()])
+        else:
+            self._transactions.begin().commit([state_key(space)], [BUILDING], begun)
+
+    def _begun(
+        self,
+        space: bytes,
+        write: Callable[[], None],
+        done: Answer,
+        status: int,
+        at_us: int,
+        cells: list[bytes | None],
+    ) -> None:
+        if status == OK:
+            self.building[space] = None
+            write()
+        else:
+            del self._spaces.states[space]
+            done(status, at_us, cells)
+
+    def _check_whole(self, space: bytes) -> None:
+        if space in self.spoiled:
+            raise Refused("a part of a new table or index wasn't written; run the transaction again", ABORTED)
+
+    def states_of(self, fates: dict[bytes, bytes]) -> dict[bytes, bytes | None]:
+        """Return the states that a commit with these fates gives, as ``Spaces.note`` takes them. Raises ``Refused``."""
+        states: dict[bytes, bytes | None] = {}
+        for space, fate in sorted(fates.items()):
+            if fate == MADE:
+                self._check_whole(space)
+                if space not in self.building:
+                    self._spaces.check_new(space)
+                states[space] = None
+            elif space in self.building:
+                states[space] = ABANDONED
+            elif space not in self._spaces.states:
+                states[space] = DEAD
+        return states
+
+    def committed(self, states: dict[bytes, bytes | None], at_us: int) -> None:
+        for space, state in states.items():
+            self.building.pop(space, None)
+            self._spaces.note(space, state, at_us)
+
+    def end(self) -> None:
+        """Leave the other spaces to the cleaner, once the transaction has no request in flight."""
+        for space in self.building:
+            self._spaces.note(space, BUILDING, 0)
+        self.building.clear()
+        self.spoiled.clear()

@@ -1,0 +1,203 @@
+"""Carries out GET and SCAN at the gateway: waits for the commits in flight on their keys, then asks their ranges."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
+from ourodb.replication.kv.messages.protocol import (
+    ABORTED,
+    FAILED,
+    HISTORY_GONE,
+    MORE,
+    OK,
+    encode_cells,
+)
+from ourodb.replication.kv.messages.read_messages import (
+    DONE,
+    ELSEWHERE,
+    NOT_KEPT,
+    Answer,
+    Get,
+    Scan,
+)
+from ourodb.replication.kv.messages.rows import position_of, value_of
+
+OnRead = Callable[[int, bytes, int], None]
+"""Called with the status, the encoded cells and the flags of the answer, perhaps at once."""
+
+NO_MAJORITY: Final = "too few nodes of the cluster answer; see 'ouro status', and run the transaction again"
+NO_HISTORY: Final = (
+    "no replica keeps these rows as they were when the snapshot was taken: it is older than the history, or the rows"
+    " have changed and moved to other nodes since; run the transaction again"
+)
+
+
+def read_at_once(ranges: SeatRanges, key: bytes, at_us: int) -> bytes | None:
+    """Return the encoded cell of a key, if this node has it without a wait and without history."""
+    position = position_of(key)
+    range_ = ranges.at(position)
+    floor = ranges.floors.of(range_)
+    if floor is None or ranges.clock.flight_on([key], at_us) is not None:
+        return None
+    record = ranges.server.record_at_hand(ranges.seat, range_, floor, position, at_us)
+    return None if record is None else encode_cells([value_of(record) or None])
+
+
+class Read:
+    """What both reads share."""
+
+    def __init__(self, ranges: SeatRanges, at_us: int, is_newest: bool, done: OnRead) -> None:
+        """
+        Args:
+            at_us: the moment; for a newest read, the clock at its arrival.
+        """
+        self.ranges = ranges
+        self.at_us = at_us
+        self.is_newest = is_newest
+        self.done = done
+
+    def waited(self, start: Callable[[], None], has_ended: bool) -> None:
+        """Start again after a commit in flight, or fail."""
+        if has_ended:
+            start()
+        else:
+            self.done(ABORTED, encode_cells([NO_MAJORITY.encode()]), 0)
+
+    def may_retry(self, range_: Range, answer: Answer) -> bool:
+        """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""
+        if answer.outcome == ELSEWHERE:
+            present = self.ranges.at(range_.start)
+            if present.id != range_.id or present.since != range_.since:
+                return True
+            status, text = ABORTED, NO_MAJORITY
+        elif answer.outcome == NOT_KEPT:
+            status, text = HISTORY_GONE, NO_HISTORY
+        else:
+            status, text = FAILED, f"no replica of range {range_.id} can read its rows: {answer.reason}"
+        self.done(status, encode_cells([text.encode()]), 0)
+        return False
+
+
+class KeysRead:
+    """A GET, which asks all its ranges at once."""
+
+    def __init__(self, read: Read, keys: list[bytes], wanted: int) -> None:
+        """
+        Args:
+            wanted: how many keys the request has; these are its first ones.
+        """
+        self._read = read
+        self._keys = keys
+        self._wanted = wanted
+        self._values: list[bytes | None] = []
+        self._known = 0
+        """The place of the first key that an answer has left out."""
+        self._awaited = 0
+        self._refusal: tuple[Range, Answer] | None = None
+
+    def start(self) -> None:
+        read, keys = self._read, self._keys
+        flight = read.ranges.clock.flight_on(keys, read.at_us)
+        if flight is not None:
+            flight.readers.append(partial(read.waited, self.start))
+            return
+        parts: dict[int, tuple[Range, list[int], list[bytes]]] = {}
+        for place, key in enumerate(keys):
+            position = position_of(key)
+            range_ = read.ranges.at(position)
+            part = parts.get(range_.id)
+            if part is None:
+                parts[range_.id] = range_, [place], [position]
+            else:
+                part[1].append(place)
+                part[2].append(position)
+        self._values = [None] * len(keys)
+        self._known, self._awaited, self._refusal = len(keys), len(parts), None
+        for range_, places, positions in parts.values():
+            share = limits.GATEWAY_ANSWER_BYTES_MAX * len(places) // len(keys)
+            item = Get(positions, read.at_us, read.is_newest, share)
+            read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, places))
+
+    def _answered(self, range_: Range, places: list[int], answer: Answer) -> None:
+        values = answer.values
+        for at, value in enumerate(values):
+            self._values[places[at]] = value
+        if answer.outcome != DONE:
+            self._refusal = range_, answer
+        elif len(values) < len(places):
+            self._known = min(self._known, places[len(values)])
+        self._awaited -= 1
+        if self._awaited:
+            return
+        if self._refusal is None:
+            self._finish()
+        elif self._read.may_retry(self._refusal[0], self._refusal[1]):
+            self.start()
+
+    def _finish(self) -> None:
+        count, room = 0, limits.GATEWAY_ANSWER_BYTES_MAX
+        while count < self._known and room > 0:
+            room -= len(self._values[count] or b"")
+            count += 1
+        self._read.done(OK, encode_cells(self._values[:count]), MORE if count < self._wanted else 0)
+
+
+class SpanRead:
+    """A SCAN, which asks one range after the other. It stops only at a stored key, since a range's bound is none."""
+
+    def __init__(
+        self, read: Read, first: bytes, end: bytes, rows_max: int, is_backward: bool, has_times: bool = False
+    ) -> None:
+        self._read = read
+        self._first_key = first
+        self._end_key = end
+        self._start = position_of(first)
+        self._end = position_of(end)
+        self._rows_left = rows_max
+        self._is_backward = is_backward
+        self._has_times = has_times
+        self._cells = b""
+
+    def start(self) -> None:
+        flight = self._read.ranges.clock.flight_between(self._first_key, self._end_key, self._read.at_us)
+        if flight is not None:
+            flight.readers.append(partial(self._read.waited, self.start))
+        elif self._start < self._end:
+            self._ask()
+        else:
+            self._read.done(OK, b"", 0)
+
+    def _ask(self) -> None:
+        read = self._read
+        range_ = read.ranges.before(self._end) if self._is_backward else read.ranges.at(self._start)
+        start, end = within(range_, self._start, self._end)
+        room = limits.GATEWAY_ANSWER_BYTES_MAX - len(self._cells)
+        item = Scan(
+            start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
+        )
+        read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, item))
+
+    def _answered(self, range_: Range, item: Scan, answer: Answer) -> None:
+        read, last_key = self._read, answer.last_key
+        if answer.outcome != DONE:
+            if read.may_retry(range_, answer):
+                self._ask()
+            return
+        self._cells += answer.cells
+        self._rows_left -= answer.rows
+        if self._is_backward:
+            self._end = item.start
+        else:
+            self._start = item.end
+        if last_key is not None:
+            bound = last_key if self._is_backward else last_key + b"\x00"
+            read.done(OK, self._cells + encode_cells([bound]), MORE)
+        elif self._start < self._end:
+            read.ranges.client.scheduler.soon(self._ask)
+        else:
+            read.done(OK, self._cells, 0)

@@ -1,0 +1,68 @@
+"""Has the leaders delete the transaction records that no intent and no gateway will ask for.
+
+A gateway deletes its own once it has heard the outcome, and all intents are resolved. Those of earlier seats go once no
+range has an intent of such a seat.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from ourodb.replication.kv.gateway.leaders import Leaders, Ticket
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.storage.tokens import FIRST_BOUND
+
+FORGET_MS: Final = 500
+"""The records of so long a time are deleted together."""
+SWEEP_MS: Final = 1_000
+"""Before the first step of the sweep, and before one is repeated."""
+
+
+class Records:
+    """The records in one seat's care."""
+
+    def __init__(self, leaders: Leaders) -> None:
+        self._leaders = leaders
+        self._ticket = Ticket(steps.id_of(leaders.seat, 0))
+        self._needless: list[tuple[bytes, bytes]] = []
+        self._has_swept = False
+
+    def forget(self, key: bytes, transaction: bytes) -> None:
+        """Delete the record at a key soon, together with others. The seat's first one also begins the sweep."""
+        if not self._needless:
+            self._leaders.after(FORGET_MS, self._delete)
+        self._needless.append((key, transaction))
+        if not self._has_swept:
+            self._has_swept = True
+            self._leaders.after(SWEEP_MS, partial(self._visit, steps.SURVEY, FIRST_BOUND))
+
+    def _delete(self) -> None:
+        needless, self._needless = sorted(self._needless), []
+        keys, start = [key for key, _ in needless], 0
+        while start < len(keys):
+            end = self._ticket.piece_end(keys, start, self._leaders.range_end(keys, start, len(keys)))
+            request = self._ticket.request(steps.FORGET, [keys[start], keys[end - 1]])
+            request.grants = [transaction for _, transaction in needless[start:end]]
+            self._leaders.send(request, partial(self._deleted, needless[start:end]))
+            start = end
+
+    def _deleted(self, records: list[tuple[bytes, bytes]], reply: Reply) -> None:
+        if reply.status not in (steps.DONE, steps.DEPOSED):
+            for key, transaction in records:
+                self.forget(key, transaction)
+
+    def _visit(self, step: int, position: bytes) -> None:
+        """Take a step of the sweep in the range at a position, and then in all later ones."""
+        request = self._ticket.request(step, [])
+        request.anchor = position
+        self._leaders.send(request, partial(self._visited, step, position))
+
+    def _visited(self, step: int, position: bytes, reply: Reply) -> None:
+        if reply.status != steps.DONE:
+            self._leaders.after(SWEEP_MS, partial(self._visit, step, position))
+        elif reply.detail:
+            self._visit(step, reply.detail)
+        elif step == steps.SURVEY:
+            self._visit(steps.SWEEP, FIRST_BOUND)

@@ -1,0 +1,164 @@
+"""Cuts a connection's bytes into requests (``protocol``), and checks their cells."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.replication.kv.messages.protocol import (
+    DROPPED,
+    FAILED,
+    MADE,
+    REQUEST,
+    SPACE_BYTES,
+    TOO_LARGE,
+    decode_cells,
+)
+
+HEADER_BYTES: Final[int] = REQUEST.size
+VERB_AT: Final = 8
+OWN_SPACE: Final = bytes(SPACE_BYTES)
+"""The gateway's space, which no client writes."""
+
+
+class Refused(Exception):
+    """A request that the gateway doesn't carry out, with the status of its answer."""
+
+    def __init__(self, text: str, status: int = FAILED) -> None:
+        super().__init__(text)
+        self.status = status
+
+
+class Requests:
+    """The requests of one connection that have arrived, and not begun.
+
+    Attributes:
+        waiting: the whole ones. Of one that is too large only the header is kept.
+        size: their bytes.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: deque[bytes] = deque()
+        self.size = 0
+        self._parts: list[bytes] = []
+        self._missing = 0
+        """Bytes up to the end of the header or the request that the parts begin."""
+        self._skipped = 0
+        """Bytes that are still to come of a request that is too large."""
+
+    def add(self, data: bytes) -> bool:
+        """Take the next bytes; False if they are no requests."""
+        if self._parts:
+            self._parts.append(data)
+            self._missing -= len(data)
+            if self._missing > 0:
+                return True
+            data, self._parts = b"".join(self._parts), []
+        at, end = self._skipped, len(data)
+        while at < end:
+            size = HEADER_BYTES
+            if end - at >= HEADER_BYTES:
+                size = data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
+            if size < HEADER_BYTES:
+                return False
+            kept = HEADER_BYTES if size > limits.GATEWAY_REQUEST_BYTES_MAX else size
+            if at + kept > end:
+                self._parts, self._missing = [data[at:]], at + kept - end
+                break
+            self.waiting.append(data[at : at + kept])
+            self.size += kept
+            at += size
+        self._skipped = max(at - end, 0)
+        return True
+
+    def take(self) -> bytes:
+        request = self.waiting.popleft()
+        self.size -= len(request)
+        return request
+
+
+def cells_of(request: bytes, size: int) -> list[bytes | None]:
+    """Decode a request whose header has this size. This and the following functions raise ``Refused``."""
+    if size > len(request):
+        most = limits.GATEWAY_REQUEST_BYTES_MAX // limits.MIB
+        raise Refused(f"a transaction may write {most} MiB; change fewer rows at a time", TOO_LARGE)
+    try:
+        return decode_cells(request, HEADER_BYTES)
+    except ValueError as error:
+        raise Refused(str(error)) from None
+
+
+def slices_of(request: bytes, count: int) -> Iterator[list[bytes | None]]:
+    """Decode a commit's cells: first ``count`` pairs, then the other pairs in slices."""
+    start, end, is_first = HEADER_BYTES, len(request), True
+    while is_first or start < end:
+        at, cells, full = start, 0, start + limits.GATEWAY_DECODED_BYTES_MAX
+        while at < end and (cells < 2 * count if is_first else cells % 2 == 1 or at < full):
+            at += 4 + max(int.from_bytes(request[at : at + 4], "big", signed=True), 0)
+            cells += 1
+        yield cells_of(request[start - HEADER_BYTES : at], 0)
+        start, is_first = at, False
+
+
+def keys_of(cells: list[bytes | None], bytes_max: int = limits.GATEWAY_KEY_BYTES_MAX) -> list[bytes]:
+    """Check keys to read."""
+    keys: list[bytes] = []
+    for cell in cells:
+        if cell is None:
+            raise Refused("a key is null")
+        if len(cell) > bytes_max:
+            text = f"a key has {len(cell)} bytes, and may have {limits.GATEWAY_KEY_BYTES_MAX}; index shorter values"
+            raise Refused(text, TOO_LARGE)
+        keys.append(cell)
+    return keys
+
+
+def span_of(cells: list[bytes | None]) -> list[bytes]:
+    """Check the bounds of a scan, which may lie just after the longest key."""
+    if len(cells) != 2:
+        raise Refused("a scan needs its first key and its end")
+    return keys_of(cells, 2 * limits.GATEWAY_KEY_BYTES_MAX)
+
+
+def locked_of(cells: list[bytes | None]) -> list[bytes]:
+    """Check keys to lock or to write."""
+    keys = keys_of(cells)
+    for key in keys:
+        if len(key) < SPACE_BYTES or key.startswith(OWN_SPACE):
+            raise Refused(f"the key {key[:32].hex()} lies in no space of a client")
+    if len(keys) > 1 and len(set(keys)) < len(keys):
+        raise Refused("a key is named twice")
+    return keys
+
+
+def writes_of(cells: list[bytes | None]) -> tuple[list[bytes], list[bytes | None]]:
+    """Check pairs of a key and its value; return the keys and the values, in the order of the keys."""
+    if len(cells) % 2:
+        raise Refused("a key lacks its value")
+    keys, values = locked_of(cells[::2]), cells[1::2]
+    for value in values:
+        if value is not None and len(value) > limits.GATEWAY_VALUE_BYTES_MAX:
+            text = f"a row has {len(value)} bytes, and may have {limits.GATEWAY_VALUE_BYTES_MAX}; store it in parts"
+            raise Refused(text, TOO_LARGE)
+    ascending = sorted(keys)
+    if ascending != keys:
+        by_key = dict(zip(keys, values, strict=True))
+        values = [by_key[key] for key in ascending]
+    return ascending, values
+
+
+def fates_of(cells: list[bytes | None], count: int) -> dict[bytes, bytes]:
+    """Check the first ``count`` pairs of a commit; return the fate of each space. A drop wins."""
+    if len(cells) < 2 * count:
+        raise Refused("a commit has fewer spaces than it counts")
+    fates: dict[bytes, bytes] = {}
+    for at in range(count):
+        space, fate = cells[2 * at] or b"", cells[2 * at + 1] or b""
+        is_space = len(space) == SPACE_BYTES if fate == MADE else len(space) <= SPACE_BYTES
+        if not is_space or OWN_SPACE.startswith(space) or fate not in (MADE, DROPPED):
+            raise Refused(f"the space {space[:32].hex()} can't have the fate {fate[:32].hex()}")
+        if fates.get(space) != DROPPED:
+            fates[space] = fate
+    return fates

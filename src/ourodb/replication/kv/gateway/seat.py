@@ -1,0 +1,213 @@
+"""A node's candidacy for the seat: it takes the seat when that is free or its node is down, and runs the gateway.
+
+Safety rests on the metadata log and on the fence alone, so the times here only decide how soon clients are back. They
+are counted in ticks, which an overloaded or paused node doesn't make up for: such a node deposes no other. Nor does a
+node that was cut off itself, since it counts only while most voters are up.
+
+A process uses only a seat that it has claimed itself, and only once: a new gateway knows nothing of the commits that
+an earlier one has in flight. It leaves any other seat that names its node, even if it doesn't stand. So a node passes
+the seat on by taking one in its heir's name: the heir takes the next, and all others keep away unless it is down.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NamedTuple
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import Ports
+from ourodb.cluster.metadata import seat_rules
+from ourodb.cluster.metadata.commands import LeaveSeat, TakeSeat
+from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.raft.leadership import majority
+from ourodb.cluster.topology.placement import NOBODY
+from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.errors import OuroError
+from ourodb.replication.kv.gateway.context import SeatContext
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.peers import Peers
+
+log = structlog.get_logger()
+
+CLAIM_MAX: Final = 1 << 62
+UNCLAIMED: Final = CLAIM_MAX + 1
+
+
+class _Listener(NamedTuple):
+    on_seated: Callable[[SeatGateway], None]
+    on_unseated: Callable[[], None]
+    defers: Callable[[], bool]
+
+
+class Candidate:
+    """One node's part in filling the seat. It has no timer unless the node stands, or has a seat to leave.
+
+    Attributes:
+        gateway: the open gateway, while this node has the seat.
+        heir: the node that gets the next seat if this node ends its present one; NOBODY: this node, if it stands.
+        ending: why this node's last seat has ended.
+    """
+
+    def __init__(self, ports: Ports, peers: Peers, metadata: Metadata, context: SeatContext) -> None:
+        self.gateway: SeatGateway | None = None
+        self.heir = NOBODY
+        self.ending = ""
+        self._ports = ports
+        self._peers = peers
+        self._metadata = metadata
+        self._context = context
+        self._listener: _Listener | None = None
+        self._held: SeatGateway | None = None
+        """The gateway, also while it opens."""
+        self._number = metadata.view.seat.number
+        self._claim = 0
+        """Of this process's next seat; 0: it has asked for none."""
+        self._silent_ms = self._cut_off_ms = self._vacant_ms = 0
+        self._is_submitting = self._is_stopped = False
+        self._ticks = Alarm(ports.scheduler, limits.SEAT_TICK_MS, self._tick)
+        self._soon = Alarm(ports.scheduler, 0, self._act)
+
+    def stand(
+        self,
+        on_seated: Callable[[SeatGateway], None],
+        on_unseated: Callable[[], None],
+        defers: Callable[[], bool] = bool,
+    ) -> None:
+        """Take the seat whenever possible. ``on_unseated`` follows each ``on_seated``, once its gateway is closed.
+
+        Args:
+            defers: whether to leave a vacant seat to a better node for some seconds.
+        """
+        self._listener = _Listener(on_seated, on_unseated, defers)
+        self._soon.arm()
+
+    def resign(self, reason: str = "its server has ended") -> None:
+        """End this node's seat, if it has one. A node that still stands takes the next."""
+        held, was_open = self._held, self.gateway is not None
+        if held is None:
+            return
+        self._held = self.gateway = None
+        self.ending = reason
+        log.info("this node's seat has ended", seat=self._number, reason=reason)
+        self._soon.arm()
+        listener = self._listener
+        held.close()
+        if was_open and listener is not None:
+            listener.on_unseated()
+
+    def withdraw(self) -> None:
+        """Stop standing, and free the seat for another node."""
+        self.resign("the node has withdrawn")
+        self._listener = None
+        self._claim = self._silent_ms = self._cut_off_ms = 0
+        self._act()
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        self.withdraw()
+        self._ticks.cancel()
+        self._soon.cancel()
+
+    @property
+    def obstacle(self) -> str:
+        """Why this node can't take a free seat, or can't use its own yet; empty if it can."""
+        if not self._hears_most_voters():
+            return "most voters of the metadata log are down"
+        if self._held is not self.gateway:
+            return self.obstacle_to_next or "not all ranges have confirmed the takeover yet; see ouro ranges"
+        return seat_rules.obstacle(self._metadata.view)
+
+    @property
+    def obstacle_to_next(self) -> str:
+        """Why no new seat could open now, on any node; empty if one could."""
+        if not self._hears_most_voters():
+            return "most voters of the metadata log are down"
+        for range_ in self._metadata.view.ranges.values():
+            if range_.keyspace == CLOSED_KEYSPACE and self._context.client.is_away(range_):
+                return f"range {range_.id} lacks a majority of its replicas; see ouro ranges"
+        return ""
+
+    def view_changed(self) -> None:
+        seat = self._metadata.view.seat
+        if seat.number != self._number:
+            self.resign(f"node {seat.node} has taken it" if seat.node else "the metadata log has ended it")
+            self._number, self.heir = seat.number, NOBODY
+            self._silent_ms = self._vacant_ms = 0
+        if self._held is not None:
+            self._held.cleaner.view_changed()
+        if self._listener is not None or seat.node == self._peers.me:
+            self._soon.arm()
+
+    def _hears_most_voters(self) -> bool:
+        voters = self._metadata.view.voters
+        return sum(bool(self._peers.up.get(voter)) for voter in voters) >= majority(voters)
+
+    def _tick(self) -> None:
+        is_cut_off = not self._hears_most_voters()
+        is_silent = not is_cut_off and not self._peers.up.get(self._metadata.view.seat.node)
+        self._silent_ms = self._silent_ms + limits.SEAT_TICK_MS if is_silent else 0
+        self._cut_off_ms = self._cut_off_ms + limits.SEAT_TICK_MS if is_cut_off else 0
+        is_open = self._is_vacant() and not self.obstacle
+        self._vacant_ms = self._vacant_ms + limits.SEAT_TICK_MS if is_open else 0
+        if self._cut_off_ms >= limits.SEAT_CUT_OFF_MS:
+            self.resign(self.obstacle)
+        self._act()
+
+    def _act(self) -> None:
+        seat, me = self._metadata.view.seat, self._peers.me
+        if self._is_stopped or (self._listener is None and seat.node != me):
+            return
+        self._ticks.arm()
+        if self._held is not None:
+            return
+        if self._has_won():
+            self._open()
+        elif self._is_submitting or self.obstacle:
+            return
+        elif seat.node == me and self.heir != me and self._peers.up.get(self.heir):
+            self._submit(TakeSeat(self.heir, seat.number, UNCLAIMED, self._ports.clock.wall_us()))
+        elif self._listener is None:
+            self._submit(LeaveSeat(seat.number))
+        elif seat.node == me or (self._is_vacant() and not self._defers(self._listener)):
+            self._claim = self._claim or 1 + self._ports.random.below(CLAIM_MAX)
+            self._submit(TakeSeat(me, seat.number, self._claim, self._ports.clock.wall_us()))
+
+    def _is_vacant(self) -> bool:
+        return not self._metadata.view.seat.node or self._silent_ms >= limits.SEAT_SILENT_MS
+
+    def _defers(self, listener: _Listener) -> bool:
+        return self._vacant_ms < limits.SEAT_DEFERRED_MS and listener.defers()
+
+    def _has_won(self) -> bool:
+        seat = self._metadata.view.seat
+        return seat.node == self._peers.me and seat.claim == self._claim
+
+    def _submit(self, command: TakeSeat | LeaveSeat) -> None:
+        """The view shows the outcome; after a failure the next tick tries again."""
+
+        def done(outcome: object) -> None:
+            self._is_submitting = False
+            if isinstance(outcome, OuroError):
+                log.debug("the seat stays as it is", reason=str(outcome))
+
+        self._is_submitting = True
+        self._metadata.submit_member(command, done, spreads=False)
+
+    def _open(self) -> None:
+        self._claim = 0
+        self._held = gateway = SeatGateway(self._context, self._number, partial(self._ended, self._number))
+        gateway.open(partial(self._opened, gateway))
+
+    def _opened(self, gateway: SeatGateway) -> None:
+        if gateway is self._held and self._listener is not None:
+            log.info("this node has the seat", seat=self._number)
+            self.gateway = gateway
+            self._listener.on_seated(gateway)
+
+    def _ended(self, number: int, reason: str) -> None:
+        if number == self._number:
+            self.resign(reason)

@@ -1,0 +1,407 @@
+"""One client's connection to the gateway: carries out its requests in their order, and answers them (``protocol``).
+
+A request with wrong cells gets an error. Bytes that are no request, and a wrong greeting, close the connection. The
+session stops reading while many requests wait, and only unlocks while the client doesn't take its answers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.kv.gateway.commit import Attempts
+from ourodb.replication.kv.gateway.context import SessionContext
+from ourodb.replication.kv.gateway.loading import Loader
+from ourodb.replication.kv.gateway.reads import (
+    NO_MAJORITY,
+    KeysRead,
+    Read,
+    SpanRead,
+    read_at_once,
+)
+from ourodb.replication.kv.gateway.requests import (
+    VERB_AT,
+    Refused,
+    Requests,
+    cells_of,
+    fates_of,
+    keys_of,
+    locked_of,
+    slices_of,
+    span_of,
+    writes_of,
+)
+from ourodb.replication.kv.gateway.spaces import state_key
+from ourodb.replication.kv.gateway.transaction import Transaction
+from ourodb.replication.kv.messages.protocol import (
+    ABORTED,
+    BACKWARD,
+    COMMIT,
+    GET,
+    GIVE_UP,
+    HELLO,
+    LEVEL,
+    LOAD,
+    LOCK,
+    MOMENT,
+    NEW,
+    NEWEST,
+    OK,
+    PROPOSED,
+    REQUEST,
+    SCAN,
+    SIZE,
+    SPACE_BYTES,
+    STOPPING,
+    UNLOCK,
+    UPDATE,
+    WAITING,
+    encode_answer,
+    encode_cells,
+)
+
+IDLE: Final = -1
+AFTER_ALL_SAVEPOINTS: Final = 1 << 32
+CLIENT_LEFT: Final = "a connection has closed with a commit in flight"
+
+
+class Session:
+    """A connection, and its transaction."""
+
+    def __init__(
+        self,
+        context: SessionContext,
+        send: Callable[[bytes], None],
+        set_reading: Callable[[bool], None] | None,
+        on_closed: Callable[[Session], None],
+    ) -> None:
+        self._context = context
+        self._ranges = context.ranges
+        self._send = send
+        self._set_reading = set_reading
+        self._on_closed = on_closed
+        self._requests = Requests()
+        self._loader = Loader(context.ranges, context.transactions, context.spaces)
+        self._transaction: Transaction | None = None
+        self._attempts: Attempts | None = None
+        """Of the commit in progress."""
+        self._is_greeted = False
+        self._is_closed = False
+        self._is_reading = True
+        self._is_writable = True
+        self._is_beginning = False
+        self._may_commit = False
+        """A commit with writes is in flight."""
+        self._verb = IDLE
+        """Of the request in progress, as are the following."""
+        self._number = 0
+        self._flags = 0
+        self._count = 0
+        self._moment = 0
+        self._keys: list[bytes] = []
+
+    @property
+    def is_committing(self) -> bool:
+        return self._verb == COMMIT
+
+    def receive(self, data: bytes) -> None:
+        """Take the next bytes from the client."""
+        if self._is_closed:
+            return
+        if self._requests.size <= 2 * limits.GATEWAY_REQUEST_BYTES_MAX and self._requests.add(data):
+            self._go_on()
+        else:
+            self.close()
+
+    def set_writable(self, is_writable: bool) -> None:
+        """Note whether the connection has room for more answers."""
+        self._is_writable = is_writable
+        self._go_on()
+
+    def close(self) -> None:
+        """End the transaction and the connection.
+
+        A commit in flight ends the seat: the client's own locks are gone, and only a fence stops the commit.
+        """
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._requests = Requests()
+        self._on_closed(self)
+        if self._may_commit:
+            self._ranges.end_seat(CLIENT_LEFT)
+        elif self._verb != LOAD and self._verb != COMMIT:
+            self._end_transaction()
+
+    def _go_on(self) -> None:
+        """Begin the next requests. Some end at once, and call this again."""
+        if self._is_beginning:
+            return
+        self._is_beginning = True
+        try:
+            self._begin_some()
+        except BaseException:
+            # The client would wait for ever.
+            self.close()
+            raise
+        finally:
+            self._is_beginning = False
+        has_room = self._requests.size <= limits.GATEWAY_QUEUED_BYTES_MAX
+        if has_room != self._is_reading and self._set_reading is not None and not self._is_closed:
+            self._is_reading = has_room
+            self._set_reading(has_room)
+
+    def _begin_some(self) -> None:
+        for _ in range(limits.GATEWAY_REQUESTS_AT_ONCE_MAX):
+            if not self._requests.waiting:
+                return
+            if self._verb == LOCK:
+                self._cancel_wait()
+            elif self._verb == COMMIT:
+                self._cancel_commit()
+            elif self._verb == SIZE:
+                self._verb = IDLE
+            # A cancelled client leaves its answer unread, and must not keep its locks for that.
+            if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
+                return
+            try:
+                self._begin(self._requests.take())
+            except Refused as refusal:
+                self._refuse(refusal)
+        self._ranges.client.scheduler.soon(self._go_on)
+
+    def _cancel_wait(self) -> None:
+        """End a LOCK if an UNLOCK has arrived, unless a COMMIT before that needs the lock."""
+        for request in self._requests.waiting:
+            if request[VERB_AT] == COMMIT:
+                return
+            if request[VERB_AT] == UNLOCK:
+                self._verb = IDLE
+                self._open().unlock(AFTER_ALL_SAVEPOINTS)
+                return
+
+    def _cancel_commit(self) -> None:
+        _, _, verb, _, flags, _, _ = REQUEST.unpack_from(self._requests.waiting[0])
+        if verb == UNLOCK and flags & GIVE_UP:
+            (self._attempts or self._open().attempts).give_up()
+
+    def _begin(self, request: bytes) -> None:
+        size, self._number, self._verb, mode, self._flags, self._count, self._moment = REQUEST.unpack_from(
+            request
+        )
+        verb = self._verb
+        self._context.counters.requests += 1
+        if verb == HELLO and self._moment == self._ranges.seat:
+            self._is_greeted = True
+            self._reply(OK, 0, ())
+        elif verb == HELLO or not self._is_greeted:
+            self.close()
+        elif verb == LEVEL:
+            self._reply(OK, self._ranges.client.range_store.view.feature_level, ())
+        elif verb == UNLOCK:
+            self._unlock(keys_of(cells_of(request, size)))
+        elif verb in (GET, SCAN, MOMENT):
+            self._read(cells_of(request, size))
+        elif verb == LOCK and mode <= UPDATE:
+            keys = locked_of(cells_of(request, size))
+            self._open().lock(keys, mode, self._flags, self._count, self._moment, self._locked)
+        elif verb == COMMIT and len(request) > limits.GATEWAY_DECODED_BYTES_MAX:
+            self._ranges.client.fetches.writes.slicer.add(self._committing(request), self._failed)
+        elif verb == COMMIT:
+            cells = cells_of(request, size)
+            keys, values = writes_of(cells[2 * self._count :])
+            self._commit(fates_of(cells, self._count), keys, values)
+        elif verb == LOAD:
+            self._load(cells_of(request, size))
+        elif verb == SIZE:
+            self._measure(keys_of(cells_of(request, size)))
+        else:
+            raise Refused(f"no request has the verb {verb} and the mode {mode}")
+
+    # Answers
+
+    def _refuse(self, refusal: Refused) -> None:
+        self._reply(refusal.status, 0, [str(refusal).encode()])
+
+    def _reply(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
+        if self._verb == LOAD and status != OK:
+            for key in self._keys or self._loader.building:
+                self._loader.spoiled[key[:SPACE_BYTES]] = None
+        if self._verb == COMMIT:
+            self._context.counters.commits += status == OK
+            self._context.counters.aborts += status != OK
+        if self._verb == COMMIT or self._is_closed:
+            self._end_transaction()
+        self._moment = moment
+        self._finish(status, encode_cells(cells), 0)
+
+    def _finish(self, status: int, body: bytes, flags: int) -> None:
+        if not self._is_closed:
+            self._verb, self._keys = IDLE, []
+            self._send(encode_answer(self._number, status, self._moment, body, flags))
+            if self._requests.waiting and not self._is_beginning:
+                # Not at once: the caller may be in the midst of a replica's step.
+                self._ranges.client.scheduler.soon(self._go_on)
+
+    # Reads
+
+    def _read(self, cells: list[bytes | None]) -> None:
+        self._keys = span_of(cells) if self._verb == SCAN else keys_of(cells)
+        if self._verb == MOMENT:
+            self._keys = []
+        if self._moment == NEW or self._moment >= PROPOSED:
+            self._context.confirmation.confirm(self._confirmed)
+        elif self._moment > self._ranges.clock.now_us():
+            raise Refused("the moment is none that this seat has given")
+        else:
+            self._read_as_of(self._moment)
+
+    def _confirmed(self, is_confirmed: bool) -> None:
+        if not is_confirmed:
+            self._refuse(Refused(NO_MAJORITY, ABORTED))
+        elif not self._is_closed:
+            at_us = self._ranges.clock.now_us()
+            if self._moment != NEWEST:
+                if self._moment != NEW:
+                    at_us = min(max(self._moment - PROPOSED, self._ranges.clock.opened_us), at_us)
+                self._moment = at_us
+            try:
+                self._read_as_of(at_us)
+            except Refused as refusal:
+                self._refuse(refusal)
+
+    def _read_as_of(self, at_us: int) -> None:
+        """Raises ``Refused``."""
+        if not self._keys:
+            self._finish(OK, b"", 0)
+            return
+        if len(self._keys) == 1:
+            self._context.spaces.check_moment(self._keys[0], at_us)
+            cell = read_at_once(self._ranges, self._keys[0], at_us)
+            if cell is not None:
+                self._finish(OK, cell, 0)
+                return
+        keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
+        is_own, room = self._is_own(keys[0]), limits.GATEWAY_ANSWER_BYTES_MAX
+        for place, key in enumerate(keys):
+            room -= len(key)
+            if place and (room < 0 or self._is_own(key) != is_own):
+                keys = keys[:place]
+                break
+            self._context.spaces.check_moment(key, at_us)
+        read = Read(self._ranges, at_us, is_own or self._moment == NEWEST, self._finish)
+        if self._verb == SCAN:
+            most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
+            SpanRead(read, keys[0], self._keys[1], most, bool(self._flags & BACKWARD)).start()
+        else:
+            KeysRead(read, keys, len(self._keys)).start()
+
+    def _is_own(self, key: bytes) -> bool:
+        """Whether the transaction has loaded the key's space, which it then sees whatever its moment."""
+        return bool(self._loader.building) and key[:SPACE_BYTES] in self._loader.building
+
+    # Sizes
+
+    def _measure(self, prefixes: list[bytes]) -> None:
+        if len(prefixes) != 1 or len(prefixes[0]) > SPACE_BYTES or not self._count:
+            raise Refused("a size needs the prefix of some spaces, and a unit")
+        work = self._measuring(self._number, prefixes[0], self._count)
+        self._ranges.client.fetches.writes.slicer.add(work, partial(self._not_measured, self._number))
+
+    def _awaits_size(self, number: int) -> bool:
+        return self._verb == SIZE and self._number == number and not self._is_closed
+
+    def _measuring(self, number: int, prefix: bytes, unit: int) -> SlicedWork[None]:
+        size = yield from self._context.sizes.measure(prefix, unit, partial(self._awaits_size, number))
+        if self._awaits_size(number):
+            self._reply(OK, size, ())
+
+    def _not_measured(self, number: int, error: Exception) -> None:
+        if self._awaits_size(number):
+            self._refuse(error if isinstance(error, Refused) else Refused(f"the size is unknown: {error!r}"))
+
+    # Writes
+
+    def _open(self) -> Transaction:
+        if self._transaction is None:
+            self._transaction = self._context.transactions.begin()
+        return self._transaction
+
+    def _locked(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
+        if status == WAITING:
+            self._send(encode_answer(self._number, WAITING, moment))
+        else:
+            self._reply(status, moment, cells)
+
+    def _unlock(self, keys: list[bytes]) -> None:
+        self._verb = IDLE
+        if keys:
+            self._open().give_back(keys)
+        elif not self._count:
+            self._end_transaction()
+        elif self._transaction is not None:
+            self._transaction.unlock(self._count)
+
+    def _load(self, cells: list[bytes | None]) -> None:
+        if not cells:
+            self._reply(OK, 0, ())
+            return
+        self._keys = [cells[0] or b""]
+        keys, values = writes_of(cells)
+        self._loader.load(keys, values, self._reply)
+
+    def _committing(self, request: bytes) -> SlicedWork[None]:
+        """Decode a large commit between other work: a long pause would cost this node's leaders their locks."""
+        slices = slices_of(request, self._count)
+        fates = fates_of(next(slices), self._count)
+        keys: list[bytes] = []
+        values: list[bytes | None] = []
+        for cells in slices:
+            next_keys, next_values = writes_of(cells)
+            if keys and keys[-1] >= next_keys[0]:
+                raise Refused("the keys of a commit don't ascend")
+            keys += next_keys
+            values += next_values
+            yield limits.STEP_UNITS
+        if self._is_closed:
+            self._end_transaction()
+        else:
+            self._commit(fates, keys, values)
+
+    def _failed(self, error: Exception) -> None:
+        if not isinstance(error, Refused):
+            self._ranges.end_seat(f"a commit has failed: {error!r}")
+            raise error
+        self._refuse(error)
+
+    def _commit(self, fates: dict[bytes, bytes], keys: list[bytes], values: list[bytes | None]) -> None:
+        if self._ranges.is_draining:
+            raise Refused("terminating connection due to administrator command", STOPPING)
+        states = self._loader.states_of(fates) if fates else {}
+        if states:
+            stored = [space for space in states if states[space] or space in self._loader.building]
+            keys = [state_key(space) for space in stored] + keys
+            values = [states[space] for space in stored] + values
+        transaction, self._transaction = self._open(), None
+        self._may_commit, self._attempts = bool(keys), transaction.attempts
+        self._keys = keys
+        transaction.commit(keys, values, partial(self._committed, states))
+
+    def _committed(
+        self, states: dict[bytes, bytes | None], status: int, at_us: int, cells: Sequence[bytes | None]
+    ) -> None:
+        self._may_commit, self._attempts = False, None
+        if status == OK:
+            self._context.sizes.note(self._keys, states)
+        if status == OK and states:
+            self._loader.committed(states, at_us)
+        self._reply(status, at_us, cells)
+
+    def _end_transaction(self) -> None:
+        transaction, self._transaction = self._transaction, None
+        if transaction is not None:
+            transaction.unlock(0)
+        self._loader.end()

@@ -1,0 +1,113 @@
+"""The states of spaces, as the store and the gateway have them.
+
+A space that isn't live has a *state key*, its prefix behind the gateway's own space, with one of these values:
+
+=============  ========================================================================================================
+``BUILDING``   Committed before the first LOAD. The maker's commit deletes the key, and so makes the space live.
+``ABANDONED``  The maker has ended without that. No other transaction has ever seen the space.
+``DEAD``       A commit has dropped it. Moments and backups from before that commit still need its rows.
+=============  ========================================================================================================
+
+The cleaner clears the last two, and then deletes their keys. A new seat reads all states after its fence, when no
+earlier seat can commit any more, and from then on hears every outcome. So maker and cleaner never race for a space.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from heapq import heappop, heappush
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.requests import OWN_SPACE, Refused
+from ourodb.replication.kv.messages.protocol import ABORTED, HISTORY_GONE, SPACE_BYTES
+
+BUILDING: Final = b"b"
+ABANDONED: Final = b"a"
+DEAD: Final = b"d"
+
+
+def state_key(space: bytes) -> bytes:
+    return OWN_SPACE + space
+
+
+def end_of(space: bytes) -> bytes:
+    """Return the first key after all with a prefix."""
+    kept = space.rstrip(b"\xff")
+    return kept[:-1] + bytes([kept[-1] + 1]) if kept else b"\xff" * (limits.GATEWAY_KEY_BYTES_MAX + 1)
+
+
+class Spaces:
+    """What one seat knows of the spaces.
+
+    Attributes:
+        states: of those that aren't live.
+        orphans: those that the store has as building, and whose makers have ended.
+        forgotten_us: earlier moments lack their history, though the retention covers them. A replica that has fetched
+            its rows since can't tell, and would miss the rows whose tombstones were purged.
+    """
+
+    def __init__(self, on_garbage: Callable[[], None]) -> None:
+        """
+        Args:
+            on_garbage: called when the cleaner gets work.
+        """
+        self.states: dict[bytes, bytes] = {}
+        self.orphans: list[bytes] = []
+        self.forgotten_us = 0
+        self._on_garbage = on_garbage
+        self._made_us: dict[bytes, int] = {}
+        """When this seat committed its live spaces. Those of earlier seats are older than all its moments."""
+        self._ended: dict[bytes, list[tuple[int, bytes]]] = {ABANDONED: [], DEAD: []}
+        """For each state a heap of the spaces, by the time of their end."""
+
+    @property
+    def has_garbage(self) -> bool:
+        return bool(self.orphans or self._ended[ABANDONED] or self._ended[DEAD])
+
+    def is_live(self, space: bytes) -> bool:
+        """Whether neither the space nor a prefix of it has a state."""
+        return not any(space[: size + 1] in self.states for size in range(SPACE_BYTES))
+
+    def check_moment(self, key: bytes, at_us: int) -> None:
+        """Refuse a read of a space as of a moment before its commit, which would miss rows of its table."""
+        if at_us < self.forgotten_us:
+            text = "the snapshot is older than the history, which a full disk may cut short; run the transaction again"
+            raise Refused(text, HISTORY_GONE)
+        if self._made_us.get(key[:SPACE_BYTES], 0) > at_us:
+            text = "a table or index was created or rewritten after the snapshot was taken; run the transaction again"
+            raise Refused(text, ABORTED)
+
+    def check_new(self, space: bytes) -> None:
+        """Refuse a space whose number was used before: the cleaner might take its rows."""
+        if space in self._made_us or not self.is_live(space):
+            raise Refused(
+                f"the storage number {space.hex()} is still in use; run the transaction again", ABORTED
+            )
+
+    def note(self, space: bytes, state: bytes | None, at_us: int) -> None:
+        """Note a state that was committed at a time, and has no maker; None: the space is live."""
+        if state is None:
+            self.states.pop(space, None)
+            self._made_us[space] = at_us
+            return
+        self.states[space] = state
+        self._made_us.pop(space, None)
+        if len(space) < SPACE_BYTES:
+            self._made_us = {
+                each: made_us for each, made_us in self._made_us.items() if not each.startswith(space)
+            }
+        if state == BUILDING:
+            self.orphans.append(space)
+        else:
+            heappush(self._ended[state], (at_us, space))
+        self._on_garbage()
+
+    def take_ended(self, state: bytes, before_us: int, most: int) -> dict[bytes, int]:
+        """Hand the cleaner spaces that got a state before a time, each with that state's time."""
+        ended = self._ended[state]
+        taken: dict[bytes, int] = {}
+        while ended and ended[0][0] < before_us and len(taken) < most:
+            at_us, space = heappop(ended)
+            taken[space] = at_us
+        return taken

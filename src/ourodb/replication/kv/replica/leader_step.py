@@ -1,0 +1,97 @@
+"""What every step of an open transaction needs at its leader: the checks of seat and range, the log, and the reply."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from ourodb.errors import StoreReadOnly
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.rows import position_of
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import RowIntents
+from ourodb.replication.ranges.store import RangeStore
+from ourodb.replication.ranges.transactions.participant import OnAnswer
+from ourodb.replication.ranges.write_messages import RowRequest
+
+
+def ledger_of(replica: RangeReplica) -> RowIntents:
+    """Of a replica of the closed keyspace."""
+    assert isinstance(replica.intents, RowIntents)
+    return replica.intents
+
+
+class LeaderStep:
+    """One request at a replica.
+
+    Attributes:
+        positions: of its keys; without keys, its anchor.
+    """
+
+    def __init__(
+        self, store: RangeStore, replica: RangeReplica, request: RowRequest, answer: OnAnswer
+    ) -> None:
+        self.replica = replica
+        self.request = request
+        self.kind: int = request.step
+        self.transaction: bytes = request.transaction
+        self.positions: list[bytes] = [position_of(key) for key in request.keys] or [request.anchor]
+        self.store = store
+        self._seat = steps.seat_of(self.transaction)
+        self._term = replica.term
+        self._answer: OnAnswer | None = answer
+
+    def is_deposed(self) -> bool:
+        """Whether this node's view has another seat than the request. An earlier one only means that it lags."""
+        return self.store.view.seat.number != self._seat
+
+    def may_go_on(self) -> bool:
+        """Whether the seat stands, and the replica has led all the positions since the request came."""
+        replica = self.replica
+        return (
+            replica.may_grant
+            and replica.term == self._term
+            and replica.range.has(self.positions[0])
+            and replica.range.has(self.positions[-1])
+            and not self.is_deposed()
+        )
+
+    def confirm(self, then: Callable[[], None]) -> None:
+        """Call ``then`` once a majority has confirmed leader and seat; else refuse."""
+        self.replica.read(partial(self._confirmed, then), 0)
+
+    def _confirmed(self, then: Callable[[], None], error: Exception | None) -> None:
+        if error is None and self.may_go_on():
+            then()
+        else:
+            self.refuse()
+
+    def succeed(self, detail: bytes = b"", records: Sequence[bytes] = ()) -> None:
+        reply = Reply(steps.DONE, detail, self.replica.last_us)
+        reply.records = records
+        self.reply(reply)
+
+    def refuse(self, error: Exception | None = None) -> None:
+        """Say why the step can't go on here."""
+        answer = self._answer
+        if self.store.view.seat.number > self._seat:
+            self.reply(Reply(steps.DEPOSED))
+        elif isinstance(error, StoreReadOnly):
+            self.reply(Reply(steps.FULL, str(error).encode()))
+        elif self.replica.leads:
+            self.reply(Reply(steps.AGAIN))
+        elif answer is not None:
+            self._answer = None
+            answer(NotLeading(self.replica.leader))
+
+    def reply(self, reply: Reply) -> None:
+        """Answer, unless the request has had its final reply."""
+        answer = self._answer
+        if answer is not None:
+            if reply.is_final:
+                self._answer = None
+            reply.range = self.replica.range.id
+            reply.index, reply.term = self.replica.position
+            answer(reply.encode())

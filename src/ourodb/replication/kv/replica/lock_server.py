@@ -1,0 +1,114 @@
+"""Serves the steps of open transactions at one node's leaders, and frees the locks of those that have ended.
+
+A transaction is *alive* until a heartbeat that is younger than it omits it, its seat ends, or the seat's gateway is
+silent for ``limits.OPEN_LEASE_MS``. That decides only who waits: a transaction that is taken for dead aborts.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import NodeId
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.leader_step import LeaderStep
+from ourodb.replication.kv.replica.resolution import recover, settle
+from ourodb.replication.kv.replica.turn import Turn
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
+from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat
+from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
+from ourodb.replication.ranges.write_messages import RowRequest
+
+
+class LockServer:
+    """The leaders' side of one node. It has no timer while no transaction has a grant here."""
+
+    def __init__(self, shared: Participants, notices: Notices, keys_max: int) -> None:
+        self._keys_max = keys_max
+        self.shared = shared
+        self.notices = notices
+        self._store = shared.client.range_store
+        self._peers = shared.client.peers
+        self._waiting: dict[RowGrant, Turn] = {}
+        self._last = b""
+        self._listed: frozenset[bytes] = frozenset()
+        """As the newest ``SeatHeartbeat`` has them."""
+        self._lease_ms = 0
+        self._size = 0
+        """Of all tables at the last tick, and what requests have added since."""
+        self._alarm = Alarm(shared.client.scheduler, limits.ROW_LOCK_TICK_MS, self._tick)
+        notices.listeners[SeatHeartbeat] = self._on_heartbeat
+        shared.recovery.recover_rows = partial(recover, shared.recovery, self.is_alive)
+
+    @property
+    def keys_max(self) -> int:
+        """The keys of one transaction for which this node has the memory."""
+        return self._keys_max or limits.OPEN_KEYS_MAX
+
+    def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
+        step = LeaderStep(self._store, replica, request, answer)
+        if not step.may_go_on():
+            step.refuse()
+            return
+        self._lease_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
+        if step.kind >= steps.RESOLVE:
+            settle(step)
+        elif self._has_ended(step.transaction):
+            step.reply(Reply(steps.LOST))
+        elif step.kind == steps.LOCK and self._is_crowded(replica, step.transaction):
+            step.reply(Reply(steps.CROWDED))
+        else:
+            table = self._table_of(replica)
+            before = table.size
+            Turn(step, table, self.shared.rows.store, self._waiting).begin()
+            self._size += table.size - before
+            self._alarm.arm()
+
+    def is_alive(self, transaction: bytes) -> bool:
+        return (
+            self._lease_ms > self._peers.now_ms()
+            and not self._has_ended(transaction)
+            and steps.seat_of(transaction) == self._store.view.seat.number
+        )
+
+    def _has_ended(self, transaction: bytes) -> bool:
+        return transaction <= self._last and transaction not in self._listed
+
+    def _is_crowded(self, replica: RangeReplica, transaction: bytes) -> bool:
+        """Whether the node has no room for more of a transaction's locks. The last eighth is for small ones."""
+        most = limits.ROW_LOCKS_BYTES_MAX * self.keys_max // limits.OPEN_KEYS_MAX
+        if self._size < most - most // 8:
+            return False
+        grant = self._table_of(replica).grants.get(transaction)
+        return self._size >= most or (grant is not None and len(grant.modes) >= limits.OPEN_PIECE_KEYS_MAX)
+
+    def _table_of(self, replica: RangeReplica) -> RowLocks:
+        table = replica.locks.rows
+        if table is None or table.term != replica.term:
+            table = replica.locks.rows = RowLocks(replica.range.id, replica.term, replica.intents)
+        return table
+
+    def _on_heartbeat(self, sender: NodeId, heartbeat: SeatHeartbeat) -> None:
+        if heartbeat.last >= self._last:
+            self._last, self._listed = heartbeat.last, frozenset(heartbeat.transactions)
+            self._lease_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
+
+    def _tick(self) -> None:
+        now_ms, size = self._peers.now_ms(), 0
+        for replica in list(self._store.replicas.values()):
+            table = replica.locks.rows
+            if table is None:
+                continue
+            if replica.term > table.term or not replica.can_give:
+                replica.locks.rows = None
+                continue
+            table.expire(self.is_alive)
+            if table.grants:
+                self._alarm.arm()
+            size += table.size
+        self._size = size
+        for turn in list(self._waiting.values()):
+            turn.tick(now_ms)

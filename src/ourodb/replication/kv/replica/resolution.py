@@ -1,0 +1,138 @@
+"""Ends open transactions at a leader: resolves their intents, and deletes their records.
+
+The gateway asks for both. Of a transaction that no heartbeat lists, the leader asks for the record as it does for CQL's
+(``transactions.recovery``), and resolves the intents by itself. It never deletes a record by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.errors import RequestError
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.replica.leader_step import LeaderStep, ledger_of
+from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.intents import struck
+from ourodb.replication.ranges.replica.locks import Holder, Intent
+from ourodb.replication.ranges.replica.queue import Change, OnCommitted
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.transactions.recovery import LEFT_MS, Recovery, resolved_changes
+from ourodb.replication.ranges.write_messages import Outcome, Resolve
+from ourodb.storage.records.mutation import Mutation
+
+
+def settle(step: LeaderStep) -> None:
+    """Carry out a step that needs no grant."""
+    if step.kind == steps.RESOLVE:
+        resolve(step)
+    elif step.kind == steps.FORGET:
+        _delete_records(step, list(step.request.grants), partial(_settled, step))
+    else:
+        step.confirm(partial(_sweep if step.kind == steps.SWEEP else _survey, step))
+
+
+def _settled(step: LeaderStep, error: Exception | None) -> None:
+    if error is None:
+        step.succeed()
+    else:
+        step.refuse(error)
+
+
+# Intents
+
+
+def resolve(step: LeaderStep) -> None:
+    """Apply the intents on a step's keys as of its time; without one, remove them."""
+    item = Resolve(step.transaction, step.positions, step.request.at_us)
+    _resolve(step.replica, item, partial(_settled, step))
+
+
+def _resolve(replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
+    # The holder names no positions, so the resolutions of a row's shared locks don't wait for each other.
+    end, make = partial(_resolved, replica, item, done), partial(_resolution, replica, item)
+    replica.lead(Change((), end, True, Holder(b"", Intent.SETTLE), item.at_us, make), 0)
+
+
+def _resolution(replica: RangeReplica, item: Resolve) -> list[Mutation]:
+    if not replica.range.has(item.positions[-1]):
+        raise NotLeading(0)
+    return resolved_changes(replica, item)
+
+
+def _resolved(replica: RangeReplica, item: Resolve, done: OnCommitted, error: Exception | None) -> None:
+    table = replica.locks.rows
+    if table is not None:
+        for position in item.positions:
+            table.wake(position)
+    done(error)
+
+
+def recover(recovery: Recovery, is_alive: Callable[[bytes], bool], replica: RangeReplica) -> None:
+    """Ask for the records of the transactions that have left intents in a range that this node leads."""
+    ledger, now_ms = ledger_of(replica), replica.locks.now_ms()
+    for transaction, promised in ledger.transactions.items():
+        if not is_alive(transaction) and (promised.asked_ms is None or now_ms - promised.asked_ms > LEFT_MS):
+            promised.asked_ms = now_ms
+            first = ledger.promises[promised.positions[promised.first]][transaction].promise.first
+            recovery.ask_for_record(first, transaction, partial(_told, replica, transaction))
+
+
+def _told(replica: RangeReplica, transaction: bytes, status: Outcome | RequestError) -> None:
+    if isinstance(status, Outcome) and not status.has_intent:
+        _resolve_left(replica, transaction, status.at_us, None)
+
+
+def _resolve_left(replica: RangeReplica, transaction: bytes, at_us: int, error: Exception | None) -> None:
+    """Resolve the transaction's intents, piece after piece."""
+    ledger, size = ledger_of(replica), 0
+    if error is not None or transaction not in ledger.transactions:
+        return
+    ledger.transactions[transaction].asked_ms = replica.locks.now_ms()
+    positions: list[bytes] = []
+    for intent in ledger.between(transaction, replica.range.start, replica.range.end):
+        size += len(intent.position) + len(intent.row)
+        if positions and (size > limits.OPEN_PIECE_BYTES_MAX or len(positions) == limits.OPEN_PIECE_KEYS_MAX):
+            break
+        positions.append(intent.position)
+    if positions:
+        go_on = partial(_resolve_left, replica, transaction, at_us)
+        _resolve(replica, Resolve(transaction, positions, at_us), go_on)
+
+
+# Records
+
+
+def _delete_records(step: LeaderStep, transactions: list[bytes], done: OnCommitted) -> None:
+    replica, ledger = step.replica, step.replica.intents
+    deletions = [
+        struck(ledger.incarnation, ledger.records[each].position, each, replica.last_us)
+        for each in transactions
+        if each in ledger.records
+    ]
+    replica.lead(Change(deletions, done, True, Holder(b"", Intent.SETTLE)), 0)
+
+
+def _survey(step: LeaderStep) -> None:
+    if any(each < step.transaction for each in ledger_of(step.replica).transactions):
+        step.refuse()
+    else:
+        step.succeed(step.replica.range.end or b"")
+
+
+def _sweep(step: LeaderStep) -> None:
+    """Delete a piece of the old records, and have the gateway ask again until none is left."""
+    range_, old, size = step.replica.range, [], 0
+    for transaction, record in step.replica.intents.records.items():
+        if (
+            transaction < step.transaction
+            and range_.has(record.position)
+            and size < limits.OPEN_PIECE_BYTES_MAX
+        ):
+            old.append(transaction)
+            size += len(record.position) + len(record.row)
+    if old:
+        _delete_records(step, old, step.refuse)
+    else:
+        step.succeed(range_.end or b"")

@@ -1,0 +1,351 @@
+"""A step under a transaction's grant, at the leader: it takes locks in the order of its keys, and answers or writes.
+
+A transaction has one *turn* at a time in a range. A later one ends the wait of the one before, and takes its place in
+the queue. A lock costs no entry and no message to followers, and a freed one passes to its next waiter at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.base.ports import Later, Space, Store
+from ourodb.cql.schema.names import CLOSED_TABLE
+from ourodb.errors import OuroError
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.protocol import (
+    CONFLICTS,
+    IF_ABSENT,
+    IF_PRESENT,
+    NO_KEY_UPDATE,
+    NO_WAIT,
+    UPDATE,
+    is_catalog_key,
+)
+from ourodb.replication.kv.messages.rows import mutation_of, value_of
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.leader_step import LeaderStep, ledger_of
+from ourodb.replication.kv.replica.resolution import resolve
+from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.intents import noted
+from ourodb.replication.ranges.replica.locks import Holder, Intent
+from ourodb.replication.ranges.replica.queue import Change
+from ourodb.replication.ranges.replica.row_locks import Blocker, RowGrant, RowLocks
+from ourodb.replication.ranges.replica.transaction_records import WRITES, Record, RowPromise
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.write.apply import wait_for
+
+
+def keeps_lock(flags: int, value: bytes | None) -> bool:
+    """Whether a LOCK with these flags keeps its lock on a key with this value."""
+    return not flags & (IF_ABSENT if value else IF_PRESENT)
+
+
+class Turn:
+    """One such step."""
+
+    def __init__(
+        self, step: LeaderStep, table: RowLocks, store: Store, waiting: dict[RowGrant, Turn]
+    ) -> None:
+        """
+        Args:
+            waiting: the turns of this node that wait for a lock or for the disk.
+        """
+        self._step = step
+        self._table = table
+        self._store = store
+        self._waiting = waiting
+        self._grant = table.grant_of(step.transaction)
+        self._ledger = ledger_of(step.replica)
+        keyspace = step.store.view.schema.keyspaces[step.replica.range.keyspace]
+        self._incarnation: int = keyspace.tables[CLOSED_TABLE].incarnation
+        self._began_ms = step.replica.locks.now_ms()
+        self._at = 0
+        """How many of the keys have had their turn."""
+        self._records: list[bytes] = []
+        self._record_bytes = 0
+        self._keeps_all = True
+        self._seen_tag = self._told_tag = 0
+
+    def begin(self) -> None:
+        step, grant = self._step, self._grant
+        if grant.is_writing or grant.is_void or self._is_late() or self._is_astray():
+            step.refuse()
+            return
+        grant.turn = step.request.turn
+        earlier = self._waiting.pop(grant, None)
+        if earlier is not None:
+            earlier._step.refuse()
+        if self._has_lost():
+            self._end(Reply(steps.LOST))
+        else:
+            self._go_on()
+
+    def _is_late(self) -> bool:
+        return self._step.request.turn < self._grant.turn
+
+    def _is_astray(self) -> bool:
+        """Whether a LOCK was meant for another table, which alone knows if an UNLOCK has overtaken it."""
+        request, replica = self._step.request, self._step.replica
+        return self._step.kind == steps.LOCK and (
+            request.term != replica.term or request.since != replica.range.since
+        )
+
+    def _has_lost(self) -> bool:
+        """Whether a lock that the request names has had a gap. An intent carries its lock on."""
+        step, grant = self._step, self._grant
+        for at, name in enumerate(step.request.grants):
+            position = step.positions[at]
+            if (
+                name
+                and (name != grant.name or position not in grant.modes)
+                and not self._has_intent(position)
+            ):
+                return True
+        return False
+
+    def _has_intent(self, position: bytes) -> bool:
+        return self._ledger.find(position, self._step.transaction) is not None
+
+    def _may_go_on(self) -> bool:
+        return self._step.may_go_on() and not self._grant.is_void
+
+    def _is_shut_out(self) -> bool:
+        """Whether the range drains, and the step would add a holder."""
+        return (
+            self._step.kind <= steps.HOLD
+            and not self._grant.modes
+            and self._table.closed_until_ms > self._step.replica.locks.now_ms()
+        )
+
+    def _go_on(self) -> None:
+        step, kind = self._step, self._step.kind
+        if not self._may_go_on() or self._is_shut_out():
+            self._stop_waiting()
+            step.refuse()
+            return
+        try:
+            if kind == steps.LOCK and not self._lock_and_read():
+                return
+        except OuroError as error:
+            self._end(Reply(steps.BROKEN, str(error).encode()))
+            return
+        if kind not in (steps.HOLD, steps.PREPARE, steps.COMMIT) or self._lock_for_writes():
+            self._stop_waiting()
+            self._carry_out()
+
+    def _carry_out(self) -> None:
+        step, kind = self._step, self._step.kind
+        if kind <= steps.HOLD:
+            self._name_grant()
+        elif kind in (steps.UNLOCK, steps.RELEASE):
+            self._release(step.request.tag)
+            if kind == steps.RELEASE and step.transaction in self._ledger.transactions:
+                resolve(step)
+            else:
+                step.succeed()
+        elif kind == steps.CONFIRM:
+            step.confirm(step.succeed)
+        elif kind == steps.ASK:
+            step.confirm(self._tell_outcome)
+        else:
+            self._write()
+
+    # Locking
+
+    def _lock_and_read(self) -> bool:
+        """Return False if a key makes the step wait."""
+        positions, request = self._step.positions, self._step.request
+        mode: int = request.mode
+        flags: int = request.flags
+        # These flags wait for the other holders only if the value calls for a lock.
+        first = 1 << UPDATE if flags & IF_ABSENT else 0 if flags & IF_PRESENT else CONFLICTS[mode]
+        while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
+            position = positions[self._at]
+            if self._must_wait(position, first):
+                return False
+            record = self._store.get(DATA, self._stored_key(position))
+            if isinstance(record, Later):
+                self._fetch()
+                return False
+            if not keeps_lock(flags, value_of(record)):
+                self._keeps_all = False
+            elif first != CONFLICTS[mode] and self._must_wait(position, CONFLICTS[mode]):
+                return False
+            else:
+                self._table.take(self._grant, position, mode, request.turn, request.tag)
+            self._records.append(record or b"")
+            self._record_bytes += len(record or b"")
+            self._at += 1
+        return True
+
+    def _lock_for_writes(self) -> bool:
+        """The same for the written keys that the transaction doesn't hold strongly enough."""
+        positions, request = self._step.positions, self._step.request
+        while self._at < len(positions):
+            position = positions[self._at]
+            held = self._grant.modes.get(position, -1)
+            is_written = not request.values or not isinstance(request.values[self._at], int)
+            if held < NO_KEY_UPDATE and is_written and not self._has_intent(position):
+                mode = UPDATE if held < 0 else NO_KEY_UPDATE
+                if self._must_wait(position, CONFLICTS[mode]):
+                    return False
+                self._table.take(self._grant, position, mode, request.turn, 0)
+            self._at += 1
+        return True
+
+    def _name_grant(self) -> None:
+        step, grant = self._step, self._grant
+        if grant.named_ms < 0:
+            grant.named_ms = step.replica.locks.now_ms()
+        if self._needs_confirmation():
+            step.confirm(partial(step.succeed, grant.name, self._records))
+        else:
+            step.succeed(grant.name, self._records)
+
+    def _needs_confirmation(self) -> bool:
+        """The commit finds out if a deposed leader gave a lock, but not if it gave a value without one."""
+        return not self._keeps_all
+
+    def _release(self, turn: int) -> None:
+        for position in self._step.positions:
+            self._table.release(self._grant, position, turn)
+
+    def _stored_key(self, position: bytes) -> bytes:
+        return self._incarnation.to_bytes(4, "big") + position + ROW_BYTE
+
+    # Waiting
+
+    def _must_wait(self, position: bytes, conflicts: int) -> bool:
+        blocker = self._table.blocker(self._grant, position, conflicts)
+        if blocker is None:
+            return False
+        if self._is_busy(blocker):
+            self._end(_waiting_for(blocker, is_final=True))
+        else:
+            self._waiting[self._grant] = self
+            self._table.wait(self._grant, position, conflicts, self._go_on)
+        return True
+
+    def _is_busy(self, blocker: Blocker) -> bool:
+        """Whether the step ends instead of waiting for this blocker."""
+        return bool(self._step.request.flags & NO_WAIT and blocker[0])
+
+    def tick(self, now_ms: int) -> None:
+        """Tell the gateway of a holder that stays, and have it ask again before its request expires.
+
+        In a queue that moves the waiters hear nothing, since each tag wakes a client twice.
+        """
+        grant, waited_ms = self._grant, now_ms - self._began_ms
+        if not grant.awaited or self._waiting.get(grant) is not self:
+            return
+        blocker = self._table.blocker(grant, grant.awaited, grant.conflicts)
+        if blocker is None or self._is_busy(blocker) or not self._may_go_on():
+            self._go_on()
+        elif waited_ms >= limits.ROW_LOCK_POLL_MS:
+            self._step.reply(_waiting_for(blocker, is_final=True))
+        elif blocker[1] != self._seen_tag:
+            self._seen_tag = blocker[1]
+        elif blocker[1] != self._told_tag:
+            self._told_tag = blocker[1]
+            self._step.reply(_waiting_for(blocker, is_final=False))
+
+    def _fetch(self) -> None:
+        """Read the next keys from the disk, of which the first isn't in memory."""
+        positions = self._step.positions[self._at : self._at + limits.FETCHES_AT_ONCE_MAX]
+        keys = [self._stored_key(position) for position in positions]
+        cold = [key for key in keys[1:] if isinstance(self._store.get(DATA, key), Later)]
+        self._table.leave(self._grant)
+        self._waiting[self._grant] = self
+        self._store.fetch(DATA, wait_for(self._store, dict.fromkeys([*cold, keys[0]])).key, self._fetched)
+
+    def _fetched(self, value: object) -> None:
+        if self._waiting.get(self._grant) is not self:
+            return
+        if isinstance(value, Exception):
+            self._end(Reply(steps.BROKEN, str(value).encode()))
+        else:
+            self._go_on()
+
+    def _stop_waiting(self) -> None:
+        self._waiting.pop(self._grant, None)
+        self._table.leave(self._grant)
+
+    def _end(self, reply: Reply) -> None:
+        self._stop_waiting()
+        self._step.reply(reply)
+
+    # Writing
+
+    def _write(self) -> None:
+        step = self._step
+        self._grant.is_writing = True
+        change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
+        change.space = self._space_needed()
+        change.done = step.store.loads.timed(partial(self._written, change))
+        step.store.lead(step.replica, change, step.positions[0])
+
+    def _space_needed(self) -> Space:
+        """A full disk takes the catalog's changes, and so drops. Deletions need room for their intents and history."""
+        request, needed = self._step.request, Space.CRITICAL
+        for at, value in enumerate(request.values):
+            if not is_catalog_key(request.keys[at]):
+                if value:
+                    return Space.AMPLE
+                needed = Space.LOW
+            elif isinstance(value, bytes) and len(value) > limits.RESERVE_CATALOG_BYTES_MAX:
+                needed = Space.LOW
+        return needed
+
+    def _make(self) -> Sequence[Mutation]:
+        """The entry's part, if seat and grant stand as the leader makes it."""
+        step = self._step
+        if not self._may_go_on() or self._has_lost():
+            raise NotLeading(0)
+        if step.kind == steps.PREPARE:
+            return self._intents()
+        made = [
+            mutation_of(self._incarnation, step.positions[at], value)
+            for at, value in enumerate(step.request.values)
+            if not isinstance(value, int)
+        ]
+        if step.kind == steps.COMMIT:
+            made.append(noted(self._ledger.incarnation, step.request.anchor, step.transaction, Record([])))
+        return made
+
+    def _intents(self) -> list[Mutation]:
+        """An intent that is there stays as it is: a late copy would give it a time after the commit's."""
+        step, made = self._step, []
+        first = step.replica.range.keyspace, step.request.anchor
+        for at, value in enumerate(step.request.values):
+            position = step.positions[at]
+            if position in self._grant.modes and not self._has_intent(position):
+                intent = RowPromise(first, b"", False, self._grant.modes[position] | step.request.mode)
+                if not isinstance(value, int):
+                    intent.changes = mutation_of(self._incarnation, position, value).encode()
+                    intent.mode |= WRITES
+                made.append(noted(self._ledger.incarnation, position, step.transaction, intent))
+        return made
+
+    def _written(self, change: Change, error: Exception | None) -> None:
+        self._grant.is_writing = False
+        if error is None:
+            reply = Reply(steps.DONE, b"", change.at_us)
+            reply.tag = self._table.waiters(self._step.request.anchor)
+            self._step.reply(reply)
+            self._release(0)
+        else:
+            self._step.refuse(error)
+
+    def _tell_outcome(self) -> None:
+        record = self._ledger.records.get(self._step.transaction)
+        self._step.reply(Reply(steps.DONE, b"", 0 if record is None else record.at_us))
+
+
+def _waiting_for(blocker: Blocker, *, is_final: bool) -> Reply:
+    reply = Reply(steps.WAITING, blocker[0])
+    reply.tag, reply.is_final = blocker[1], is_final
+    return reply

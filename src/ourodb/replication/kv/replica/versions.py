@@ -1,0 +1,110 @@
+"""Reads one replica's keys as of a moment.
+
+A key's record has the time of its last change, and a deleted key keeps a tombstone as long as history lasts. So a read
+goes through the present records, and looks up an old value (``storage.write.past``) only for a record that is newer
+than the moment. A replica that has fetched its rows after the moment can thus still give all that haven't changed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.base.ports import MICROS, Later
+from ourodb.replication.kv.messages.protocol import LENGTH
+from ourodb.replication.kv.messages.read_messages import Answer, Get, Scan
+from ourodb.replication.kv.messages.rows import key_of, value_of
+from ourodb.replication.messages import NotKept
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.record import greatest_timestamp
+from ourodb.storage.rows import TableRows
+from ourodb.storage.write.apply import wait_for
+
+_length: Final = LENGTH.pack
+
+
+class Versions:
+    """The keys of a replica as of a moment, until the next wait. Its reads raise ``NotKept``, or the store's errors."""
+
+    __slots__ = ("_at_us", "_may_be_newer", "_replica", "_rows")
+
+    def __init__(self, replica: RangeReplica, rows: TableRows, at_us: int, is_newest: bool) -> None:
+        self._replica = replica
+        self._rows = rows
+        self._at_us = at_us
+        self._may_be_newer = not is_newest and at_us < replica.last_us
+
+    def check_tombstones(self, wall_us: int) -> None:
+        """Check that no key can have vanished since the moment, here or at the replica that gave the rows."""
+        if self._may_be_newer:
+            past = self._rows.use.past
+            assert past is not None
+            if self._at_us < max(past.forgotten_us, wall_us - past.kept_s * MICROS):
+                raise NotKept
+
+    def get(self, item: Get, answer: Answer) -> Wait | None:
+        """Fill in the answer's values, unless some keys have to be fetched from the disk first."""
+        store, prefix, room = self._rows.store, self._rows.use.incarnation, item.bytes_max
+        values = answer.values
+        cold: dict[bytes, None] = {}
+        for position in item.positions:
+            stored_key = prefix + position + ROW_BYTE
+            record = store.get(DATA, stored_key)
+            if isinstance(record, Later):
+                cold[stored_key] = None
+                if len(cold) == limits.FETCHES_AT_ONCE_MAX:
+                    break
+                continue
+            if record is not None and self._is_newer(record):
+                record = self._old_record(stored_key)
+            value = None if record is None else value_of(record)
+            values.append(value or None)
+            if value:
+                room -= len(value)
+                if room <= 0:
+                    break
+        return wait_for(store, cold) if cold else None
+
+    def scan(self, item: Scan, answer: Answer) -> None:
+        """Fill in the answer's rows, and where they end."""
+        store, prefix = self._rows.store, self._rows.use.incarnation
+        room, rows_max, has_times = item.bytes_max, item.rows_max, item.has_times
+        rows, keys_left = 0, limits.GATEWAY_SCAN_KEYS_MAX
+        cells: list[bytes] = []
+        pairs = store.scan(DATA, prefix + item.start, prefix + item.end, reverse=item.is_backward)
+        for stored_key, record in pairs:
+            keys_left -= 1
+            if self._is_newer(record):
+                keys_left -= limits.GATEWAY_OLD_VALUE_KEYS
+                record = self._old_record(stored_key) or b""
+            value = value_of(record) if record else None
+            if value:
+                key = key_of(stored_key)
+                if has_times:
+                    value += greatest_timestamp(record).to_bytes(8, "big")
+                cells.append(_length(len(key)))
+                cells.append(key)
+                cells.append(_length(len(value)))
+                cells.append(value)
+                room -= len(key) + len(value)
+                rows += 1
+            if rows == rows_max or room <= 0 or keys_left <= 0:
+                answer.last_key = key_of(stored_key)
+                break
+        answer.cells, answer.rows = b"".join(cells), rows
+
+    def _is_newer(self, record: bytes) -> bool:
+        return self._may_be_newer and greatest_timestamp(record) > self._at_us
+
+    def _old_record(self, stored_key: bytes) -> bytes | None:
+        past = self._rows.use.past
+        if past is None or self._at_us < self._replica.past_since_us:
+            raise NotKept
+        record = past.at(self._at_us).get(DATA, stored_key)
+        # Without an old value the store gives the present one.
+        if isinstance(record, Later) or (record is not None and self._is_newer(record)):
+            raise NotKept
+        return record
