@@ -7,7 +7,7 @@ from tests.harness.virtual_ring import Ring
 from tests.replication.ranges.placement.test_same_name import create, ids, lead_all
 
 from ourodb.base import limits
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import Overloaded
@@ -33,7 +33,7 @@ def filled(kind: str, nodes: int = 3) -> Ring:
     return ring
 
 
-def leave(ring: Ring, space: Space, *indexes: int, seconds: float = 4) -> None:
+def leave(ring: Ring, space: DiskRoom, *indexes: int, seconds: float = 4) -> None:
     for index in indexes:
         ring.machines[index].disk.conditions.space = space
     ring.run_for(seconds)
@@ -63,7 +63,7 @@ def test_full_nodes_restart_read_and_drop(
     ring = filled(kind, nodes)
     ring.done(0, "CREATE INDEX ON ks.big (v)")
     ring.done(0, "UPDATE ks.big SET v = 'other' WHERE id = 0 AND c = 0")
-    leave(ring, Space.CRITICAL, *full)
+    leave(ring, DiskRoom.CRITICAL, *full)
     ring.kill(full[0])
     ring.start(full[0])
     ring.run_for(5)
@@ -80,10 +80,10 @@ def test_full_nodes_restart_read_and_drop(
         assert not marks(ring, index)
         for level in (Consistency.ONE, Consistency.QUORUM):
             assert len(ring.done(index, "SELECT id FROM ks.notes", level).rows) == 4
-    leave(ring, Space.AMPLE, *full)
+    leave(ring, DiskRoom.AMPLE, *full)
     ring.done(full[0], "INSERT INTO ks.notes (id) VALUES (9)")
     assert not status_report(ring.node(0))["members"][-1]["is_read_only"]
-    leave(ring, Space.CRITICAL, *full)
+    leave(ring, DiskRoom.CRITICAL, *full)
     ring.done(full[0], "DROP KEYSPACE ks")
     ring.run_for(3)
     assert not list(ring.machines[full[0]].disk.content.scan(DATA, b"", b"\xff"))
@@ -92,9 +92,9 @@ def test_full_nodes_restart_read_and_drop(
 @pytest.mark.parametrize("kind", [EVENTUAL, GLOBAL])
 def test_deletions_use_the_reserve_but_not_its_last_part(kind: str) -> None:
     ring = filled(kind)
-    leave(ring, Space.CRITICAL, 0, 1, 2)
+    leave(ring, DiskRoom.CRITICAL, 0, 1, 2)
     assert ring.run(0, "DELETE FROM ks.notes WHERE id = 7").error
-    leave(ring, Space.SCARCE, 0, 1, 2)
+    leave(ring, DiskRoom.SCARCE, 0, 1, 2)
     for change in ("v = 'new'", "s = {1}", "s = s + {1}"):
         assert ring.run(0, f"UPDATE ks.big SET {change} WHERE id = 8 AND c = 0").error
     assert ring.run(0, "INSERT INTO ks.big (id, c) VALUES (8, 0)").error
@@ -121,14 +121,14 @@ def test_deletions_use_the_reserve_but_not_its_last_part(kind: str) -> None:
 def test_a_full_leader_hands_over_and_follows_with_half_of_its_reserve() -> None:
     ring = filled(GLOBAL)
     lead_all(ring, 1, "ks")
-    for space, id in ((Space.LOW, 10), (Space.SCARCE, 11)):
+    for space, id in ((DiskRoom.LOW, 10), (DiskRoom.SCARCE, 11)):
         leave(ring, space, 1, seconds=8)
         assert not any(replica.leads for replica in ring.node(1).range_store.replicas.values())
         ring.done(1, f"INSERT INTO ks.notes (id, value) VALUES ({id}, 1)")
         seen = len(ring.seen)
         ring.run_for(2)
         assert len(ring.seen) - seen < 500, "the leader and the follower mustn't spin"
-        assert (ring.here(1, "notes", id) is not None) == (space is Space.LOW)
+        assert (ring.here(1, "notes", id) is not None) == (space is DiskRoom.LOW)
         assert ring.done(1, f"SELECT id FROM ks.notes WHERE id = {id}", Consistency.ONE).rows
     ring.kill(2)
     ring.run_for(6)
@@ -139,7 +139,7 @@ def test_a_full_leader_hands_over_and_follows_with_half_of_its_reserve() -> None
 def test_an_entry_that_meets_full_followers_does_not_block_the_log() -> None:
     ring = filled(GLOBAL)
     lead_all(ring, 0, "ks")
-    leave(ring, Space.CRITICAL, 1, 2, seconds=0)
+    leave(ring, DiskRoom.CRITICAL, 1, 2, seconds=0)
     ring.run(0, "INSERT INTO ks.notes (id) VALUES (12)")
     ring.run_for(4)
     ring.done(0, "TRUNCATE ks.big")
@@ -148,7 +148,7 @@ def test_an_entry_that_meets_full_followers_does_not_block_the_log() -> None:
 @pytest.mark.parametrize("through", [0, 1])
 def test_a_quorum_read_repairs_full_replicas(through: int) -> None:
     ring = filled(EVENTUAL)
-    leave(ring, Space.LOW, 1, 2)
+    leave(ring, DiskRoom.LOW, 1, 2)
     ring.done(0, "UPDATE ks.notes SET value = 2 WHERE id = 0", Consistency.ONE)
     ring.kill(2)
     assert ids(ring, through, "SELECT value FROM ks.notes WHERE id = 0") == [2]
@@ -156,10 +156,10 @@ def test_a_quorum_read_repairs_full_replicas(through: int) -> None:
 
 def test_an_index_is_built_once_there_is_room() -> None:
     ring = filled(EVENTUAL, 1)
-    leave(ring, Space.LOW, 0)
+    leave(ring, DiskRoom.LOW, 0)
     ring.done(0, "CREATE INDEX ON ks.notes (value)")
     ring.run_for(1)
-    leave(ring, Space.AMPLE, 0)
+    leave(ring, DiskRoom.AMPLE, 0)
     assert len(ids(ring, 0, "SELECT id FROM ks.notes WHERE value = 1")) == 4
 
 
@@ -198,7 +198,7 @@ def test_a_large_store_purges_before_the_hour_is_over(monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("kind", [EVENTUAL, GLOBAL])
 def test_rows_move_off_a_full_node(kind: str) -> None:
     ring = filled(kind, 4)
-    leave(ring, Space.CRITICAL, 3)
+    leave(ring, DiskRoom.CRITICAL, 3)
     leaver, ring.machines[3].may_be_refused = ring.id(3), True
     ring.node(0).send_away(leaver, is_dead=False)
     assert ring.world.run_until(lambda: leaver not in ring.node(0).view.members, 90)

@@ -8,7 +8,7 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb.cluster.metadata.commands import LeadRange, PlaceRanges, SplitRange, TakeSeat
 from ourodb.cluster.topology.ranges import Range
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.postgres.key_client import Answer
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.messages import protocol
@@ -84,7 +84,7 @@ class Seated(Ring):
     def range_of(self, key: bytes) -> Range:
         ranges = self.node(self.seat_index).view.ranges.values()
         return next(
-            each for each in ranges if each.keyspace == CLOSED_KEYSPACE and each.has(position_of(key))
+            each for each in ranges if each.keyspace == POSTGRES_KEYSPACE and each.has(position_of(key))
         )
 
     def replica(self, index: int, key: bytes) -> RangeReplica | None:
@@ -118,7 +118,7 @@ class Seated(Ring):
     def stored(self, index: int, prefix: bytes) -> list[bytes]:
         """The keys with a prefix that a machine's store has, deleted ones included."""
         node = self.node(index)
-        keys = node.rows.of(node.view.schema.table(CLOSED_KEYSPACE, CLOSED_TABLE)).keys
+        keys = node.rows.of(node.view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE)).keys
         found = [key_of(stored) for stored, _ in node.ports.store.scan(DATA, keys.incarnation, keys.end)]
         return [each for each in found if each.startswith(prefix)]
 
@@ -133,13 +133,13 @@ class Client:
 
     Attributes:
         answers: the final ones by their requests' numbers, in the order of their arrival.
-        tags: of the answers ``WAITING``.
+        holder_xids: of the answers ``WAITING``.
         readings: what the session has said to ``set_reading``.
     """
 
     def __init__(self, ring: Seated) -> None:
         self.answers: dict[int, Answer] = {}
-        self.tags: list[int] = []
+        self.holder_xids: list[int] = []
         self.readings: list[bool] = []
         self.is_closed = False
         self.session = ring.gateway.connect(self._take, self._closed, self.readings.append)
@@ -149,7 +149,7 @@ class Client:
         size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
         assert (size, self.is_closed, number in self.answers) == (len(data), False, False)
         if status == protocol.WAITING:
-            self.tags.append(moment)
+            self.holder_xids.append(moment)
         else:
             self.answers[number] = Answer(
                 status, flags, moment, protocol.decode_cells(data, protocol.ANSWER.size)

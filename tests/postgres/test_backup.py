@@ -11,7 +11,7 @@ import pytest
 from cassandra import InvalidRequest
 from tests.backup.commands import answer, home, into, ouro_here, refusal, snapshots_of
 
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.testing import cluster
 from ourodb.testing.ring import RingError
 
@@ -44,7 +44,7 @@ def accident(ring, tmp_path_factory):
 
 
 def check_restores(ring, target, before):
-    restore = ["restore", target, *home(ring), "--keyspace", CLOSED_KEYSPACE, "--at", before]
+    restore = ["restore", target, *home(ring), "--keyspace", POSTGRES_KEYSPACE, "--at", before]
     assert "has PostgreSQL's data" in refusal(ouro_here(*restore))
     answer(ouro_here(*restore, "--replace", "--json"))
     ring.wait_for_postgres()
@@ -69,23 +69,23 @@ def test_a_new_cluster_takes_a_backup(accident):
 
 def test_a_merge_leaves_the_keyspace_out(ring, accident):
     merge = ["restore", accident[0], *home(ring), "--merge"]
-    assert "only whole" in refusal(ouro_here(*merge, "--keyspace", CLOSED_KEYSPACE))
+    assert "only whole" in refusal(ouro_here(*merge, "--keyspace", POSTGRES_KEYSPACE))
     report = answer(ouro_here(*merge, "--json"))
     assert list(report["keyspaces"]) == ["shop"]
-    assert any(CLOSED_KEYSPACE in warning for warning in report["warnings"])
+    assert any(POSTGRES_KEYSPACE in warning for warning in report["warnings"])
 
 
 def test_feed_joins_export_and_import_do_not_reach_the_keyspace(ring, tmp_path):
-    node, rows = ring.nodes[0], f'"{CLOSED_KEYSPACE}".rows'
-    assert CLOSED_KEYSPACE not in ring.session.cluster.metadata.keyspaces
-    for query in (f"table=%22{CLOSED_KEYSPACE}%22.rows", f"keyspace={CLOSED_KEYSPACE}"):
+    node, rows = ring.nodes[0], f'"{POSTGRES_KEYSPACE}".rows'
+    assert POSTGRES_KEYSPACE not in ring.session.cluster.metadata.keyspaces
+    for query in (f"table=%22{POSTGRES_KEYSPACE}%22.rows", f"keyspace={POSTGRES_KEYSPACE}"):
         with pytest.raises(RingError, match="is closed"):
             node.status(f"/changes?{query}")
-    with pytest.raises(InvalidRequest, match=CLOSED_KEYSPACE):
+    with pytest.raises(InvalidRequest, match=POSTGRES_KEYSPACE):
         ring.session.execute(f"SELECT r.value FROM {rows} r LEFT JOIN shop.items i ON i.id = r.key")
     (tmp_path / "in.csv").write_text("key,value\n0x01,0x01\n")
     hosts = f"--hosts={node.address}:{node.port}"
-    assert CLOSED_KEYSPACE in ouro_here("export", rows, str(tmp_path / "out.csv"), hosts).stderr
+    assert POSTGRES_KEYSPACE in ouro_here("export", rows, str(tmp_path / "out.csv"), hosts).stderr
     assert not (tmp_path / "out.csv").exists()
     assert ouro_here("import", str(tmp_path / "in.csv"), "--into", rows, "--yes", hosts).returncode == 2
 
@@ -95,7 +95,9 @@ def test_a_snapshot_comes_back_as_a_node_and_not_as_rows(ring, tmp_path):
     ring.psql("CREATE TABLE kept AS SELECT 7")
     (snapshot,) = snapshots_of(ring, "monday", tmp_path)
     ring.psql("DROP TABLE kept")
-    assert "only whole" in refusal(ouro_here("restore", snapshot, *into(ring), "--keyspace", CLOSED_KEYSPACE))
+    assert "only whole" in refusal(
+        ouro_here("restore", snapshot, *into(ring), "--keyspace", POSTGRES_KEYSPACE)
+    )
     node.stop()
     shutil.rmtree(node.data)
     answer(ouro_here("restore", snapshot, "--data", str(node.data), "--json"))

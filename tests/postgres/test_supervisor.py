@@ -33,7 +33,7 @@ class Traces:
     def __init__(self, ring: Ring) -> None:
         self.node = ring.wait_for_postgres()
         self.postmaster = self.node.postgres_pid
-        self.warden = parent_of(self.postmaster)
+        self.watchdog = parent_of(self.postmaster)
         self.backends = list(map(int, ring.psql("SELECT pid FROM pg_stat_activity").split()))
         self.folder = Path(ring.psql("SHOW config_file")).parent
         assert "shared memory" in self.left()
@@ -41,7 +41,7 @@ class Traces:
     def left(self) -> list[object]:
         creators = [line.split()[4] for line in Path("/proc/sysvipc/shm").read_text().splitlines()]
         return [
-            *filter(started_at, (self.warden, self.postmaster, *self.backends)),
+            *filter(started_at, (self.watchdog, self.postmaster, *self.backends)),
             *filter(Path.exists, [self.folder]),
             *(["shared memory"] if str(self.postmaster) in creators else []),
         ]
@@ -62,7 +62,7 @@ def metrics_of(node: RingNode) -> list[str]:
         ("postmaster", signal.SIGKILL),
         ("postmaster", signal.SIGSTOP),
         ("postmaster", signal.SIGTERM),
-        ("warden", signal.SIGKILL),
+        ("watchdog", signal.SIGKILL),
     ],
 )
 def test_a_broken_server_starts_anew(
@@ -169,8 +169,8 @@ def test_a_server_that_is_cut_off_is_fenced(postgres_cluster: Ring, cluster_url:
     writer.execute("BEGIN; INSERT INTO t VALUES (10)")
     old = Traces(ring)
     others = [node for node in ring.nodes if node is not old.node]
-    # Without its warden the old server lives on, as on a machine that hangs.
-    os.kill(old.warden, signal.SIGSTOP)
+    # Without its watchdog the old server lives on, as on a machine that hangs.
+    os.kill(old.watchdog, signal.SIGSTOP)
     old.node.pause()
     for node in others:
         node.cut_off_from([old.node])

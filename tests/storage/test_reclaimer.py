@@ -10,7 +10,7 @@ import pytest
 from tests.durability.folders import open_store
 
 from ourodb.base import limits
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.errors import StoreReadOnly
 from ourodb.storage.engine.families import DATA, HINTS, METADATA, PAXOS
 from ourodb.storage.engine.rocks import RocksStore
@@ -60,12 +60,12 @@ def test_little_garbage_outlasts_a_restart_and_goes_when_the_disk_is_full(
 
 def test_the_stages_of_the_reserve(tmp_path: Path) -> None:
     stages = {
-        511: Space.LOW,
-        256: Space.LOW,
-        255: Space.SCARCE,
-        64: Space.SCARCE,
-        63: Space.CRITICAL,
-        639: Space.LOW,
+        511: DiskRoom.LOW,
+        256: DiskRoom.LOW,
+        255: DiskRoom.SCARCE,
+        64: DiskRoom.SCARCE,
+        63: DiskRoom.CRITICAL,
+        639: DiskRoom.LOW,
     }
     with closing(open_store(tmp_path)) as store:
         for free_mib, space in stages.items():
@@ -79,4 +79,4 @@ def test_the_stages_of_the_reserve(tmp_path: Path) -> None:
             assert store.get(DATA, b"row") == b"1"
         for free_mib in (640, 512):
             store.check_disk(free_mib * MIB, 1000 * MIB)
-            assert (store.space, store.read_only) == (Space.AMPLE, None)
+            assert (store.space, store.read_only) == (DiskRoom.AMPLE, None)

@@ -84,7 +84,7 @@ Write = tuple[int, bytes, bytes | None]
 """(family, key, value); a value of None deletes the key."""
 
 
-class Space(IntEnum):
+class DiskRoom(IntEnum):
     """How much room a store has. Each stage takes all that the lower ones take (``storage.engine.reserve``)."""
 
     NONE = 0
@@ -143,7 +143,7 @@ class Store(Protocol):
     """Scans have waited for the disk since the last ``settle``, so further ones should go to ``Slicer.put_off``."""
 
     @property
-    def space(self) -> Space:
+    def space(self) -> DiskRoom:
         """Which writes the disk has room for."""
         ...
 

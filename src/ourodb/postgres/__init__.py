@@ -2,7 +2,7 @@
 the catalog in the cluster.
 
 Each node with ``--postgres`` finds PostgreSQL's ``programs`` and the extension's ``library``, and stands for the seat.
-On the node that gets it, the ``supervisor`` opens the ``gateway_socket``, and a ``warden`` process makes a data
+On the node that gets it, the ``supervisor`` opens the ``gateway_socket``, and a ``watchdog`` process makes a data
 ``folder`` from the store and starts the server, with our ``settings`` and under an ``account`` that isn't root.
 
 A server lasts as long as its seat. Whichever ends first ends the other, and the next server starts from an empty

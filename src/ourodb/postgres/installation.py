@@ -33,7 +33,7 @@ from ourodb.postgres.settings import (
     useless_among,
 )
 from ourodb.postgres.trial import run_trial, trial_script
-from ourodb.postgres.warden import FATAL
+from ourodb.postgres.watchdog import FATAL
 from ourodb.server.net.sockets import bind
 from ourodb.server.net.tls import Pems, Tls
 

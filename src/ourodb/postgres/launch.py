@@ -1,4 +1,4 @@
-"""The start of one server: a child of the warden becomes the server's user, makes the data folder, and turns into the
+"""The start of one server: a child of the watchdog becomes the server's user, makes the data folder, and turns into the
 postmaster. That user may not reach Python's files, so all imports come first.
 """
 
@@ -21,7 +21,7 @@ from ourodb.postgres.stored_settings import apply_stored
 
 
 class Launch(msgspec.Struct, frozen=True):
-    """What a node tells its warden. ``password`` is the superuser's, or empty."""
+    """What a node tells its watchdog. ``password`` is the superuser's, or empty."""
 
     version: str
     seat: int

@@ -1,4 +1,4 @@
-"""The PostgreSQL server of one seat, as its node sees it: a folder, a socket, and the pipes of a warden."""
+"""The PostgreSQL server of one seat, as its node sees it: a folder, a socket, and the pipes of a watchdog."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.children import child_command
-from ourodb.postgres import warden
+from ourodb.postgres import watchdog
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import initial_content
 from ourodb.postgres.gateway_socket import GatewaySocket
@@ -72,7 +72,7 @@ class Server:
             folder.write(folder.activity, initial_content(self._installation.config.slow_ms), account)
             account.give(folder.activity, 0o600)
             with self._activity.following(folder.activity):
-                await self._run_warden(folder, on_ready)
+                await self._run_watchdog(folder, on_ready)
         except OSError as error:
             return f"{error}, in {folder.path}; TMPDIR names another place for that folder"
         finally:
@@ -80,7 +80,7 @@ class Server:
                 self._draining.cancel()
             self.socket.close()
             await asyncio.to_thread(folder.remove)
-        return self._reason or "its warden has died"
+        return self._reason or "the process that watches it has died"
 
     def stop(self, is_range_away: Callable[[], object], on_called_off: Callable[[], None] | None) -> None:
         """Refuse new commits, let those in flight end, and then end all sessions with 57P01.
@@ -97,7 +97,7 @@ class Server:
             self.socket.gateway.set_draining(True)
             self._draining = asyncio.create_task(self._drain(is_range_away))
         if on_called_off is None:
-            self._order(warden.REFUSE_LOGINS)
+            self._order(watchdog.REFUSE_LOGINS)
         self.is_stopping = True
 
     async def _drain(self, is_range_away: Callable[[], object]) -> None:
@@ -116,7 +116,7 @@ class Server:
             return
         if has_commits:
             log.warning("PostgreSQL stops although commits lack their outcome; their clients get 08007")
-        self._order(warden.END_SESSIONS)
+        self._order(watchdog.END_SESSIONS)
         await asyncio.sleep(limits.POSTGRES_SHUTDOWN_SECONDS)
         self.end()
 
@@ -130,12 +130,14 @@ class Server:
         if self._orders is not None:
             self._orders.close()
 
-    async def _start_warden(self) -> asyncio.subprocess.Process:
+    async def _start_watchdog(self) -> asyncio.subprocess.Process:
         pipe, config, own_log = asyncio.subprocess.PIPE, self._installation.config, os.dup(2)
         try:
             return await asyncio.create_subprocess_exec(
-                # The closed pipe tells the warden of the node's death; the signal only wakes one that is paused.
-                *child_command((own_log, config.log_level, config.log_format), signal.SIGCONT, warden.ENTRY),
+                # The closed pipe tells the watchdog of the node's death; the signal only wakes one that is paused.
+                *child_command(
+                    (own_log, config.log_level, config.log_format), signal.SIGCONT, watchdog.ENTRY
+                ),
                 stdin=pipe,
                 stdout=pipe,
                 stderr=pipe,
@@ -145,11 +147,11 @@ class Server:
         finally:
             os.close(own_log)
 
-    async def _run_warden(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
+    async def _run_watchdog(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
         launch = self._installation.prepare(folder, self.seat, is_password_agreed=self._is_password_agreed)
         self._renew_certificates(folder)
         await self.socket.listen(folder.socket)
-        process = await self._start_warden()
+        process = await self._start_watchdog()
         assert process.stdin and process.stdout and process.stderr  # noqa: PT018
         self._orders = process.stdin
         self._orders.write(msgspec.json.encode(launch) + b"\n")
@@ -160,13 +162,13 @@ class Server:
         try:
             last = ""
             async for line in process.stdout:
-                if line.startswith(warden.READY.encode()):
+                if line.startswith(watchdog.READY.encode()):
                     self.pid, self._reason = int(line.split()[1]), ""
                     self.warning = folder.read_warning()
                     on_ready()
                 else:
                     last = line.decode().strip()
-            # If the warden was killed, the postmaster has that pipe open until it has ended its backends.
+            # If the watchdog was killed, the postmaster has that pipe open until it has ended its backends.
             await asyncio.wait(
                 [forwarding], timeout=limits.POSTGRES_SILENT_BEATS_MAX * limits.POSTGRES_BEAT_SECONDS
             )
@@ -180,7 +182,7 @@ class Server:
         orders, idle_beats = process.stdin, 0
         assert orders is not None
         while not orders.is_closing():
-            orders.write(warden.BEAT)
+            orders.write(watchdog.BEAT)
             if self.pid is None:
                 idle_beats = 0 if self.socket.is_used else idle_beats + 1
                 self.socket.is_used = False
@@ -191,7 +193,7 @@ class Server:
                 # On a full disk the next beat tries again.
                 with suppress(OSError):
                     if self._renew_certificates(folder):
-                        orders.write(warden.RELOAD)
+                        orders.write(watchdog.RELOAD)
             await asyncio.sleep(limits.POSTGRES_BEAT_SECONDS)
         with suppress(ProcessLookupError):
             process.send_signal(signal.SIGCONT)
@@ -205,8 +207,8 @@ class Server:
         return True
 
     async def _forward_errors(self, stream: asyncio.StreamReader) -> None:
-        """Log the warden's own failures. The server's log doesn't come this way."""
+        """Log the watchdog's own failures. The server's log doesn't come this way."""
         while said := await stream.read(limits.POSTGRES_LOG_LINE_BYTES_MAX):
             text = said.decode(errors="replace").rstrip()
-            self._reason = self._reason or text.partition(warden.FATAL)[2]
+            self._reason = self._reason or text.partition(watchdog.FATAL)[2]
             log.warning("postgres", line=text)

@@ -1,4 +1,4 @@
-"""Copies PostgreSQL's log into the node's. It runs in the warden, so no amount of it takes time from the node's loop.
+"""Copies PostgreSQL's log into the node's. It runs in the watchdog, so no amount of it takes time from the node's loop.
 
 A message of many lines is one event. If the log's reader falls behind, messages are dropped and counted: the node's own
 lines must find room, and the postmaster must not hang.

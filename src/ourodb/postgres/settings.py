@@ -133,7 +133,7 @@ def as_arguments(settings: Mapping[str, str]) -> list[str]:
 
 
 def login_rules(config: Config) -> str:
-    """Return the default of ``ourodb.hba``. It has no rule for the Unix socket, which only the warden probes.
+    """Return the default of ``ourodb.hba``. It has no rule for the Unix socket, which only the watchdog probes.
 
     Raises:
         ConfigurationProblem: logins need passwords, and the superuser has none.

@@ -125,7 +125,7 @@ class Supervisor:
     def _on_unseated(self) -> None:
         server, self._server = self._server, None
         if server is not None:
-            # The gateway may notice a backend's death before the warden does.
+            # The gateway may notice a backend's death before the watchdog does.
             if self._node.seat.ending == CLIENT_LEFT and server.pid and not server.is_stopping:
                 self._note_crash(server, "a backend has ended in the middle of a commit")
             server.end()

@@ -25,7 +25,7 @@ from ipaddress import ip_address
 from typing import Final, Protocol
 
 from ourodb.base import limits
-from ourodb.base.ports import BULK, DATA, Link, NodeId, Ports, Space, Timer
+from ourodb.base.ports import BULK, DATA, DiskRoom, Link, NodeId, Ports, Timer
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.peer.messages import FAILED, HEADER
 from ourodb.errors import Overloaded
@@ -159,7 +159,7 @@ class Peers:
         self.up: dict[NodeId, bool] = {}
         self.down_since_ms: dict[NodeId, int] = {}
         """Of the members that have gone down since this node's start, and aren't back."""
-        self.full_disks: dict[NodeId, Space] = {}
+        self.full_disks: dict[NodeId, DiskRoom] = {}
         self.round_trips = RoundTrips()
         self.slow: dict[NodeId, str] = {}
         self.timestamps = timestamps

@@ -27,7 +27,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from ourodb.base.ports import LATER, FrozenStore, Later, Space, Write, get_each
+from ourodb.base.ports import LATER, DiskRoom, FrozenStore, Later, Write, get_each
 from ourodb.errors import OuroError, Overloaded, StoreError, StoreReadOnly
 from ourodb.sim.chance import Chance
 from ourodb.sim.loop import Loop
@@ -76,7 +76,7 @@ class Conditions:
     later_one_in: int = 4
     fetch_us: int = 80
     fetch_jitter_us: int = 500
-    space: Space = Space.AMPLE
+    space: DiskRoom = DiskRoom.AMPLE
     is_full: bool = False
     fails_syncs: bool = False
     refuses_settle_one_in: int = 0
@@ -322,16 +322,16 @@ class SimStore:
     # Writing
 
     @property
-    def space(self) -> Space:
+    def space(self) -> DiskRoom:
         conditions = self._disk.conditions
-        return Space.NONE if conditions.is_full or self._failure else conditions.space
+        return DiskRoom.NONE if conditions.is_full or self._failure else conditions.space
 
     @property
     def read_only(self) -> str | None:
-        return None if self.space is Space.AMPLE else self._failure or "its disk is full; make room"
+        return None if self.space is DiskRoom.AMPLE else self._failure or "its disk is full; make room"
 
     def apply(self, writes: Iterable[Write]) -> None:
-        if self._disk.conditions.space is not Space.AMPLE:
+        if self._disk.conditions.space is not DiskRoom.AMPLE:
             writes = list(writes)
             if not is_housekeeping(writes):
                 raise StoreReadOnly(f"this node is read-only: {self.read_only}")

@@ -8,7 +8,7 @@ from functools import partial
 from ourodb.base.ports import NodeId
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.replication.kv.messages.rows import value_of
@@ -58,7 +58,7 @@ def _stored(node: Member, range_: Range) -> dict[bytes, bytes]:
         keys = TableKeys(table)
         end = keys.end if range_.end is None else keys.incarnation + range_.end
         stored.update(_rejoined(keys, node.ports.store.scan(DATA, keys.incarnation + range_.start, end)))
-    if range_.keyspace == CLOSED_KEYSPACE:
+    if range_.keyspace == POSTGRES_KEYSPACE:
         # Its workload outlasts the history, after which each replica purges tombstones at its own pace, also
         # those under a newer value.
         return {

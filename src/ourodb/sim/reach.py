@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from itertools import combinations, product
 from typing import Final
 
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.sim.history import Operation
 from ourodb.sim.machine import Machine
 from ourodb.sim.network import Network, Path
@@ -49,7 +49,7 @@ def is_sound(machine: Machine) -> bool:
         and machine.is_ready
         and process.slowness <= SLOWNESS_MAX
         and not conditions.is_full
-        and conditions.space is Space.AMPLE
+        and conditions.space is DiskRoom.AMPLE
         and not conditions.fails_syncs
         and not conditions.refuses_settle_one_in
     )

@@ -21,7 +21,7 @@ from itertools import chain
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.base.ports import FrozenStore, Later, Pairs, ScanSlice, Space, Store, value_of
+from ourodb.base.ports import DiskRoom, FrozenStore, Later, Pairs, ScanSlice, Store, value_of
 from ourodb.base.time_slices import SlicedWork, finish
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import Schema, Table
@@ -220,7 +220,7 @@ class Rows:
         *,
         keeps_past: bool = False,
         copied_us: int | None = None,
-        least: Space = Space.AMPLE,
+        least: DiskRoom = DiskRoom.AMPLE,
     ) -> Wait | None:
         """Apply mutations in one atomic write. As ``apply``.
 
@@ -237,7 +237,7 @@ class Rows:
         mutations: Sequence[Mutation],
         now_s: int,
         is_void: Callable[[], bool],
-        least: Space = Space.AMPLE,
+        least: DiskRoom = DiskRoom.AMPLE,
     ) -> SlicedWork[bool]:
         """``apply_many`` in slices; see ``AtomicWrite.writing``."""
         self.check_open(mutations)

@@ -26,9 +26,9 @@ def two_ranges() -> Seated:
 
 
 def ask_lock(
-    client: Client, *keys: bytes, mode: int = UPDATE, flags: int = 0, savepoint: int = 1, tag: int = 7
+    client: Client, *keys: bytes, mode: int = UPDATE, flags: int = 0, savepoint: int = 1, holder_xid: int = 7
 ) -> int:
-    return client.send(LOCK, keys, mode=mode, flags=flags, count=savepoint, moment=tag)
+    return client.send(LOCK, keys, mode=mode, flags=flags, count=savepoint, moment=holder_xid)
 
 
 def lock(client: Client, *keys: bytes, **how: int) -> list[bytes | None]:

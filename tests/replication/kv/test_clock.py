@@ -1,4 +1,4 @@
-"""The seat's clock and floors beside fast and deposed leaders. If this fails, a client may miss an earlier commit."""
+"""The seat's clock and read indexes beside fast and deposed leaders. If this fails, a client may miss a commit."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.kv.gateway.leaders import Ticket
+from ourodb.replication.kv.gateway.leaders import TransactionHandle
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import GET, IF_ABSENT, MADE, MOMENT
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, Get, Question
@@ -59,7 +59,7 @@ def test_a_commit_is_later_than_its_loads(ring: Seated) -> None:
 
 
 def test_a_node_whose_view_lags_calls_no_seat_deposed(ring: Seated) -> None:
-    request, outcomes = Ticket(steps.id_of(ring.gateway.seat + 1, 1)).request(steps.LOCK, [A]), []
+    request, outcomes = TransactionHandle(steps.id_of(ring.gateway.seat + 1, 1)).request(steps.LOCK, [A]), []
     ring.node(1).open_transactions.lock_server.serve(ring.replica(1, A), request, outcomes.append)
     assert [steps.decode_reply(outcome).status for outcome in outcomes] == [steps.AGAIN]
 

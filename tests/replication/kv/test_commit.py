@@ -25,7 +25,7 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.base import limits
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -362,6 +362,6 @@ def test_a_late_piece_of_a_load_is_refused(ring: Seated) -> None:
 def test_full_disks_refuse_a_commit_whole(ring: Seated) -> None:
     client = holder(ring, A)
     for machine in ring.machines:
-        machine.disk.conditions = Conditions(space=Space.LOW)
+        machine.disk.conditions = Conditions(space=DiskRoom.LOW)
     assert client.wait(ask_commit(client, {A: NEW})).status == DISK_FULL
     assert lock(client, A) == [OLD]

@@ -82,13 +82,13 @@ def test_modes_conflict_as_in_postgresql(ring: Seated) -> None:
 
 @pytest.mark.parametrize("seconds", [0, 35])
 def test_waiters_hear_the_holder_and_keep_their_order(ring: Seated, seconds: int) -> None:
-    before, waiters = holder(ring, A, tag=9), [ring.connect() for _ in range(3)]
+    before, waiters = holder(ring, A, holder_xid=9), [ring.connect() for _ in range(3)]
     numbers = []
     for client in waiters:
         numbers.append(ask_lock(client, A))
         ring.run_for(0.4)
     ring.run_for(seconds)
-    assert [client.tags for client in waiters] == [[9]] * 3
+    assert [client.holder_xids for client in waiters] == [[9]] * 3
     for at, client in enumerate(waiters):
         before.commit({A: b"%d" % at})
         assert client.wait(numbers[at]).cells == [b"%d" % at]

@@ -15,7 +15,7 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import CancelRestore, ForceRanges, LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest
 from ourodb.replication.kv.gateway.requests import Refused
 
@@ -26,7 +26,7 @@ def test_a_cluster_without_candidates_stores_nothing_of_seats():
     ring = Candidates(1, standing=())
     ring.run_for(3)
     view = ring.node(0).view
-    assert CLOSED_KEYSPACE not in view.schema.keyspaces
+    assert POSTGRES_KEYSPACE not in view.schema.keyspaces
     assert b"seat" not in zlib.decompress(encode_view(view)[1:])
 
 
@@ -154,7 +154,7 @@ def test_the_copies_follow_a_cluster_that_grows():
 def test_a_longer_history_brings_no_moment_back():
     ring = Candidates(1)
     node = ring.node(ring.holder())
-    ring.done(0, f'ALTER KEYSPACE "{CLOSED_KEYSPACE}" WITH history_seconds = 7200')
+    ring.done(0, f'ALTER KEYSPACE "{POSTGRES_KEYSPACE}" WITH history_seconds = 7200')
     spaces, now_us = node.seat.gateway.cleaner.spaces, node.ports.clock.wall_us()
     spaces.check_moment(b"any key", now_us - 3_590_000_000)
     with pytest.raises(Refused, match="older than the history"):
@@ -178,7 +178,7 @@ def test_the_log_ends_and_refuses_seats():
 def test_no_seat_exists_during_a_restore_and_the_next_is_above_the_backups(is_cancelled):
     ring = Candidates(1)
     node = ring.node(ring.holder())
-    backup = Backup(node, CLOSED_KEYSPACE, "0")
+    backup = Backup(node, POSTGRES_KEYSPACE, "0")
     loader = Loader(node, {"0": backup}, is_paused=True)
     request = backup.request()
     request = structs.replace(request, keyspaces=(structs.replace(request.keyspaces[0], seat=5_000),))

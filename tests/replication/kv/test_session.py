@@ -162,10 +162,10 @@ def test_an_unlock_ends_a_wait_past_other_requests(ring: Seated) -> None:
     holder, waiter = ring.connect(), ring.connect()
     holder.ok(LOCK, [key(1)], mode=UPDATE, count=1, moment=77)
     waiter.send(LOCK, [key(1)], mode=UPDATE, count=1)
-    ring.until(lambda: waiter.tags)
+    ring.until(lambda: waiter.holder_xids)
     read = waiter.send(GET, [key(1)])
     waiter.send(UNLOCK, count=1)
-    assert (waiter.wait(read).cells, waiter.tags) == ([None], [77])
+    assert (waiter.wait(read).cells, waiter.holder_xids) == ([None], [77])
     holder.close()
     ring.run_for(0.1)
     assert ring.connect().ask(LOCK, [key(1)], mode=UPDATE, count=1, flags=NO_WAIT).status == OK

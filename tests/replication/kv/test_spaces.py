@@ -8,7 +8,7 @@ from tests.harness.virtual_ring import HOLD, PASS, everything_passes
 from tests.replication.kv.locking import always
 
 from ourodb.base import limits
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
@@ -174,8 +174,8 @@ def test_a_replica_that_is_fetching_its_rows_clears_too(monkeypatch: pytest.Monk
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("stage", [Space.LOW, Space.CRITICAL])
-def test_full_disks_take_a_drop_and_clear_it_with_its_history(stage: Space) -> None:
+@pytest.mark.parametrize("stage", [DiskRoom.LOW, DiskRoom.CRITICAL])
+def test_full_disks_take_a_drop_and_clear_it_with_its_history(stage: DiskRoom) -> None:
     ring = Seated(splits=[space(0), key(6)])
     ring.connect().commit(rows(13) | rows(2, 2))
     for machine in ring.machines:
@@ -185,7 +185,7 @@ def test_full_disks_take_a_drop_and_clear_it_with_its_history(stage: Space) -> N
     ring.take_seat(1)
     client, catalog = ring.connect(), rows(9, 0)
     assert client.ask(COMMIT, cells_of(catalog | rows(1, 2))).status == DISK_FULL
-    assert client.ask(COMMIT, [key(1, 2), None]).status == (OK if stage is Space.LOW else DISK_FULL)
+    assert client.ask(COMMIT, [key(1, 2), None]).status == (OK if stage is DiskRoom.LOW else DISK_FULL)
     dead_us = client.commit(catalog, {space(1): DROPPED})
     clean(ring, limits.CLEANER_FULL_DISK_S)
     for index in range(3):

@@ -27,7 +27,7 @@ from tests.sim.planted.hunt import Mistake, hunt
 from ourodb.base import limits
 from ourodb.cluster.metadata import seat_rules
 from ourodb.cql.schema.model import GLOBAL
-from ourodb.replication.kv.gateway import commit, errand
+from ourodb.replication.kv.gateway import commit, step_sender
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Commit
 from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
@@ -42,13 +42,13 @@ from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.floors import Floors
 from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT
-from ourodb.replication.kv.replica import turn
+from ourodb.replication.kv.messages.read_indexes import ReadIndexes
+from ourodb.replication.kv.replica import locking_step
 from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.lock_server import LockServer
+from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.read_server import SeatReadServer
-from ourodb.replication.kv.replica.turn import Turn
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica import row_locks
@@ -111,13 +111,13 @@ def opened_at_the_wall_clock(right: Any, self: Candidate, gateway: SeatGateway) 
     right(self, gateway)
 
 
-def intents_only_for_writes(right: Any, self: Turn) -> Any:
+def intents_only_for_writes(right: Any, self: LockingStep) -> Any:
     values = dict(zip(self._step.positions, self._step.request.values, strict=True))
     return [each for each in right(self) if values[each.position] != steps.LOCKED]
 
 
 def forgotten_at_once(right: Any, self: Commit) -> None:
-    self._commits.records.forget(self._anchor, self._ticket.id)
+    self._commits.records.forget(self._anchor, self._handle.id)
     right(self)
 
 
@@ -136,7 +136,7 @@ def left_to_the_cleaner(right: Any, self: Loader, states: Any, at_us: int) -> No
 def loaded_without_a_grant(right: Any, self: LockServer, replica: Any, request: Any, answer: Any) -> None:
     if request.step == steps.LOAD:
         own = steps.id_of(steps.seat_of(request.transaction), 1 << 60)
-        request = msgspec.structs.replace(request, transaction=own, turn=0, grants=[])
+        request = msgspec.structs.replace(request, transaction=own, request_number=0, grants=[])
     right(self, replica, request, answer)
 
 
@@ -161,13 +161,13 @@ def blocked_by_waiters(right: Any, self: row_locks.RowLocks, grant: Any, positio
     return right(self, grant, position, modes) if first is grant else (first.transaction, 0)
 
 
-def prepared_after_all_intents(right: Any, self: Turn) -> bool:
+def prepared_after_all_intents(right: Any, self: LockingStep) -> bool:
     promised = [position for position in self._step.positions if position in self._ledger.promises]
     return not any(self._must_wait(position, 0b1111) for position in promised) and right(self)
 
 
 def never_stuck(patch: pytest.MonkeyPatch) -> None:
-    for module in (commit, errand):
+    for module in (commit, step_sender):
         always(module, "is_stuck", False)(patch)
 
 
@@ -244,8 +244,8 @@ CASES = {
     "a scan ignores commits in flight": Case(
         always(SeatClock, "flight_between"), STALE, replace(late(BANK, 2), splits=0)
     ),
-    "a replica answers below the floor": Case(
-        around(SeatReadServer, "_has_floor", lambda right, self, replica, index, term: index > 0),
+    "a replica answers below the read index": Case(
+        around(SeatReadServer, "_has_read_index", lambda right, self, replica, index, term: index > 0),
         STALE,
         BANK,
         faults=("slow",),
@@ -275,13 +275,15 @@ CASES = {
     ),
     # Locks
     "a deletion ignores KEY SHARE": Case(
-        lambda patch: patch.setattr(turn, "CONFLICTS", (0, 0b1100, 0b1110, 0b1110)), "an orphan", FAMILIES
+        lambda patch: patch.setattr(locking_step, "CONFLICTS", (0, 0b1100, 0b1110, 0b1110)),
+        "an orphan",
+        FAMILIES,
     ),
     "a claim keeps no lock": Case(
         around(Transaction, "lock", claimed_without_a_lock), "a unique value", NAMES
     ),
     "a lost lock is taken again": Case(
-        always(Turn, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1
+        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -307,7 +309,9 @@ CASES = {
     "silence counts as an abort": Case(
         around(Commit, "_decided", told_without_asking), "refused", late(LISTS, 20), with_lost_messages, 8
     ),
-    "a large commit leaves the floors": Case(always(Floors, "forget"), STALE, BANK, with_large_commits),
+    "a large commit leaves the read indexes": Case(
+        always(ReadIndexes, "forget"), STALE, BANK, with_large_commits
+    ),
     "records stay": Case(always(Records, "forget"), "records", BANK),
     # Spaces
     "an old moment reads a new space": Case(always(Spaces, "check_moment"), LOADED, SPACES),
@@ -359,19 +363,19 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         test_clock.test_a_deposed_seat_gives_no_moment,
     ),
     "a value without a lock isn't confirmed": (
-        always(Turn, "_needs_confirmation", False),
+        always(LockingStep, "_needs_confirmation", False),
         test_locks.test_a_leader_without_a_majority_calls_no_row_missing,
     ),
     "a late request counts": (
-        always(Turn, "_is_late", False),
+        always(LockingStep, "_is_late", False),
         test_locks.test_a_late_unlock_leaves_later_locks,
     ),
     "a lock counts in any term": (
-        always(Turn, "_is_astray", False),
+        always(LockingStep, "_is_astray", False),
         test_locks.test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term,
     ),
     "only written keys get intents": (
-        around(Turn, "_intents", intents_only_for_writes),
+        around(LockingStep, "_intents", intents_only_for_writes),
         test_commit.test_a_key_that_is_only_locked_stays_held_in_its_mode_under_the_next_leader,
     ),
     "a deposed leader's lock is believed": (
@@ -384,7 +388,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     ),
     "a lock counts in any range": (
         around(
-            Turn,
+            LockingStep,
             "_is_astray",
             lambda right, self: right(self) and self._step.request.term != self._table.term,
         ),
@@ -399,7 +403,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         test_commit.test_of_two_commits_that_wait_for_each_other_the_younger_aborts,
     ),
     "a commit waits for intents on its own locks": (
-        around(Turn, "_lock_for_writes", prepared_after_all_intents),
+        around(LockingStep, "_lock_for_writes", prepared_after_all_intents),
         test_commit.test_a_commit_passes_the_intent_of_another_that_shares_its_lock,
     ),
     "a commit that was given up is tried again": (

@@ -27,7 +27,7 @@ from ourodb.cql.auth.changes import RestoreRoles
 from ourodb.cql.schema.changes import encode_change
 from ourodb.cql.schema.definitions import keyspace_of
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 
@@ -107,20 +107,20 @@ def _check(node: Member, sources: tuple[Source, ...]) -> None:
 
 
 def _last_seat(node: Member, asked: Begin, sources: tuple[Source, ...]) -> int:
-    """Return ``BeginRestore.seat``. Raises InvalidRequest if the closed keyspace can't be restored so."""
+    """Return ``BeginRestore.seat``. Raises InvalidRequest if PostgreSQL's keyspace can't be restored so."""
     seat = 0
     for wanted, source in zip(asked.keyspaces, sources, strict=True):
-        if CLOSED_KEYSPACE not in (source.keyspace, source.source):
+        if POSTGRES_KEYSPACE not in (source.keyspace, source.source):
             continue
         if source.keyspace != source.source or not source.is_whole:
             raise InvalidRequest(ONLY_WHOLE)
         if node.view.feature_level < RELEASE_4:
             raise InvalidRequest(
-                f"keyspace {CLOSED_KEYSPACE} can only be restored once the upgrade is finished; see ouro upgrade"
+                f"keyspace {POSTGRES_KEYSPACE} can only be restored once the upgrade is finished; see ouro upgrade"
             )
-        if node.view.schema.table(CLOSED_KEYSPACE, CLOSED_TABLE) is not None and not asked.replace:
+        if node.view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE) is not None and not asked.replace:
             raise InvalidRequest(
-                f"the cluster has PostgreSQL's data, in keyspace {CLOSED_KEYSPACE}; put the backup's in their place"
+                f"the cluster has PostgreSQL's data, in keyspace {POSTGRES_KEYSPACE}; put the backup's in their place"
                 " with --replace, or name the other keyspaces with --keyspace"
             )
         seat = wanted.seat + limits.SEATS_UNKNOWN_MAX

@@ -17,7 +17,7 @@ from ourodb.backup.targets.target import Target
 from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.config import expanded
 from ourodb.cql.schema.model import Table
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, qualified
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, qualified
 
 
 def merge_backups(sender: Sender, target: Target, found: Sequence[RestorePoint]) -> dict[str, Any]:
@@ -78,8 +78,8 @@ def merge_snapshots(sender: Sender) -> dict[str, Any]:
 
 
 def _can_merge(sender: Sender, choice: Selection, choices: int) -> bool:
-    """Leave out the closed keyspace with a warning. Raises RestoreError if the operator can only have meant it."""
-    if choice.source != CLOSED_KEYSPACE:
+    """Leave out PostgreSQL's keyspace with a warning. Raises RestoreError if the operator can only have meant it."""
+    if choice.source != POSTGRES_KEYSPACE:
         return True
     if choices == 1 or not sender.options.is_everything:
         raise RestoreError(ONLY_WHOLE)

@@ -17,7 +17,7 @@ from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cql.schema.definitions import only_tables
 from ourodb.cql.schema.model import Keyspace, Table, frozen_map
 from ourodb.cql.schema.names import (
-    CLOSED_KEYSPACE,
+    POSTGRES_KEYSPACE,
     check_keyspace_name,
     check_table_name,
     is_system_keyspace,
@@ -87,7 +87,7 @@ def choose(options: RestoreOptions, keyspaces: Mapping[str, Keyspace], what: str
     for choice in choices:
         if is_system_keyspace(choice.name):
             raise RestoreError(f"keyspace {choice.name} belongs to the system")
-        if CLOSED_KEYSPACE in (choice.name, choice.source) and (
+        if POSTGRES_KEYSPACE in (choice.name, choice.source) and (
             choice.tables or choice.name != choice.source
         ):
             raise RestoreError(ONLY_WHOLE)
@@ -137,7 +137,7 @@ def _table(text: str, there: Mapping[str, Keyspace], sources: Sequence[str], wha
     """
     among = {name: there[name] for name in sources or there if name in there}
     if not sources and "." not in text:
-        among.pop(CLOSED_KEYSPACE, None)
+        among.pop(POSTGRES_KEYSPACE, None)
     keyspace, _, table = text.rpartition(".")
     places = [one for one in among.values() if not keyspace or one.name == _meant(keyspace, among)]
     found = [(one.name, name) for one in places if (name := _meant(table, one.tables)) is not None]

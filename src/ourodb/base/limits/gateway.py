@@ -38,7 +38,7 @@ GATEWAY_PATIENCE_MS: Final = 1_000
 """After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
 
 SEAT_HISTORY_S_MIN: Final = 60
-"""The least history of the closed keyspace. Every statement reads as of a moment."""
+"""The least history of PostgreSQL's keyspace. Every statement reads as of a moment."""
 
 CLEANER_TICK_MS: Final = 1_000
 """How often the cleaner looks for work while spaces await their clearing."""

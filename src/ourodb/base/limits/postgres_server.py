@@ -20,10 +20,10 @@ POSTGRES_TRIAL_SECONDS: Final = 50
 """Settings fail their trial if one of its two steps takes longer."""
 
 POSTGRES_BEAT_SECONDS: Final = 1.0
-"""How often the warden hears from its node, and probes the postmaster."""
+"""How often the watchdog hears from its node, and probes the postmaster."""
 
 POSTGRES_SILENT_BEATS_MAX: Final = 6
-"""The warden kills a server if its postmaster or its node misses so many beats in a row."""
+"""The watchdog kills a server if its postmaster or its node misses so many beats in a row."""
 
 POSTGRES_START_BEATS_MAX: Final = 120
 """A node gives up a start after so many beats in a row without a request to the gateway."""

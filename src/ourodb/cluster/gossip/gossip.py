@@ -43,7 +43,7 @@ from ourodb.base.limits import (
     GOSSIP_ROUND_MS,
     PHI_MAX,
 )
-from ourodb.base.ports import NodeId, Random, Space
+from ourodb.base.ports import DiskRoom, NodeId, Random
 from ourodb.cluster.gossip.liveness import Liveness, Peer
 from ourodb.cluster.gossip.messages import (
     Ack,
@@ -576,13 +576,13 @@ class Gossip:
             self._own.generation = generation + 1
 
 
-def exchange_space(gossip: Gossip, me: NodeId, own: Space) -> dict[NodeId, Space]:
+def exchange_space(gossip: Gossip, me: NodeId, own: DiskRoom) -> dict[NodeId, DiskRoom]:
     """Announce this node's space, and return that of the other members that are short of it."""
-    shortage = Space.AMPLE - own
+    shortage = DiskRoom.AMPLE - own
     if me in gossip.states and shortage != gossip.states[me].number(DISK_SHORTAGE):
         gossip.update(**{DISK_SHORTAGE: shortage})
     return {
-        node: Space(max(Space.AMPLE - state.number(DISK_SHORTAGE), Space.NONE))
+        node: DiskRoom(max(DiskRoom.AMPLE - state.number(DISK_SHORTAGE), DiskRoom.NONE))
         for node, state in gossip.states.items()
         if DISK_SHORTAGE in state.fields and state.number(DISK_SHORTAGE) > 0 and node != me
     }

@@ -306,7 +306,7 @@ class BeginRestore(_Command, frozen=True, tag="begin_restore"):
 
     Attributes:
         creations: the encoded schema changes that create its missing keyspaces, empty.
-        seat: if it restores the closed keyspace, a number that no seat in its rows exceeds. Only from RELEASE_4 on.
+        seat: if it restores PostgreSQL's keyspace, a number that no seat in its rows exceeds. Only from RELEASE_4 on.
     """
 
     target: str

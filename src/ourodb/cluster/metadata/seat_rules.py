@@ -19,13 +19,13 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import ColumnSpec, CreateKeyspaceWithLeaders, CreateTable
 from ourodb.cql.schema.keyspaces import SIMPLE
 from ourodb.cql.schema.model import KEY
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.cql.schema.system import system_table_id
 from ourodb.errors import InvalidRequest
 
 CREATIONS: Final = (
     CreateKeyspaceWithLeaders(
-        CLOSED_KEYSPACE,
+        POSTGRES_KEYSPACE,
         SIMPLE,
         {"replication_factor": "3"},
         KEY,
@@ -34,9 +34,9 @@ CREATIONS: Final = (
         if_not_exists=True,
     ),
     CreateTable(
-        CLOSED_KEYSPACE,
-        CLOSED_TABLE,
-        system_table_id(CLOSED_KEYSPACE, CLOSED_TABLE),
+        POSTGRES_KEYSPACE,
+        POSTGRES_TABLE,
+        system_table_id(POSTGRES_KEYSPACE, POSTGRES_TABLE),
         (ColumnSpec("key", "blob"), ColumnSpec("value", "blob")),
         ("key",),
         properties={"gc_grace_seconds": "0"},
@@ -46,7 +46,7 @@ CREATIONS: Final = (
 """What ``TakeSeat`` applies first. Every release has to apply the same."""
 
 ONLY_WHOLE: Final = (
-    f"keyspace {CLOSED_KEYSPACE} has PostgreSQL's data, and comes back only whole, from a backup, and under its own"
+    f"keyspace {POSTGRES_KEYSPACE} has PostgreSQL's data, and comes back only whole, from a backup, and under its own"
     " name: without --merge, --as and --table. For a part of it, restore it into another cluster and use pg_dump"
 )
 
@@ -56,8 +56,8 @@ def obstacle(view: ClusterView) -> str:
     if view.feature_level < RELEASE_4:
         return "the upgrade of all nodes to this version of OuroDB isn't finished; see ouro upgrade"
     run = view.restores.run
-    if run is not None and any(source.keyspace == CLOSED_KEYSPACE for source in run.keyspaces):
-        return f"keyspace {CLOSED_KEYSPACE} is being restored"
+    if run is not None and any(source.keyspace == POSTGRES_KEYSPACE for source in run.keyspaces):
+        return f"keyspace {POSTGRES_KEYSPACE} is being restored"
     return ""
 
 
@@ -89,7 +89,7 @@ def followed(view: ClusterView) -> ClusterView:
     seat = view.seat
     if seat.node and (
         seat.node not in view.members
-        or any(one.forced > seat.epoch and one.keyspace == CLOSED_KEYSPACE for one in view.ranges.values())
+        or any(one.forced > seat.epoch and one.keyspace == POSTGRES_KEYSPACE for one in view.ranges.values())
     ):
         return ended(view)
     return view

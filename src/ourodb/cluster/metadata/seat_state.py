@@ -9,7 +9,7 @@ from ourodb.cluster.topology.placement import NOBODY
 
 
 class Seat(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The right of one node to run open transactions in the closed keyspace.
+    """The right of one node to run open transactions in PostgreSQL's keyspace.
 
     Attributes:
         number: rises whenever a node takes the seat, and whenever a seat ends; 0: no node has had it.

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from ourodb.cql.schema import cql_text
 from ourodb.cql.schema.model import Index, Keyspace, Schema, Table, View, without_entry
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, is_system_keyspace
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, is_system_keyspace
 from ourodb.cql.schema.system import PARTITIONER, NodeInfo
 from ourodb.cql.schema.types import in_dependency_order
 from ourodb.cql.syntax import ast
@@ -79,7 +79,7 @@ def describe(statement: ast.Describe, schema: Schema, keyspace: str | None, node
     Raises:
         InvalidRequest: the object doesn't exist; with Cassandra's text.
     """
-    schema = replace(schema, keyspaces=without_entry(schema.keyspaces, CLOSED_KEYSPACE))
+    schema = replace(schema, keyspaces=without_entry(schema.keyspaces, POSTGRES_KEYSPACE))
     kind = statement.kind
     if kind is ast.DescribeKind.CLUSTER:
         return _cluster(keyspace, node)
@@ -95,7 +95,9 @@ def describe(statement: ast.Describe, schema: Schema, keyspace: str | None, node
 def schema_text(schema: Schema) -> str:
     """The statements of DESCRIBE SCHEMA, as a file."""
     names = [
-        name for name in _sorted(schema.keyspaces) if not is_system_keyspace(name) and name != CLOSED_KEYSPACE
+        name
+        for name in _sorted(schema.keyspaces)
+        if not is_system_keyspace(name) and name != POSTGRES_KEYSPACE
     ]
     elements = (element for name in names for element in _all_of(schema.keyspaces[name], False))
     return "\n\n".join(element.create_statement for element in elements) + "\n"

@@ -20,13 +20,13 @@ VIRTUAL_KEYSPACES: Final = ("system_views", "system_virtual_schema")
 REPLICATED_KEYSPACES: Final = ("system_auth", "system_distributed", "system_traces")
 SYSTEM_KEYSPACES: Final = (*LOCAL_KEYSPACES, *VIRTUAL_KEYSPACES, *REPLICATED_KEYSPACES)
 
-CLOSED_KEYSPACE: Final = "system-postgres"
+POSTGRES_KEYSPACE: Final = "system-postgres"
 """Holds the keys of open transactions, and is closed to CQL. No release lets a user's keyspace have this name. It is
 no system keyspace: nodes store, place and back it up as they do a user's.
 """
-CLOSED_TABLE: Final = "rows"
+POSTGRES_TABLE: Final = "rows"
 CLOSED: Final = (
-    f"keyspace {CLOSED_KEYSPACE} has PostgreSQL's data, and is closed to all else; connect to PostgreSQL"
+    f"keyspace {POSTGRES_KEYSPACE} has PostgreSQL's data, and is closed to all else; connect to PostgreSQL"
 )
 
 NO_KEYSPACE: Final = (
@@ -56,14 +56,14 @@ def meant_keyspace(written: str | None, in_use: str | None) -> str:
 
 
 def check_open(keyspace: str) -> None:
-    """Raise InvalidRequest for the closed keyspace, whatever rights the client has."""
-    if keyspace == CLOSED_KEYSPACE:
+    """Raise InvalidRequest for PostgreSQL's keyspace, whatever rights the client has."""
+    if keyspace == POSTGRES_KEYSPACE:
         raise InvalidRequest(CLOSED)
 
 
 def check_keyspace_name(name: str, error: type[InvalidRequest | ConfigurationException]) -> None:
     """Refuse a name that no keyspace may have."""
-    if _WORD.fullmatch(name) is None and name != CLOSED_KEYSPACE:
+    if _WORD.fullmatch(name) is None and name != POSTGRES_KEYSPACE:
         raise error(
             "Keyspace name must not be empty and must contain alphanumeric or underscore characters only "
             f'(got "{name}")'

@@ -19,7 +19,7 @@ from typing import Any, Final
 from ourodb.cql.schema.cql_text import map_text
 from ourodb.cql.schema.indexes import target_of
 from ourodb.cql.schema.model import EMPTY, Column, ColumnKind, Keyspace, Schema, Table
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.schema.system import PARTITIONER, RELEASE_VERSION, NodeInfo
 from ourodb.cql.types import BLOB, COUNTER, INET, TEXT, CqlType
 from ourodb.cql.wire.codes import CQL_VERSION, VERSION_MAX
@@ -155,7 +155,7 @@ def _node(schema: Schema, node: NodeInfo) -> dict[str, Any]:
 
 def _of_kind(schema: Schema, virtual: bool) -> Iterator[Keyspace]:
     for keyspace in schema.keyspaces.values():
-        if keyspace.virtual is virtual and keyspace.name != CLOSED_KEYSPACE:
+        if keyspace.virtual is virtual and keyspace.name != POSTGRES_KEYSPACE:
             yield keyspace
 
 

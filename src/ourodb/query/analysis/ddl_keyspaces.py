@@ -18,7 +18,7 @@ from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspace, Cre
 from ourodb.cql.schema.keyspaces import LOCAL, NETWORK_TOPOLOGY, SIMPLE
 from ourodb.cql.schema.model import GLOBAL, HISTORY_SECONDS, Replication, Schema, Sharding
 from ourodb.cql.schema.names import (
-    CLOSED_KEYSPACE,
+    POSTGRES_KEYSPACE,
     check_keyspace_name,
     is_local_keyspace,
     is_system_keyspace,
@@ -125,9 +125,9 @@ def alter_keyspace(
     check_unchanged(statement, keyspace)
     durable_writes = boolean_of(statement.properties, "durable_writes")
     history_s = history_of(statement.properties)
-    if keyspace.name == CLOSED_KEYSPACE and history_s is not None and history_s < limits.SEAT_HISTORY_S_MIN:
+    if keyspace.name == POSTGRES_KEYSPACE and history_s is not None and history_s < limits.SEAT_HISTORY_S_MIN:
         raise InvalidRequest(
-            f"Keyspace {CLOSED_KEYSPACE} needs {HISTORY} of {limits.SEAT_HISTORY_S_MIN} or more, since no statement of"
+            f"Keyspace {POSTGRES_KEYSPACE} needs {HISTORY} of {limits.SEAT_HISTORY_S_MIN} or more, since no statement of"
             " PostgreSQL can read for longer than the history"
         )
     if not keyspace.has_leaders:

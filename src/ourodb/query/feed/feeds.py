@@ -12,7 +12,7 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS, Timer
 from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cql.schema.model import Table
-from ourodb.cql.schema.names import CLOSED, CLOSED_KEYSPACE, qualified
+from ourodb.cql.schema.names import CLOSED, POSTGRES_KEYSPACE, qualified
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.query.feed.context import Ended, FeedContext
 from ourodb.query.feed.feed import Feed, Refused, time_of, without_cdc
@@ -105,7 +105,7 @@ class Feeds:
 
     def _table(self, keyspace: str, name: str) -> Table:
         view = self._context.view
-        if keyspace == CLOSED_KEYSPACE:
+        if keyspace == POSTGRES_KEYSPACE:
             raise Refused(CLOSED)
         table = view.schema.table(keyspace, name)
         if table is None:

@@ -21,7 +21,7 @@ from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.keyspaces import LOCAL
 from ourodb.cql.schema.model import Keyspace, Table
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.schema.virtual import Row
 from ourodb.cql.types import BIGINT
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
@@ -100,7 +100,11 @@ class Estimates:
         sizes, both = (Rows(MemoryStore()).of(system[name]) for name in (SIZE_ESTIMATES, TABLE_ESTIMATES))
         now_s = self._clock.wall_us() // MICROS
         for keyspace in view.schema.keyspaces.values():
-            if keyspace.virtual or keyspace.replication.strategy == LOCAL or keyspace.name == CLOSED_KEYSPACE:
+            if (
+                keyspace.virtual
+                or keyspace.replication.strategy == LOCAL
+                or keyspace.name == POSTGRES_KEYSPACE
+            ):
                 continue
             if named is not None and keyspace.name not in named:
                 continue

@@ -28,7 +28,7 @@ from ourodb.cql.schema.describe import describe
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.evolution import have_same_functions
 from ourodb.cql.schema.model import Schema
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.schema.system import NodeInfo
 from ourodb.cql.wire.requests import (
     Execute,
@@ -493,7 +493,7 @@ class QueryProcessor:
                     answer.error(TruncateError(unheard))
                     return
                 answer.warnings = [*answer.warnings, unheard] if unheard else answer.warnings
-                if not outcome.events or change.keyspace == CLOSED_KEYSPACE:
+                if not outcome.events or change.keyspace == POSTGRES_KEYSPACE:
                     answer(None)
                 else:
                     answer.result(encode_schema_change(outcome.events[-1]))
@@ -533,5 +533,5 @@ class QueryProcessor:
             self.index_builds.follow(view.schema, schema)
         self._reads.schema_changed(view)
         for event in events:
-            if event.keyspace != CLOSED_KEYSPACE:
+            if event.keyspace != POSTGRES_KEYSPACE:
                 self.listeners.tell_schema(event)

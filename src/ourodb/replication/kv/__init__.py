@@ -1,19 +1,21 @@
 """Open transactions on ordered keys, with row locks: what a SQL server needs of its store. The core knows no SQL.
 
-The metadata log gives one node the *seat* (``seat``) of the closed keyspace, whose one table maps keys to values
+``gateway`` runs beside the client, ``replica`` beside the ranges' replicas, and ``messages`` lies below both.
+
+The metadata log gives one node the *seat* (``seat``) of PostgreSQL's keyspace, whose one table maps keys to values
 (``rows``). That node runs the ``gateway``, and each client has a ``session`` there (``protocol``, ``requests``). Every
 message to a replica names the seat, and a replica that knows a later one refuses it. A client keeps its writes until
 its commit.
 
 **Reads.** The seat is the only writer, so its gateway gives the moments (``clock``), and knows which replicas have
-applied enough to answer (``floors``, ``reads``). A read takes no lock. It waits for the commits in flight and the
+applied enough to answer (``read_indexes``, ``reads``). A read takes no lock. It waits for the commits in flight and the
 intents on its keys, and for the ``confirmation`` that the seat still stands.
 
-**Locks** are in the memory of the ranges' leaders (``replica.row_locks``), while the gateway's heartbeats list their
-``transaction``. The gateway asks for ``steps`` (``errand``, ``leaders``), and the leaders carry them out
-(``lock_server``, ``turn``). A waiter hears the tag of a holder, and the client looks for deadlocks. A split passes the
-locks to the new range. Before a merge or a planned change of leader they drain (``replica.drain``). After any other
-change they are lost, and their transactions abort.
+**Locks** are in the memory of the ranges' leaders (``ranges.replica.row_locks``), while the gateway's heartbeats list
+their ``transaction``. The gateway asks for ``steps`` (``step_sender``, ``leaders``), and the leaders carry them out
+(``lock_server``, ``locking_step``). A waiter hears the xid of a holder, and the client looks for deadlocks. A split
+passes the locks to the new range. Before a merge or a planned change of leader they drain (``ranges.replica.drain``).
+After any other change they are lost, and their transactions abort.
 
 **The commit** (``commit``) is one entry, if all keys fit into one piece of one range. The other keys first get intents,
 as in CQL's transactions (``ranges.transactions``). The entry always leaves a record, so the gateway can ask for an

@@ -25,7 +25,7 @@ from ourodb.cluster.raft.messages import Message, decode_message, encode_message
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.difference import changed, difference
 from ourodb.cql.schema.model import HISTORY_SECONDS, Table
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError, ProtocolError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import Aborted, NotLeading
@@ -226,7 +226,7 @@ class RangeStore:
                 self.replicas[number] = self._starting[number] = RangeReplica(
                     each,
                     self._context,
-                    (RowIntents if each.keyspace == CLOSED_KEYSPACE else Intents)(
+                    (RowIntents if each.keyspace == POSTGRES_KEYSPACE else Intents)(
                         self._ledgers[each.keyspace]
                     ),
                     self._pasts[each.keyspace],

@@ -165,16 +165,17 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     """A step of an open transaction, for ascending keys of one range. Only from RELEASE_4 on.
 
     Attributes:
-        turn: rises with each request of the transaction.
+        request_number: rises with each request of the transaction.
         grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
         anchor: the position of the transaction's record.
         at_us: the earliest time of the entry.
+        xid_or_number: the place that ``holder_xid`` and ``undo_from`` share in the message.
         since, term: of a lock: the ``Range.since`` and the term of the only leader that may give it.
     """
 
     step: int
     transaction: bytes
-    turn: int
+    request_number: int
     keys: Sequence[bytes]
     grants: Sequence[bytes] = ()
     values: Sequence[bytes | int | None] = ()
@@ -182,9 +183,19 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     at_us: int = 0
     mode: int = 0
     flags: int = 0
-    tag: int = 0
+    xid_or_number: int = 0
     since: int = 0
     term: int = 0
+
+    @property
+    def holder_xid(self) -> int:
+        """Of a lock: the client's id of the transaction, which waiters hear."""
+        return self.xid_or_number
+
+    @property
+    def undo_from(self) -> int:
+        """Of an unlock: the number of the first request to undo."""
+        return self.xid_or_number
 
 
 class RangeWrite(msgspec.Struct, array_like=True, gc=False):

@@ -20,7 +20,7 @@ from functools import partial
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import Space, Store
+from ourodb.base.ports import DiskRoom, Store
 from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.errors import OuroError, Overloaded, RequestError, ServerError, internal_error
 from ourodb.storage.changes.entries import ALL_COPIED
@@ -203,7 +203,7 @@ class Writes:
     ) -> None:
         """Apply the remaining pieces, in time slices if there are many; ``again`` as in ``write``."""
         rows, left = self.rows, pieces.left
-        least = Space.LOW if pieces.is_repair and rows.store.read_only else Space.AMPLE
+        least = DiskRoom.LOW if pieces.is_repair and rows.store.read_only else DiskRoom.AMPLE
 
         def check() -> None:
             if rows.batches_lost != pieces.batches_lost:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.cql.auth.resources import SELECT, of_table
-from ourodb.cql.schema.names import CLOSED, CLOSED_KEYSPACE, qualified
+from ourodb.cql.schema.names import CLOSED, POSTGRES_KEYSPACE, qualified
 from ourodb.node.member import Member
 from ourodb.query.feed.feed import Feed, Refused
 from ourodb.server.admin.answers import no_keyspace, no_table
@@ -75,8 +75,10 @@ def _tables(node: Member, text: str, who: Admitted) -> dict[str, Any] | Refusal:
     name = text if named is None else _meant(named[1], keyspaces)
     if name not in keyspaces:
         advice = ". The change feed doesn't reach PostgreSQL's tables; pg_dump and psql's \\copy read those"
-        return Refusal(404, f"{no_keyspace(name, keyspaces)}{advice if CLOSED_KEYSPACE in keyspaces else ''}")
-    if name == CLOSED_KEYSPACE:
+        return Refusal(
+            404, f"{no_keyspace(name, keyspaces)}{advice if POSTGRES_KEYSPACE in keyspaces else ''}"
+        )
+    if name == POSTGRES_KEYSPACE:
         return Refusal(400, CLOSED)
     tables = sorted(keyspaces[name].tables.items())
     return {

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.node.member import Member
 from ourodb.postgres.option_warnings import warnings_of_options
 from ourodb.postgres.status import warnings_of_postgres
@@ -96,7 +96,9 @@ def _of_disks(node: Member) -> list[str]:
     warnings = [f"this node is read-only: {read_only}"] if read_only else []
     for id, space in node.peers.full_disks.items():
         if id in node.view.members and node.peers.up.get(id):
-            cause = "has failed, or is full to the last byte" if space is Space.NONE else "is full; make room"
+            cause = (
+                "has failed, or is full to the last byte" if space is DiskRoom.NONE else "is full; make room"
+            )
             warnings.append(f"node {id} at {node.view.members[id].peer[0]} is read-only: its disk {cause}")
     return warnings
 

@@ -18,7 +18,7 @@ from ourodb.cluster.metadata.ranges import lingering, move_of_copy
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.murmur3 import TOKEN_MAX, TOKEN_MIN
 from ourodb.cql.types.text import BLOB, BlobType
@@ -224,7 +224,7 @@ def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | 
     def text(bound: bytes | None) -> str | None:
         if not bound:
             return None
-        if one.keyspace == CLOSED_KEYSPACE:
+        if one.keyspace == POSTGRES_KEYSPACE:
             return space_text(bound)
         return str(token_of(bound)) if type_ is None else type_.literal(type_.decode_ordered(bound, 0)[0])
 
@@ -232,7 +232,7 @@ def bounds_of(one: Range, keyspace: Keyspace | None) -> tuple[str | None, str | 
 
 
 def space_text(position: bytes) -> str:
-    """Show only the space of a key of the closed keyspace: the rest has the values of a row."""
+    """Show only the space of a key of PostgreSQL's keyspace: the rest has the values of a row."""
     key = BLOB.decode_ordered(position, 0)[0]
     return f"0x{key[:SPACE_BYTES].hex()}{'...' if len(key) > SPACE_BYTES else ''}"
 

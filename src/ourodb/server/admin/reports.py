@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from ourodb.backup.calls import Calls
 from ourodb.base import limits
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
@@ -49,13 +49,13 @@ class Reports:
         """The keyspace may also be a database of PostgreSQL, and its table a schema, a table, or both."""
         node, name = self._node, asked.keyspace
         keyspaces = node.view.schema.keyspaces
-        if CLOSED_KEYSPACE not in keyspaces:
+        if POSTGRES_KEYSPACE not in keyspaces:
             return await answered(self._tables.report, asked)
-        is_of_cql = name in keyspaces and name != CLOSED_KEYSPACE and name not in self._relations.databases
+        is_of_cql = name in keyspaces and name != POSTGRES_KEYSPACE and name not in self._relations.databases
         seconds_max = limits.POSTGRES_PAGE_SECONDS_MAX if is_of_cql else limits.RELATIONS_TABLES_SECONDS_MAX
         problem = await self._relations.refresh(seconds_max)
         relations = self._relations.report()
-        if name not in (None, CLOSED_KEYSPACE):
+        if name not in (None, POSTGRES_KEYSPACE):
             if name not in self._relations.databases:
                 return await answered(self._tables.report, asked)
             of_database = [one for one in relations if one["database"] == name]
@@ -71,11 +71,11 @@ class Reports:
 
     async def ranges(self, asked: bodies.Ranges) -> Report:
         report: Report = await answered(ranges_report, self._node, asked)
-        if asked.relations and CLOSED_KEYSPACE in report["keyspaces"]:
+        if asked.relations and POSTGRES_KEYSPACE in report["keyspaces"]:
             report["relations_problem"] = await self._relations.refresh(limits.RELATIONS_RANGES_SECONDS_MAX)
             parts = self._relations.by_range()
             for one in report["ranges"]:
-                if one["keyspace"] == CLOSED_KEYSPACE:
+                if one["keyspace"] == POSTGRES_KEYSPACE:
                     one["relations"] = parts.get(one["id"], [])
                     # A replica's own estimate misses most rows that aren't in data files yet.
                     for field in ("keys", "bytes"):
@@ -94,7 +94,7 @@ class Reports:
                 report["postgres"]["activity"] = told["rates"]
                 if asked.keyspaces and serving != node.peers.me:
                     report["slow"] = sorted(report["slow"] + told["slow"], key=lambda one: -one["time_us"])
-        if asked.keyspaces and CLOSED_KEYSPACE in node.view.schema.keyspaces:
+        if asked.keyspaces and POSTGRES_KEYSPACE in node.view.schema.keyspaces:
             report["relations_problem"] = await self._relations.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
             relations = self._relations.report()
             report |= {

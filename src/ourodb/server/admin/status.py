@@ -17,7 +17,7 @@ from ourodb.cluster.topology.moves import HEAL, JOIN, REPLACE
 from ourodb.cluster.topology.placement import Placement, TokenRange
 from ourodb.cql.schema.keyspaces import LOCAL, SIMPLE
 from ourodb.cql.schema.model import Keyspace, Replication, Table
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, is_system_keyspace
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, is_system_keyspace
 from ourodb.cql.types.base import CqlType
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
@@ -141,7 +141,7 @@ def transactions_report(node: Member) -> dict[str, Any]:
 
 def _partition_text(node: Member, name: str, position: bytes) -> str:
     """Format a partition key by the first table of the keyspace that can decode it; otherwise as hex."""
-    if name == CLOSED_KEYSPACE:
+    if name == POSTGRES_KEYSPACE:
         return space_text(position)
     keyspace = node.view.schema.keyspaces.get(name)
     for table in () if keyspace is None else keyspace.tables.values():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.sim.chance import Chance
 from ourodb.sim.disk import Conditions
 from ourodb.sim.faults.hand import Hand, Script, with_victim
@@ -57,14 +57,14 @@ def _use_reserves(hand: Hand, chance: Chance, victims: list[Machine]) -> Script:
     disks = {victim.name: victim.disk.conditions for victim in victims}
     for _ in range(chance.between(1, 3)):
         for name, conditions in disks.items():
-            conditions.space = chance.choice((Space.LOW, Space.SCARCE, Space.CRITICAL))
+            conditions.space = chance.choice((DiskRoom.LOW, DiskRoom.SCARCE, DiskRoom.CRITICAL))
             hand.world.tell(name, f"has a full disk, whose reserve is {conditions.space.name.lower()}")
         asked = chance.choice(hand.world.machines)
         if asked.is_ready and isinstance(program := asked.program, OuroProgram):
             toggle_spare_column(program.member, chance)
         yield hand.wait(500, 1_600)
     for name, conditions in disks.items():
-        conditions.space = Space.AMPLE
+        conditions.space = DiskRoom.AMPLE
         hand.world.tell(name, "has room on its disk")
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.node.node import Node
 from ourodb.sim.disk import Conditions
 from ourodb.sim.invariants.raft import Books, RaftWatch
@@ -50,7 +50,7 @@ class Invariants:
     def after_step(self, index: int) -> None:
         """Check all invariants on one machine. Raises ``InvariantBroken`` if one is violated."""
         raft, ring, conditions = self._watched[index]
-        if conditions.is_full or conditions.space is not Space.AMPLE or conditions.refuses_settle_one_in:
+        if conditions.is_full or conditions.space is not DiskRoom.AMPLE or conditions.refuses_settle_one_in:
             self.has_seen_refusals = True
         view = raft.look()
         if view is not None:

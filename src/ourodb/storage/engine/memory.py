@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from weakref import ref
 
-from ourodb.base.ports import Later, Pairs, Space, Store, Write, get_each
+from ourodb.base.ports import DiskRoom, Later, Pairs, Store, Write, get_each
 from ourodb.errors import OuroError
 
 
@@ -143,7 +143,7 @@ class MemoryStore:
     """Implements ``ports.Store``; nothing survives the object. Copy it only while no snapshot or scan of it is open."""
 
     is_held_up = False
-    space = Space.AMPLE
+    space = DiskRoom.AMPLE
     read_only: str | None = None
 
     def __init__(self) -> None:

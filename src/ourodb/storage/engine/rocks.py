@@ -51,7 +51,7 @@ from rocksdict import Checkpoint, IngestExternalFileOptions, ReadOptions, WriteB
 
 from ourodb.base import limits
 from ourodb.base.machine import memory_bytes
-from ourodb.base.ports import LATER, Later, Pairs, Scheduler, Space, Timer, Write
+from ourodb.base.ports import LATER, DiskRoom, Later, Pairs, Scheduler, Timer, Write
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.storage.engine import inventory, memtables
 from ourodb.storage.engine.backward import backward
@@ -151,7 +151,7 @@ class RocksStore:
         """
         self.path = path
         self.read_only: str | None = None
-        self.space = Space.AMPLE
+        self.space = DiskRoom.AMPLE
         self._trouble = Trouble.NONE
         self.damaged = 0
         self.laters = 0
@@ -373,7 +373,7 @@ class RocksStore:
         self.apply_from_reserve(writes)
 
     def apply_from_reserve(self, writes: Iterable[Write]) -> None:
-        if self.read_only is not None and self.space is Space.NONE:
+        if self.read_only is not None and self.space is DiskRoom.NONE:
             raise self._refusal()
         pending = self._pending
         for family, key, value in writes:
@@ -498,7 +498,7 @@ class RocksStore:
             self._compaction_bytes = input_bytes
 
     def _is_halted(self) -> bool:
-        return self._closed or self.space is Space.NONE
+        return self._closed or self.space is DiskRoom.NONE
 
     def _release_logs(self) -> None:
         """Flush all families, on the reclaimer's thread: a write-ahead log stays while any memtable needs it."""
@@ -650,19 +650,19 @@ class RocksStore:
         """Turn read-only, or writable again, by the free disk space. Called every few seconds."""
         space = space_of(free_bytes, total_bytes, self.space)
         if self._trouble is Trouble.BROKEN or (
-            self._trouble is Trouble.FULL and (space is Space.CRITICAL or not self._has_recovered())
+            self._trouble is Trouble.FULL and (space is DiskRoom.CRITICAL or not self._has_recovered())
         ):
-            space = Space.NONE
-        elif space is not Space.AMPLE and self._trouble is not Trouble.LOW:
+            space = DiskRoom.NONE
+        elif space is not DiskRoom.AMPLE and self._trouble is not Trouble.LOW:
             needed = reserve_bytes(total_bytes) * 5 // 4
             reason = f"only {free_bytes >> 20} MiB are free on its disk, {needed >> 20} are needed; make room"
             self._refuse_writes(Trouble.LOW, reason)
-        elif space is Space.AMPLE and self._trouble is not Trouble.NONE:
+        elif space is DiskRoom.AMPLE and self._trouble is not Trouble.NONE:
             self._trouble = Trouble.NONE
             self.read_only = None
             log.warning("store writable again", free_mib=free_bytes >> 20)
         self.space = space
-        self._reclaimer.is_urgent = space is not Space.AMPLE
+        self._reclaimer.is_urgent = space is not DiskRoom.AMPLE
         files = self._columns[DATA].property_int_value("rocksdb.total-sst-files-size") or 0
         self._may_be_cold = self.always_cold or files > self._memory_bytes // 2
 
@@ -783,7 +783,7 @@ class RocksStore:
         """Make the store read-only until there is room, or until it is reopened."""
         self._trouble = trouble
         if trouble is not Trouble.LOW:
-            self.space = Space.NONE
+            self.space = DiskRoom.NONE
         if self.read_only != reason:
             self.read_only = reason
             log.error("store read-only", reason=reason)

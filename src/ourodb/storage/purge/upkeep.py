@@ -16,7 +16,7 @@ from typing import Final, Protocol
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Scheduler, Space, Store, Timer
+from ourodb.base.ports import MICROS, DiskRoom, Scheduler, Store, Timer
 from ourodb.errors import OuroError
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.purge.expiry import HOUR_S
@@ -94,7 +94,7 @@ class Upkeep:
         self._timers["disk"] = self._scheduler.after(DISK_EVERY_MS, self._watch_disk)
 
     def _is_short_of_space(self) -> bool:
-        return Space.NONE < self._rows.store.space < Space.AMPLE
+        return DiskRoom.NONE < self._rows.store.space < DiskRoom.AMPLE
 
     def _may_go_ahead(self) -> bool:
         return self.purge_slices < self._slices_max or self._is_short_of_space()

@@ -24,7 +24,7 @@ from ourodb.base.limits import (
     RECENT_AHEAD_S_MAX,
     RECENT_SLOTS,
 )
-from ourodb.base.ports import LATER, Later, Space, Store, Write, value_of
+from ourodb.base.ports import LATER, DiskRoom, Later, Store, Write, value_of
 from ourodb.cql.schema.tombstone_gc import TIMEOUT
 from ourodb.errors import StoreError, StoreReadOnly
 from ourodb.storage.changes.entries import ChangeEntries
@@ -209,7 +209,7 @@ def apply_all(
     *,
     keeps_past: bool = False,
     copied_us: int | None = None,
-    least: Space = Space.AMPLE,
+    least: DiskRoom = DiskRoom.AMPLE,
     are_new: bool = False,
 ) -> Wait | None:
     """Apply mutations in one atomic batch.
@@ -236,7 +236,7 @@ def apply_all(
     try:
         store.apply(writes)
     except StoreReadOnly:
-        needed = Space.CRITICAL if keeps_past else space_needed([mutation for _, mutation in changes])
+        needed = DiskRoom.CRITICAL if keeps_past else space_needed([mutation for _, mutation in changes])
         apply_with_reserve(store, writes, min(needed, least))
     merged.applied(changes)
     return None

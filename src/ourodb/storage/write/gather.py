@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.base.ports import LATER, Space, Store, Write
+from ourodb.base.ports import LATER, DiskRoom, Store, Write
 from ourodb.base.time_slices import SlicedWork
 from ourodb.errors import StoreReadOnly
 from ourodb.storage.engine.families import DATA
@@ -32,7 +32,7 @@ class AtomicWrite:
         store: Store,
         changes: Sequence[tuple[TableUse, Mutation]],
         now_s: int,
-        least: Space = Space.AMPLE,
+        least: DiskRoom = DiskRoom.AMPLE,
     ) -> None:
         self._least = least
         self._store = store

@@ -14,7 +14,7 @@ from tests.replication.ranges.placement.test_locations import IN_1, IN_2, Distan
 
 from ourodb.backup.load.requests import begin
 from ourodb.base import limits
-from ourodb.base.ports import Space
+from ourodb.base.ports import DiskRoom
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.errors import InvalidRequest
 from ourodb.server.admin import bodies
@@ -43,8 +43,8 @@ def test_parallel_transactions_commit_once_across_a_merge(
     ring.check_copies({key: key + 3 for key in KEYS})
 
 
-@pytest.mark.parametrize("space", [Space.LOW, Space.CRITICAL])
-def test_ranges_merge_on_full_disks(space: Space) -> None:
+@pytest.mark.parametrize("space", [DiskRoom.LOW, DiskRoom.CRITICAL])
+def test_ranges_merge_on_full_disks(space: DiskRoom) -> None:
     ring = Neighbours()
     for machine in ring.machines:
         machine.disk.conditions.space = space

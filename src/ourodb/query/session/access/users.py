@@ -13,7 +13,7 @@ from ourodb.cql.auth.model import Access
 from ourodb.cql.auth.needs import needs_of
 from ourodb.cql.auth.resources import EXECUTE, MODIFY, SELECT
 from ourodb.cql.schema.model import Schema, Table, UserAggregate, UserFunction
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.syntax import ast
 from ourodb.errors import Unauthorized
 from ourodb.query.analysis.functions.core import AnyFunction
@@ -93,11 +93,11 @@ class User:
             for need in needs_of(plan.statement, plan.keyspace, schema):
                 self.check(*need)
             is_closed = (
-                isinstance(plan.statement, ast.AlterKeyspace) and plan.statement.name == CLOSED_KEYSPACE
+                isinstance(plan.statement, ast.AlterKeyspace) and plan.statement.name == POSTGRES_KEYSPACE
             )
             if is_closed and not self.is_superuser:
                 raise Unauthorized(
-                    f"Only superusers can alter keyspace {CLOSED_KEYSPACE}, which has PostgreSQL's data"
+                    f"Only superusers can alter keyspace {POSTGRES_KEYSPACE}, which has PostgreSQL's data"
                 )
 
     def check_tables(self, names: Iterable[tuple[str, str]], schema: Schema) -> None:

@@ -1,1 +1,1 @@
-"""The seat's side: it serves the clients' sessions, gives the moments, and sends reads, locks and commits to the ranges."""
+"""The seat's side: it serves the clients, gives the moments, and sends reads, locks and commits to the ranges."""

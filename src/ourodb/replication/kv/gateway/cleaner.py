@@ -15,7 +15,7 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.history import retention_s
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
 from ourodb.replication.kv.gateway.spaces import ABANDONED, DEAD, Spaces, end_of, state_key
 from ourodb.replication.kv.gateway.transaction import Transactions
@@ -95,7 +95,7 @@ class Cleaner:
 
     def _retention_s(self) -> int:
         view = self._ranges.client.range_store.view
-        return retention_s(view, view.schema.keyspaces[CLOSED_KEYSPACE])
+        return retention_s(view, view.schema.keyspaces[POSTGRES_KEYSPACE])
 
     def _needs_space(self) -> bool:
         """Whether a replica's disk is full, and no backup under way needs the dead spaces."""

@@ -73,7 +73,7 @@ class SeatClock:
         return flight
 
     def end_commit(self, flight: Flight, at_us: int) -> None:
-        """Note a commit's final outcome, after the floors have: its time, or 0 if it was aborted."""
+        """Note a commit's final outcome, after the read indexes have: its time, or 0 if it was aborted."""
         self.hear(at_us)
         del self._flights[flight]
         flight.wake(not (flight.is_given_up and at_us > 0))

@@ -19,15 +19,15 @@ from functools import partial
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.kv.gateway.clock import Flight
-from ourodb.replication.kv.gateway.errand import (
+from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
+from ourodb.replication.kv.gateway.records import Records
+from ourodb.replication.kv.gateway.step_sender import (
     Answer,
-    Errand,
+    StepSender,
     answer_failure,
     answer_too_large,
     is_stuck,
 )
-from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, Ticket
-from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.rows import position_of
 from ourodb.replication.kv.messages.steps import Reply
@@ -92,7 +92,7 @@ class Commit:
     def __init__(
         self,
         commits: Commits,
-        ticket: Ticket,
+        handle: TransactionHandle,
         anchor: bytes,
         keys: list[bytes],
         values: list[bytes | None],
@@ -106,7 +106,7 @@ class Commit:
         """
         self._commits = commits
         self._leaders = commits.leaders
-        self._ticket = ticket
+        self._handle = handle
         self._is_blind = not anchor
         self._anchor = anchor or keys[0]
         self._written = keys
@@ -128,22 +128,22 @@ class Commit:
         self._leaders.slicer.begin(self._gathering(), self._broken)
 
     def _gathering(self) -> SlicedWork[None]:
-        ticket, only_locked = self._ticket, []
+        handle, only_locked = self._handle, []
         for at, key in enumerate(self._written):
-            ticket.writes[key] = self._values[at]
+            handle.writes[key] = self._values[at]
             self._bytes += len(key) + len(self._values[at] or b"")
             if not (at + 1) % limits.STEP_UNITS:
                 yield 1
-        for at, key in enumerate(ticket.grants):
-            if key not in ticket.writes:
+        for at, key in enumerate(handle.grants):
+            if key not in handle.writes:
                 only_locked.append(key)
             if not (at + 1) % limits.STEP_UNITS:
                 yield 1
         if only_locked:
             self._keys = sorted(self._written + only_locked)
-        ticket.anchor = position_of(self._anchor)
+        handle.anchor = position_of(self._anchor)
         if len(self._keys) > self._leaders.server.keys_max:
-            self._leaders.end(ticket)
+            self._leaders.end(handle)
             answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:
             self._admit()
@@ -154,9 +154,9 @@ class Commit:
         self._commits.end_seat(f"a commit has failed: {error!r}")
 
     def _run(self, step: int, keys: list[bytes], done: OnReply, at_us: int = 0) -> None:
-        errand = Errand(self._leaders, self._ticket, step, keys, done)
-        errand.at_us, errand.mode = at_us, LARGE if self._is_large else 0
-        errand.go_on()
+        sender = StepSender(self._leaders, self._handle, step, keys, done)
+        sender.at_us, sender.mode = at_us, LARGE if self._is_large else 0
+        sender.go_on()
 
     def _confirmed(self, reply: Reply) -> None:
         if reply.status == steps.DONE:
@@ -196,7 +196,7 @@ class Commit:
 
     def _anchored(self, reply: Reply) -> None:
         if reply.status == steps.DONE:
-            self._ticket.grants[self._anchor] = reply.detail
+            self._handle.grants[self._anchor] = reply.detail
             self._prepare()
         else:
             self._abort(reply)
@@ -206,8 +206,8 @@ class Commit:
         keys, leaders = self._keys, self._leaders
         at = bisect_left(keys, self._anchor)
         start, end = leaders.range_start(keys, at), leaders.range_end(keys, at, len(keys))
-        if self._ticket.piece_end(keys, start, end) < end:
-            start, end = at, self._ticket.piece_end(keys, at, end)
+        if self._handle.piece_end(keys, start, end) < end:
+            start, end = at, self._handle.piece_end(keys, at, end)
         if end - start == len(keys):
             self._decide()
             return
@@ -231,19 +231,19 @@ class Commit:
             self._abort(Reply(steps.AGAIN))
             return
         flight = self._attempts.flight = self._leaders.clock.begin_commit(self._written)
-        request = self._ticket.request(steps.COMMIT, self._keys)
+        request = self._handle.request(steps.COMMIT, self._keys)
         request.at_us = flight.after_us + 1
         self._leaders.send(request, partial(self._decided, flight))
 
     def _decided(self, flight: Flight, reply: Reply) -> None:
         if reply.status == steps.DONE:
-            self._committed(flight, reply.at_us, is_hot=reply.tag > 0)
+            self._committed(flight, reply.at_us, is_hot=reply.waiter_count > 0)
         elif reply.is_final:
             self._run(steps.ASK, [self._anchor], partial(self._told, flight, reply))
 
     def _told(self, flight: Flight, refusal: Reply, outcome: Reply) -> None:
         if outcome.status == steps.AGAIN:
-            self._give_turn()
+            self._admit_others()
             flight.wake(False)
             self._leaders.after(RETRY_MS, partial(self._decided, flight, refusal))
             return
@@ -257,7 +257,7 @@ class Commit:
         if self._leaders.is_ending(refusal):
             self._prepared_ms = self._leaders.peers.now_ms()
         waited_ms = self._leaders.peers.now_ms() - self._prepared_ms
-        if is_stuck(self._leaders, self._ticket, refusal, waited_ms):
+        if is_stuck(self._leaders, self._handle, refusal, waited_ms):
             self._abort(Reply(steps.STUCK))
         elif refusal.status <= steps.AGAIN and waited_ms < limits.OPEN_PATIENCE_MS:
             self._leaders.after(RETRY_MS, self._prepare)
@@ -265,7 +265,7 @@ class Commit:
             self._abort(refusal)
 
     def _committed(self, flight: Flight, at_us: int, *, is_hot: bool = False) -> None:
-        self._ticket.is_decided = True
+        self._handle.is_decided = True
         if is_hot and self._promised:
             self._commits.put_off(partial(self._resolve, at_us))
         else:
@@ -298,7 +298,7 @@ class Commit:
     # The cleanup
 
     def _undo(self) -> None:
-        self._ticket.is_decided = True
+        self._handle.is_decided = True
         self._run(steps.RELEASE, sorted(self._promised + self._keys), self._end)
 
     def _resolve(self, at_us: int) -> None:
@@ -306,15 +306,15 @@ class Commit:
             self._run(steps.RESOLVE, self._promised, partial(self._resolved, at_us), at_us)
         else:
             self._end()
-            self._commits.records.forget(self._anchor, self._ticket.id)
+            self._commits.records.forget(self._anchor, self._handle.id)
 
     def _resolved(self, at_us: int, reply: Reply) -> None:
         """The record stays until all ranges have answered; meanwhile the others may ask for it by themselves."""
         self._end()
         if reply.status == steps.DONE:
-            self._commits.records.forget(self._anchor, self._ticket.id)
+            self._commits.records.forget(self._anchor, self._handle.id)
             if self._flight is not None:
-                self._leaders.floors.forget()
+                self._leaders.read_indexes.forget()
                 self._leaders.clock.end_commit(self._flight, at_us)
         elif reply.status != steps.DEPOSED:
             self._leaders.after(RETRY_MS, partial(self._resolve, at_us))
@@ -322,10 +322,10 @@ class Commit:
                 self._flight.wake(False)
 
     def _end(self, released: Reply | None = None) -> None:
-        self._leaders.end(self._ticket)
-        self._give_turn()
+        self._leaders.end(self._handle)
+        self._admit_others()
 
-    def _give_turn(self) -> None:
+    def _admit_others(self) -> None:
         """Let other large commits begin."""
         self._commits.large_keys -= self._large_keys
         self._large_keys = 0

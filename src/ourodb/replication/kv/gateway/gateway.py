@@ -1,7 +1,7 @@
 """The gateway of a seat, through which its clients read, lock and commit.
 
 It opens in two steps. The *fence* is an entry in every range that names the seat's epoch: from there on the range takes
-nothing of an earlier seat, and the answers set the clock and the floors. Then it reads the states of the spaces.
+nothing of an earlier seat, and the answers set the clock and the read indexes. Then it reads the states of the spaces.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.cleaner import Cleaner
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
@@ -45,7 +45,9 @@ class SeatGateway:
         self._unfenced = 0
         clock = SeatClock(node.clock.wall_us)
         self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
-        transactions = Transactions(node.lock_server, CLOSED_KEYSPACE, seat, clock, ranges.floors, self._end)
+        transactions = Transactions(
+            node.lock_server, POSTGRES_KEYSPACE, seat, clock, ranges.read_indexes, self._end
+        )
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
         spaces = self.cleaner.spaces
         self._context = SessionContext(
@@ -55,8 +57,8 @@ class SeatGateway:
     def open(self, done: Callable[[], None]) -> None:
         """Call ``done`` once clients may connect. The gateway tries until then, or until it is closed."""
         ranges = self._ranges
-        # A range that was split or merged meanwhile has no floor.
-        unfenced = [range_ for range_ in ranges.all() if ranges.floors.of(range_) is None]
+        # A range that was split or merged meanwhile has no read index.
+        unfenced = [range_ for range_ in ranges.all() if ranges.read_indexes.of(range_) is None]
         self._unfenced = len(unfenced)
         for range_ in unfenced:
             ranges.ask(range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, done))

@@ -14,7 +14,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.floors import Floors
+from ourodb.replication.kv.messages.read_indexes import ReadIndexes
 from ourodb.replication.kv.messages.rows import position_of
 from ourodb.replication.kv.messages.steps import Reply, decode_reply
 from ourodb.replication.kv.replica.lock_server import LockServer
@@ -32,7 +32,7 @@ _INTENT_BYTES: Final = 160
 """An intent has two positions, each up to three times as long as the key, and so much beside anchor and value."""
 
 
-class Ticket:
+class TransactionHandle:
     """A transaction as its leaders know it.
 
     Attributes:
@@ -44,7 +44,7 @@ class Ticket:
 
     def __init__(self, id: bytes) -> None:
         self.id = id
-        self.turn = 0
+        self.request_number = 0
         self.grants: dict[bytes, bytes] = {}
         self.writes: dict[bytes, bytes | None] = {}
         self.anchor = b""
@@ -53,8 +53,8 @@ class Ticket:
 
     def request(self, step: int, keys: list[bytes]) -> RowRequest:
         """Its next request, with the grants and values that the step needs."""
-        self.turn += 1
-        request = RowRequest(step, self.id, self.turn, keys)
+        self.request_number += 1
+        request = RowRequest(step, self.id, self.request_number, keys)
         if step in (steps.LOCK, steps.CONFIRM, steps.PREPARE, steps.COMMIT):
             request.grants = [self.grants.get(key, b"") for key in keys]
         if step in (steps.PREPARE, steps.COMMIT, steps.LOAD):
@@ -77,7 +77,7 @@ class Leaders:
     """The leaders of the keyspace, as one seat's gateway sees them. Once closed, it sends and delivers nothing."""
 
     def __init__(
-        self, server: LockServer, keyspace: str, seat: int, clock: SeatClock, floors: Floors
+        self, server: LockServer, keyspace: str, seat: int, clock: SeatClock, read_indexes: ReadIndexes
     ) -> None:
         self.clock = clock
         self.peers = server.shared.client.peers
@@ -89,9 +89,9 @@ class Leaders:
         self._writes = server.shared.writes
         self._notices = server.notices
         self._keyspace = keyspace
-        self.floors = floors
+        self.read_indexes = read_indexes
         self._last = 0
-        self._listed: dict[bytes, Ticket] = {}
+        self._listed: dict[bytes, TransactionHandle] = {}
         self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
 
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
@@ -103,17 +103,17 @@ class Leaders:
 
     # Heartbeats
 
-    def open(self) -> Ticket:
+    def open(self) -> TransactionHandle:
         """Begin a transaction, which heartbeats list until ``end``."""
         self._last += 1
-        ticket = Ticket(steps.id_of(self.seat, self._last))
-        self._listed[ticket.id] = ticket
+        handle = TransactionHandle(steps.id_of(self.seat, self._last))
+        self._listed[handle.id] = handle
         self._alarm.arm()
-        return ticket
+        return handle
 
-    def end(self, ticket: Ticket) -> None:
+    def end(self, handle: TransactionHandle) -> None:
         """Stop listing a transaction. Its leaders then clean up whatever it has left."""
-        self._listed.pop(ticket.id, None)
+        self._listed.pop(handle.id, None)
 
     def is_undecided(self, transaction: bytes) -> bool:
         """If not, a wait for this transaction ends without any client's doing."""
@@ -183,7 +183,10 @@ class Leaders:
         kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
         route, heard = self._route(position), partial(self._heard, item.step, done)
         if item.step == steps.LOCK and route.range is not None:
-            item.since, item.term = route.range.since, max(self.floors.term_of(route.range.id), FIRST_TERM)
+            item.since, item.term = (
+                route.range.since,
+                max(self.read_indexes.term_of(route.range.id), FIRST_TERM),
+            )
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, heard))
 
     def _heard(self, step: int, done: OnReply, outcome: Outcome | RequestError) -> None:
@@ -191,8 +194,8 @@ class Leaders:
             return
         reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
         has_written = reply.status == steps.DONE and steps.PREPARE <= step <= steps.LOAD
-        if has_written or reply.term > self.floors.term_of(reply.range):
-            self.floors.note(reply.range, reply.index, reply.term)
+        if has_written or reply.term > self.read_indexes.term_of(reply.range):
+            self.read_indexes.note(reply.range, reply.index, reply.term)
         elif reply.is_final and self._is_stale(reply):
             reply = Reply(steps.AGAIN)
         self.clock.hear(reply.at_us)
@@ -200,4 +203,4 @@ class Leaders:
 
     def _is_stale(self, reply: Reply) -> bool:
         """Whether a later leader has answered this seat."""
-        return reply.term < self.floors.term_of(reply.range)
+        return reply.term < self.read_indexes.term_of(reply.range)

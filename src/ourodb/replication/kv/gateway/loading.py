@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from ourodb.replication.kv.gateway.errand import Answer
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
 from ourodb.replication.kv.gateway.requests import Refused
@@ -17,6 +16,7 @@ from ourodb.replication.kv.gateway.spaces import (
     end_of,
     state_key,
 )
+from ourodb.replication.kv.gateway.step_sender import Answer
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,

@@ -14,9 +14,9 @@ from ourodb.base import limits
 from ourodb.base.ports import DATA, NodeId
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cluster.topology.ranges import Range
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.clock import SeatClock
-from ourodb.replication.kv.messages.floors import Floors
+from ourodb.replication.kv.messages.read_indexes import ReadIndexes
 from ourodb.replication.kv.messages.read_messages import (
     DEPOSED,
     DONE,
@@ -56,7 +56,7 @@ class SeatRanges:
         self.server = server
         self.seat = seat
         self.clock = clock
-        self.floors = Floors()
+        self.read_indexes = ReadIndexes()
         self.end_seat = end_seat
         self.is_draining = False
         self.is_closed = False
@@ -69,8 +69,10 @@ class SeatRanges:
         of_cluster = self.client.range_store.view.ranges
         if of_cluster is not self._followed:
             self._followed = of_cluster
-            self.floors.keep(of_cluster)
-            by_start = {each.start: each for each in of_cluster.values() if each.keyspace == CLOSED_KEYSPACE}
+            self.read_indexes.keep(of_cluster)
+            by_start = {
+                each.start: each for each in of_cluster.values() if each.keyspace == POSTGRES_KEYSPACE
+            }
             if by_start:
                 self._starts = sorted(by_start)
                 self._ranges = [by_start[start] for start in self._starts]
@@ -123,9 +125,9 @@ class SeatRequest:
         """Counts those that have ended."""
         self._asked = NodeId(0)
         self._request = 0
-        self._floor_index = 0
+        self._read_index = 0
         self._generation = -1
-        """Of the floors, if this try is for the confirmed leader."""
+        """Of the read indexes, if this try is for the confirmed leader."""
         self._unable: list[NodeId] = []
         """The nodes that lack the history, or are damaged."""
 
@@ -157,11 +159,11 @@ class SeatRequest:
 
     def _ask(self, node: NodeId) -> None:
         ranges, peers, tries = self._ranges, self._client.peers, self._tries
-        floor = ranges.floors.of(self._range) if self._is_read else None
-        index, term = (0, 0) if floor is None else (floor.index, floor.term)
-        self._floor_index = index
+        read_index = ranges.read_indexes.of(self._range) if self._is_read else None
+        index, term = (0, 0) if read_index is None else (read_index.index, read_index.term)
+        self._read_index = index
         question = Question(ranges.seat, self._range.id, self._range.since, index, term, self._item)
-        self._asked, self._generation = node, ranges.floors.generation if floor is None else -1
+        self._asked, self._generation = node, ranges.read_indexes.generation if read_index is None else -1
         if node == peers.me:
             ranges.server.serve(question, partial(self._answered, tries))
         if tries == self._tries:
@@ -198,13 +200,13 @@ class SeatRequest:
                 self._done(answer)
 
     def _has_gone_back(self, answer: Answer) -> bool:
-        """Whether a confirmed leader is below the floor, as after a restore of the range's nodes from snapshots."""
-        return 0 < answer.index < self._floor_index
+        """Whether a confirmed leader is below the read index, as after a restore of its nodes from snapshots."""
+        return 0 < answer.index < self._read_index
 
     def _note(self, answer: Answer) -> None:
         self._ranges.clock.hear(answer.last_us)
         if self._generation >= 0 and not isinstance(self._item, Confirm):
-            self._ranges.floors.establish(self._range, answer.index, answer.term, self._generation)
+            self._ranges.read_indexes.establish(self._range, answer.index, answer.term, self._generation)
         if self._asked != self._client.peers.me:
             own = self._client.range_store.replicas.get(self._range.id)
             if own is not None:
@@ -239,8 +241,8 @@ class SeatRequest:
             self._done(Answer(ELSEWHERE))
             return
         self._range = range_
-        # Without a floor only the leader answers, and gives one.
-        able = self._able() if self._is_read and self._ranges.floors.of(range_) is not None else []
+        # Without a read index only the leader answers, and gives one.
+        able = self._able() if self._is_read and self._ranges.read_indexes.of(range_) is not None else []
         node = client.choose_node(range_, self._asked)
         if able and (node in self._unable or node != client.leader_of(range_)):
             node = able[self._tries % len(able)]

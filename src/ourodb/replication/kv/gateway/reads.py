@@ -41,10 +41,10 @@ def read_at_once(ranges: SeatRanges, key: bytes, at_us: int) -> bytes | None:
     """Return the encoded cell of a key, if this node has it without a wait and without history."""
     position = position_of(key)
     range_ = ranges.at(position)
-    floor = ranges.floors.of(range_)
-    if floor is None or ranges.clock.flight_on([key], at_us) is not None:
+    read_index = ranges.read_indexes.of(range_)
+    if read_index is None or ranges.clock.flight_on([key], at_us) is not None:
         return None
-    record = ranges.server.record_at_hand(ranges.seat, range_, floor, position, at_us)
+    record = ranges.server.record_at_hand(ranges.seat, range_, read_index, position, at_us)
     return None if record is None else encode_cells([value_of(record) or None])
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from ourodb.replication.kv.gateway.leaders import Leaders, Ticket
+from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.storage.tokens import FIRST_BOUND
@@ -25,7 +25,7 @@ class Records:
 
     def __init__(self, leaders: Leaders) -> None:
         self._leaders = leaders
-        self._ticket = Ticket(steps.id_of(leaders.seat, 0))
+        self._handle = TransactionHandle(steps.id_of(leaders.seat, 0))
         self._needless: list[tuple[bytes, bytes]] = []
         self._has_swept = False
 
@@ -42,8 +42,8 @@ class Records:
         needless, self._needless = sorted(self._needless), []
         keys, start = [key for key, _ in needless], 0
         while start < len(keys):
-            end = self._ticket.piece_end(keys, start, self._leaders.range_end(keys, start, len(keys)))
-            request = self._ticket.request(steps.FORGET, [keys[start], keys[end - 1]])
+            end = self._handle.piece_end(keys, start, self._leaders.range_end(keys, start, len(keys)))
+            request = self._handle.request(steps.FORGET, [keys[start], keys[end - 1]])
             request.grants = [transaction for _, transaction in needless[start:end]]
             self._leaders.send(request, partial(self._deleted, needless[start:end]))
             start = end
@@ -55,7 +55,7 @@ class Records:
 
     def _visit(self, step: int, position: bytes) -> None:
         """Take a step of the sweep in the range at a position, and then in all later ones."""
-        request = self._ticket.request(step, [])
+        request = self._handle.request(step, [])
         request.anchor = position
         self._leaders.send(request, partial(self._visited, step, position))
 

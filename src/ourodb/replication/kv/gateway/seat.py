@@ -25,7 +25,7 @@ from ourodb.cluster.metadata.commands import LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.placement import NOBODY
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.gateway.context import SeatContext
 from ourodb.replication.kv.gateway.gateway import SeatGateway
@@ -127,7 +127,7 @@ class Candidate:
         if not self._hears_most_voters():
             return "most voters of the metadata log are down"
         for range_ in self._metadata.view.ranges.values():
-            if range_.keyspace == CLOSED_KEYSPACE and self._context.client.is_away(range_):
+            if range_.keyspace == POSTGRES_KEYSPACE and self._context.client.is_away(range_):
                 return f"range {range_.id} lacks a majority of its replicas; see ouro ranges"
         return ""
 

@@ -12,19 +12,19 @@ from functools import partial
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
-from ourodb.replication.kv.gateway.errand import (
+from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
+from ourodb.replication.kv.gateway.step_sender import (
     Answer,
-    Errand,
+    StepSender,
     answer_failure,
     answer_too_large,
 )
-from ourodb.replication.kv.gateway.leaders import Leaders, Ticket
 from ourodb.replication.kv.messages import protocol, steps
-from ourodb.replication.kv.messages.floors import Floors
+from ourodb.replication.kv.messages.read_indexes import ReadIndexes
 from ourodb.replication.kv.messages.rows import value_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
-from ourodb.replication.kv.replica.turn import keeps_lock
+from ourodb.replication.kv.replica.locking_step import keeps_lock
 
 
 class Transactions:
@@ -36,14 +36,14 @@ class Transactions:
         keyspace: str,
         seat: int,
         clock: SeatClock,
-        floors: Floors,
+        read_indexes: ReadIndexes,
         end_seat: Callable[[str], None],
     ) -> None:
         """
         Args:
             end_seat: called with the reason if this seat can never learn an outcome. That commit gets no answer.
         """
-        self._commits = Commits(Leaders(server, keyspace, seat, clock, floors), end_seat)
+        self._commits = Commits(Leaders(server, keyspace, seat, clock, read_indexes), end_seat)
 
     def begin(self) -> Transaction:
         """A transaction, which costs nothing until it locks or writes."""
@@ -54,12 +54,12 @@ class Transactions:
         self._commits.leaders.is_closed = True
 
 
-class _Wish:
+class PendingLock:
     """A LOCK without an answer.
 
     Attributes:
-        turn: that of its first request.
-        told: the last tag that the client has heard.
+        first_request: the number of its first request.
+        told_xid: the last holder that the client has heard.
     """
 
     def __init__(self, keys: list[bytes], mode: int, flags: int, savepoint: int, answer: Answer) -> None:
@@ -69,7 +69,7 @@ class _Wish:
         self.savepoint = savepoint
         self.answer = answer
         self.values: dict[bytes, bytes | None] = {}
-        self.turn = self.told = self.size = 0
+        self.first_request = self.told_xid = self.size = 0
 
 
 class Transaction:
@@ -79,92 +79,96 @@ class Transaction:
         self._commits = commits
         self._leaders = commits.leaders
         self.attempts = Attempts()
-        self._ticket: Ticket | None = None
+        self._handle: TransactionHandle | None = None
         self._modes: dict[bytes, int] = {}
         self._key_bytes = 0
         self._taken: list[tuple[int, int, bytes, int]] = []
-        """The savepoint, the turn, the key and the earlier mode, or -1, of each lock and upgrade."""
-        self._locking: tuple[_Wish, Errand] | None = None
+        """The savepoint, the request's number, the key and the earlier mode, or -1, of each lock and upgrade."""
+        self._locking: tuple[PendingLock, StepSender] | None = None
         self._next: Callable[[], None] | None = None
         """What waits until the leaders have unlocked."""
-        self._doom: Reply | None = None
+        self._failure: Reply | None = None
         self._has_ended = False
 
-    def _opened(self) -> Ticket:
-        if self._ticket is None:
-            self._ticket = self._leaders.open()
-        return self._ticket
+    def _opened(self) -> TransactionHandle:
+        if self._handle is None:
+            self._handle = self._leaders.open()
+        return self._handle
 
     # Locking
 
     def lock(
-        self, keys: list[bytes], mode: int, flags: int, savepoint: int, tag: int, answer: Answer
+        self, keys: list[bytes], mode: int, flags: int, savepoint: int, holder_xid: int, answer: Answer
     ) -> None:
         """As ``protocol.LOCK``. After ``ABORTED`` the transaction can't commit."""
-        if self._doom is not None:
-            answer_failure(answer, self._doom)
-        elif self._ticket is not None and self._ticket.unlocking:
-            self._next = partial(self.lock, keys, mode, flags, savepoint, tag, answer)
+        if self._failure is not None:
+            answer_failure(answer, self._failure)
+        elif self._handle is not None and self._handle.unlocking:
+            self._next = partial(self.lock, keys, mode, flags, savepoint, holder_xid, answer)
         elif not keys:
             answer(protocol.OK, 0, [])
         else:
-            ticket, wish = self._opened(), _Wish(keys, mode, flags, savepoint, answer)
-            errand = Errand(self._leaders, ticket, steps.LOCK, sorted(keys), partial(self._locked, wish))
-            errand.mode, errand.flags, errand.tag = mode, flags, tag
-            errand.on_piece = partial(self._heard, wish)
-            wish.turn, self._locking = ticket.turn + 1, (wish, errand)
-            errand.go_on()
+            handle, pending = self._opened(), PendingLock(keys, mode, flags, savepoint, answer)
+            sender = StepSender(
+                self._leaders, handle, steps.LOCK, sorted(keys), partial(self._locked, pending)
+            )
+            sender.mode, sender.flags, sender.holder_xid = mode, flags, holder_xid
+            sender.on_piece = partial(self._heard, pending)
+            pending.first_request, self._locking = handle.request_number + 1, (pending, sender)
+            sender.go_on()
 
-    def _heard(self, wish: _Wish, keys: list[bytes], reply: Reply) -> None:
+    def _heard(self, pending: PendingLock, keys: list[bytes], reply: Reply) -> None:
         if reply.status == steps.WAITING:
-            self._waits(wish, reply)
+            self._waits(pending, reply)
             return
         for at, record in enumerate(reply.records):
-            value = wish.values[keys[at]] = value_of(record)
-            wish.size += len(value or b"")
-            if keeps_lock(wish.flags, value):
-                self._note_lock(wish, keys[at], reply.detail)
+            value = pending.values[keys[at]] = value_of(record)
+            pending.size += len(value or b"")
+            if keeps_lock(pending.flags, value):
+                self._note_lock(pending, keys[at], reply.detail)
         if (
             len(self._modes) > self._leaders.server.keys_max
-            or max(self._key_bytes, wish.size) > limits.OPEN_LOCKED_BYTES_MAX
+            or max(self._key_bytes, pending.size) > limits.OPEN_LOCKED_BYTES_MAX
         ):
-            self._undo(wish.turn)
-            answer_too_large(wish.answer, self._leaders.server.keys_max)
+            self._undo(pending.first_request)
+            answer_too_large(pending.answer, self._leaders.server.keys_max)
 
-    def _note_lock(self, wish: _Wish, key: bytes, grant: bytes) -> None:
+    def _note_lock(self, pending: PendingLock, key: bytes, grant: bytes) -> None:
         before = self._modes.get(key, -1)
         if before < 0:
             self._opened().grants[key] = grant
             self._key_bytes += len(key)
-        if before < wish.mode:
-            self._modes[key] = wish.mode
-            self._taken.append((wish.savepoint, wish.turn, key, before))
+        if before < pending.mode:
+            self._modes[key] = pending.mode
+            self._taken.append((pending.savepoint, pending.first_request, key, before))
 
-    def _waits(self, wish: _Wish, reply: Reply) -> None:
+    def _waits(self, pending: PendingLock, reply: Reply) -> None:
         """For the client, a transaction has no locks once it has ended, though its leaders may not know yet."""
         if not self._leaders.is_undecided(reply.detail):
             return
-        if wish.flags & protocol.NO_WAIT:
+        if pending.flags & protocol.NO_WAIT:
             if self._leaders.is_unlocking(reply.detail):
                 return
-            if len(wish.keys) == 1:
+            if len(pending.keys) == 1:
                 self._stop_locking()
             else:
-                self._undo(wish.turn)
-            wish.answer(protocol.BUSY, 0, [])
-        elif reply.tag and reply.tag != wish.told:
-            wish.told = reply.tag
-            wish.answer(protocol.WAITING, reply.tag, [])
+                self._undo(pending.first_request)
+            pending.answer(protocol.BUSY, 0, [])
+        elif reply.holder_xid and reply.holder_xid != pending.told_xid:
+            pending.told_xid = reply.holder_xid
+            pending.answer(protocol.WAITING, reply.holder_xid, [])
 
-    def _locked(self, wish: _Wish, reply: Reply) -> None:
+    def _locked(self, pending: PendingLock, reply: Reply) -> None:
         if reply.status == steps.DONE:
             self._locking = None
-            wish.answer(protocol.OK, self._leaders.clock.now_us(), [wish.values[key] for key in wish.keys])
+            pending.answer(
+                protocol.OK, self._leaders.clock.now_us(), [pending.values[key] for key in pending.keys]
+            )
             return
         if reply.status <= steps.DEPOSED:
-            self._doom = reply
-        self._undo(wish.turn)
-        answer_failure(wish.answer, reply)
+            self._failure = reply
+        self._undo(pending.first_request)
+        answer_failure(pending.answer, reply)
 
     def _stop_locking(self) -> list[bytes]:
         """Give up the LOCK under way, and return its keys."""
@@ -178,75 +182,77 @@ class Transaction:
 
     def unlock(self, savepoint: int) -> None:
         """As ``protocol.UNLOCK``. A LOCK under way gets no answer; a commit under way goes on."""
-        if self._has_ended or self._ticket is None:
+        if self._has_ended or self._handle is None:
             return
         self._next = None
         if not savepoint:
-            self._roll_back(self._ticket)
+            self._roll_back(self._handle)
             return
-        turn = self._ticket.turn + 1 if self._locking is None else self._locking[0].turn
+        undo_from = (
+            self._handle.request_number + 1 if self._locking is None else self._locking[0].first_request
+        )
         for taken in reversed(self._taken):
             if taken[0] < savepoint:
                 break
-            turn = taken[1]
-        self._undo(turn)
+            undo_from = taken[1]
+        self._undo(undo_from)
 
     def give_back(self, keys: list[bytes]) -> None:
         """Undo what the last LOCK, which must have taken some key, took of these."""
         if self._taken and not self._has_ended:
             self._undo(self._taken[-1][1], set(keys))
 
-    def _undo(self, turn: int, only: set[bytes] | None = None) -> None:
-        """Undo the LOCK under way, and the locks from a turn on: all, or only those of some keys."""
-        ticket, keys = self._opened(), dict.fromkeys(self._stop_locking())
+    def _undo(self, undo_from: int, only: set[bytes] | None = None) -> None:
+        """Undo the LOCK under way, and the locks from a request on: all, or only those of some keys."""
+        handle, keys = self._opened(), dict.fromkeys(self._stop_locking())
         kept = []
-        while self._taken and self._taken[-1][1] >= turn:
+        while self._taken and self._taken[-1][1] >= undo_from:
             _, _, key, before = taken = self._taken.pop()
             if only is not None and key not in only:
                 kept.append(taken)
                 continue
             keys[key], self._modes[key] = None, before
             if before < 0:
-                del self._modes[key], ticket.grants[key]
+                del self._modes[key], handle.grants[key]
                 self._key_bytes -= len(key)
         self._taken += reversed(kept)
         if keys:
             self._opened().unlocking += 1
-            errand = Errand(self._leaders, ticket, steps.UNLOCK, sorted(keys), self._unlocked)
-            errand.tag = turn
-            errand.go_on()
+            sender = StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), self._unlocked)
+            sender.undo_from = undo_from
+            sender.go_on()
 
     def _unlocked(self, reply: Reply) -> None:
         self._opened().unlocking -= 1
         if reply.status != steps.DONE:
-            self._doom = reply
+            self._failure = reply
         waiting, self._next = self._next, None
         if waiting is not None:
             waiting()
 
-    def _roll_back(self, ticket: Ticket) -> None:
+    def _roll_back(self, handle: TransactionHandle) -> None:
         """Free a few locks at once; many go with the next heartbeat."""
-        self._has_ended = ticket.is_decided = True
+        self._has_ended = handle.is_decided = True
         keys = [*self._stop_locking(), *self._modes]
         if 0 < len(keys) <= limits.OPEN_PIECE_KEYS_MAX:
-            Errand(self._leaders, ticket, steps.UNLOCK, sorted(keys), _ignore).go_on()
-        self._leaders.end(ticket)
+            StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), _ignore).go_on()
+        self._leaders.end(handle)
 
     # Writing
 
     def commit(self, keys: list[bytes], values: list[bytes | None], answer: Answer) -> None:
         """Write the values of ascending keys, all or none, and end the transaction. The answer is final."""
         self._has_ended = True
-        if self._doom is not None:
+        if self._failure is not None:
             self._roll_back(self._opened())
-            answer_failure(answer, self._doom)
-        elif self._ticket is not None and self._ticket.unlocking:
+            answer_failure(answer, self._failure)
+        elif self._handle is not None and self._handle.unlocking:
             self._next = partial(self.commit, keys, values, answer)
         elif keys or self._modes:
             Commit(self._commits, self._opened(), self._anchor(), keys, values, answer, self.attempts).begin()
         else:
-            if self._ticket is not None:
-                self._leaders.end(self._ticket)
+            if self._handle is not None:
+                self._leaders.end(self._handle)
             answer(protocol.OK, self._leaders.clock.now_us(), [])
 
     def _anchor(self) -> bytes:
@@ -261,12 +267,12 @@ class Transaction:
         if not keys:
             answer(protocol.OK, 0, [])
             return
-        ticket = self._leaders.open()
-        ticket.writes = dict(zip(keys, values, strict=True))
-        Errand(self._leaders, ticket, steps.LOAD, keys, partial(self._loaded, ticket, answer)).go_on()
+        handle = self._leaders.open()
+        handle.writes = dict(zip(keys, values, strict=True))
+        StepSender(self._leaders, handle, steps.LOAD, keys, partial(self._loaded, handle, answer)).go_on()
 
-    def _loaded(self, ticket: Ticket, answer: Answer, reply: Reply) -> None:
-        self._leaders.end(ticket)
+    def _loaded(self, handle: TransactionHandle, answer: Answer, reply: Reply) -> None:
+        self._leaders.end(handle)
         if reply.status == steps.DONE:
             answer(protocol.OK, reply.at_us, [])
         else:

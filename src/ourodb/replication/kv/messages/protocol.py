@@ -35,7 +35,7 @@ SCAN: Final = 4
 at most. With ``MORE`` there may be any fewer, and a last cell has the new first key, or with ``BACKWARD`` the new end.
 """
 LOCK: Final = 5
-"""Cells: distinct keys, locked in ``mode``, the least first. ``count`` is the savepoint, and ``moment`` the *tag* that
+"""Cells: distinct keys, locked in ``mode``, the least first. ``count`` is the savepoint, and ``moment`` the xid that
 waiters hear. Answers with the newest value of each key, null, or ``MOVED``, and a moment that covers the earlier
 holders; before that perhaps with ``WAITING``.
 """
@@ -96,7 +96,7 @@ MORE: Final = 1
 
 OK: Final = 0
 WAITING: Final = 1
-"""``moment`` is the tag of a holder that the lock waits for. Another answer follows."""
+"""``moment`` is the xid of a holder that the lock waits for. Another answer follows."""
 BUSY: Final = 2
 ABORTED: Final = 3
 """Nothing was committed, and a new transaction may succeed."""

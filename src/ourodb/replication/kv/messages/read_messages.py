@@ -59,7 +59,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
 
     Attributes:
         range, since: its id and its ``Range.since``.
-        index, term: the range's floor; 0: only the confirmed leader may answer.
+        index, term: the range's read index; 0: only the confirmed leader may answer.
     """
 
     seat: int

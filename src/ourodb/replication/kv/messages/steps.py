@@ -18,13 +18,13 @@ LOCK: Final = 1
 HOLD: Final = 2
 """Lock keys for a write. The reply has the grant's name."""
 UNLOCK: Final = 3
-"""End a wait, and undo what the requests from the turn ``tag`` on have taken of the keys."""
+"""End a wait, and undo what the requests from ``undo_from`` on have taken of the keys."""
 CONFIRM: Final = 4
 """Check that the locks have lasted, and that the leader still leads."""
 PREPARE: Final = 5
 """Lock the keys that name no grant, and replace all these locks with intents. ``mode`` is ``LARGE`` or 0."""
 COMMIT: Final = 6
-"""Lock likewise, and write values and record. The reply has the commit's time, and as tag the anchor's waiters."""
+"""Lock likewise, and write values and record. The reply has the commit's time, and ``waiter_count``."""
 ASK: Final = 7
 """The reply has the time of the record at the only key; 0: no earlier ``COMMIT`` has taken place, or will."""
 LOAD: Final = 8
@@ -50,7 +50,7 @@ LOCKED: Final = 0
 
 DONE: Final = 0
 WAITING: Final = 1
-"""The reply has the holder's transaction and tag. After a final one the waiter keeps its place, and asks again."""
+"""The reply has the holder's transaction and xid. After a final one the waiter keeps its place, and asks again."""
 AGAIN: Final = 2
 """The step may have taken place or not."""
 LOST: Final = 3
@@ -82,6 +82,8 @@ class Reply:
         detail: as the step or the status says.
         at_us: the time of the range's last change, unless the step says otherwise.
         range, index, term: the last entry that the leader has applied.
+        holder_xid: with ``WAITING``, the client's id of the holder.
+        waiter_count: after a write, how many transactions wait for the anchor. It shares its bytes with ``holder_xid``.
         records: as stored; empty for a key without one.
     """
 
@@ -89,17 +91,22 @@ class Reply:
         self.status = status
         self.detail = detail
         self.at_us = at_us
-        self.range = self.index = self.term = self.tag = 0
+        self.range = self.index = self.term = self.holder_xid = self.waiter_count = 0
         self.records: Sequence[bytes] = ()
         self.is_final = True
 
     def encode(self) -> Outcome:
-        head = _HEAD.pack(self.status, self.range, self.index, self.term, self.tag)
+        last = self.holder_xid if self.status == WAITING else self.waiter_count
+        head = _HEAD.pack(self.status, self.range, self.index, self.term, last)
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
 
 
 def decode_reply(outcome: Outcome) -> Reply:
     reply = Reply(DONE, outcome.rows[1], outcome.at_us)
-    reply.status, reply.range, reply.index, reply.term, reply.tag = _HEAD.unpack(outcome.rows[0])
+    reply.status, reply.range, reply.index, reply.term, last = _HEAD.unpack(outcome.rows[0])
+    if reply.status == WAITING:
+        reply.holder_xid = last
+    else:
+        reply.waiter_count = last
     reply.records, reply.is_final = outcome.rows[2:], outcome.is_final
     return reply

@@ -18,7 +18,7 @@ from ourodb.replication.ranges.write_messages import RowRequest
 
 
 def ledger_of(replica: RangeReplica) -> RowIntents:
-    """Of a replica of the closed keyspace."""
+    """Of a replica of PostgreSQL's keyspace."""
     assert isinstance(replica.intents, RowIntents)
     return replica.intents
 

@@ -14,8 +14,8 @@ from ourodb.base.ports import NodeId
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.leader_step import LeaderStep
+from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
-from ourodb.replication.kv.replica.turn import Turn
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat
@@ -32,7 +32,7 @@ class LockServer:
         self.notices = notices
         self._store = shared.client.range_store
         self._peers = shared.client.peers
-        self._waiting: dict[RowGrant, Turn] = {}
+        self._waiting: dict[RowGrant, LockingStep] = {}
         self._last = b""
         self._listed: frozenset[bytes] = frozenset()
         """As the newest ``SeatHeartbeat`` has them."""
@@ -63,7 +63,7 @@ class LockServer:
         else:
             table = self._table_of(replica)
             before = table.size
-            Turn(step, table, self.shared.rows.store, self._waiting).begin()
+            LockingStep(step, table, self.shared.rows.store, self._waiting).begin()
             self._size += table.size - before
             self._alarm.arm()
 
@@ -110,5 +110,5 @@ class LockServer:
                 self._alarm.arm()
             size += table.size
         self._size = size
-        for turn in list(self._waiting.values()):
-            turn.tick(now_ms)
+        for waiter in list(self._waiting.values()):
+            waiter.tick(now_ms)

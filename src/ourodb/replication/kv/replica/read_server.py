@@ -1,8 +1,8 @@
 """Answers the questions of a seat's gateway, on this node or another, from this node's replicas.
 
-Any replica that has reached the range's floor answers a read. Only the leader waits for an intent, since a follower
-hears late that it is resolved. After every wait the server checks the seat, the range and the floor again, and it reads
-the rows in the same step as its last check.
+Any replica that has reached the range's read index answers a read. Only the leader waits for an intent, since a
+follower hears late that it is resolved. After every wait the server checks the seat, the range and the read index
+again, and it reads the rows in the same step as its last check.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from ourodb.base.ports import Link, NodeId, Ports, Space
+from ourodb.base.ports import DiskRoom, Link, NodeId, Ports
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
-from ourodb.cql.schema.names import CLOSED_KEYSPACE, CLOSED_TABLE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import OuroError
-from ourodb.replication.kv.messages.floors import Floor
+from ourodb.replication.kv.messages.read_indexes import ReadIndex
 from ourodb.replication.kv.messages.read_messages import (
     BROKEN,
     DEPOSED,
@@ -85,7 +85,7 @@ class SeatReadServer:
             done(Answer(DEPOSED))
         elif replica is None or not self._has_range(replica, question.since):
             self._send_elsewhere(question, done)
-        elif not self._has_floor(replica, question.index, question.term):
+        elif not self._has_read_index(replica, question.index, question.term):
             self._lead(replica, question, done)
         elif isinstance(item, Scan) and self._ports.store.is_held_up and not has_turn:
             self._replica.slicer.put_off(self._taking_turn(question, done), partial(_break, done))
@@ -95,7 +95,7 @@ class SeatReadServer:
             done(_answer_of(replica))
 
     def record_at_hand(
-        self, seat: int, range_: Range, floor: Floor, position: bytes, at_us: int
+        self, seat: int, range_: Range, read_index: ReadIndex, position: bytes, at_us: int
     ) -> bytes | None:
         """The short way of a point read: return a record that is in memory here, and hasn't changed since a moment."""
         replica = self._store.replicas.get(range_.id)
@@ -103,7 +103,7 @@ class SeatReadServer:
             replica is None
             or self._is_deposed(seat)
             or not self._has_range(replica, range_.since)
-            or not self._has_floor(replica, floor.index, floor.term)
+            or not self._has_read_index(replica, read_index.index, read_index.term)
             or position in replica.intents.promises
         ):
             return None
@@ -123,7 +123,7 @@ class SeatReadServer:
         is_known = replica.epoch_applied <= self._peers.epoch
         return is_known and replica.can_give and replica.range.since == since and not replica.range.sealed
 
-    def _has_floor(self, replica: RangeReplica, index: int, term: int) -> bool:
+    def _has_read_index(self, replica: RangeReplica, index: int, term: int) -> bool:
         if replica.applied < index:
             replica.learn_committed(index, term)
         return 0 < index <= replica.applied and replica.can_give
@@ -145,7 +145,7 @@ class SeatReadServer:
             mutations = [clearing(table, start, end, dead_us) for start, end, dead_us in item.cleared]
             change = Change(mutations, confirmed, least_us=item.after_us + 1)
             change.clears = bool(mutations)
-            change.space = Space.CRITICAL if mutations else None
+            change.space = DiskRoom.CRITICAL if mutations else None
             replica.lead(change, 0)
         else:
             replica.read(confirmed, 0)
@@ -210,7 +210,7 @@ class SeatReadServer:
         return None
 
     def _table(self) -> TableRows:
-        table = self._store.view.schema.keyspaces[CLOSED_KEYSPACE].tables[CLOSED_TABLE]
+        table = self._store.view.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE]
         return self._rows.known(table.incarnation)
 
 

@@ -17,7 +17,7 @@ from itertools import takewhile
 
 import msgspec
 
-from ourodb.base.ports import NodeId, Space, Store
+from ourodb.base.ports import DiskRoom, NodeId, Store
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.raft.messages import Append, Entry, EntryKind
 from ourodb.errors import StoreReadOnly
@@ -43,7 +43,7 @@ class FullDisks:
     def nodes(self) -> list[NodeId]:
         """Return the live nodes that need room, and can still delete."""
         live = [self._peers.me, *filter(self._peers.up.get, self._peers.full_disks)]
-        return [node for node in live if Space.NONE < self._space(node) < Space.AMPLE]
+        return [node for node in live if DiskRoom.NONE < self._space(node) < DiskRoom.AMPLE]
 
     def admit(self, changes: list[Change], voters: Sequence[NodeId]) -> list[Change]:
         """Return the changes that a leader may propose, and fail the others."""
@@ -54,7 +54,7 @@ class FullDisks:
         for change in changes:
             # A transaction that is decided has to end, or its intents would hold up reads.
             is_decided = change.holder is not None and change.holder.intent is Intent.SETTLE
-            needed = Space.NONE if is_decided else change.space or space_needed(change.mutations)
+            needed = DiskRoom.NONE if is_decided else change.space or space_needed(change.mutations)
             if needed > own:
                 change.tell(StoreReadOnly(f"node {self._peers.me} is read-only: {self._store.read_only}"))
             elif most is not None and needed > most:
@@ -67,11 +67,11 @@ class FullDisks:
     def trim(self, append: Append, voters: Sequence[NodeId], last_index: int) -> Append:
         """Return a leader's message without the entries for which this follower has no space."""
         own = self._store.space
-        if own >= Space.LOW:
+        if own >= DiskRoom.LOW:
             return append
         # A leader of an older release doesn't stop.
-        may_help = own >= Space.SCARCE or self._peers.has_release_4
-        if may_help and self._space_of_majority(self._others(voters), voters) is not Space.AMPLE:
+        may_help = own >= DiskRoom.SCARCE or self._peers.has_release_4
+        if may_help and self._space_of_majority(self._others(voters), voters) is not DiskRoom.AMPLE:
             return append
 
         def fits(entry: Entry) -> bool:
@@ -92,10 +92,12 @@ class FullDisks:
     def _others(self, voters: Sequence[NodeId]) -> list[NodeId]:
         return [node for node in voters if node != self._peers.me]
 
-    def _space(self, node: NodeId) -> Space:
-        return self._store.space if node == self._peers.me else self._peers.full_disks.get(node, Space.AMPLE)
+    def _space(self, node: NodeId) -> DiskRoom:
+        return (
+            self._store.space if node == self._peers.me else self._peers.full_disks.get(node, DiskRoom.AMPLE)
+        )
 
-    def _space_of_majority(self, among: Iterable[NodeId], voters: Sequence[NodeId]) -> Space | None:
+    def _space_of_majority(self, among: Iterable[NodeId], voters: Sequence[NodeId]) -> DiskRoom | None:
         """The most space that a majority of the voters has among these nodes; None if too few are up."""
         spaces = sorted([self._space(node) for node in among if self._peers.up.get(node)], reverse=True)
         count = majority(tuple(voters))

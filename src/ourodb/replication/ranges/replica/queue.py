@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from ourodb.base.ports import NodeId, Space
+from ourodb.base.ports import DiskRoom, NodeId
 from ourodb.errors import OuroError, Overloaded
 from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.ranges.replica.entries import BACKDATED, CLEARING, FORMAT, Head, encode_changes
@@ -81,7 +81,7 @@ class Change:
         self.make = make
         self.is_bundle = False
         self.clears = False
-        self.space: Space | None = None
+        self.space: DiskRoom | None = None
         self.at_us = 0
         self.until_ms = 0
         self.waited_for = b""

@@ -41,7 +41,7 @@ from ourodb.cluster.raft.messages import (
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.topology.ranges import Range
-from ourodb.cql.schema.names import CLOSED_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept, NotLeading
 from ourodb.replication.ranges.replica.amnesia import Amnesia
@@ -530,7 +530,7 @@ class RangeReplica:
 
     def _keeps_epochs(self) -> bool:
         """Whether a split, or the fence of a seat, has to outlast its entry."""
-        return bool(self.range.since) or self.range.keyspace == CLOSED_KEYSPACE
+        return bool(self.range.since) or self.range.keyspace == POSTGRES_KEYSPACE
 
     def _encoded(self, state: State) -> bytes:
         mark = self.intents.mark

@@ -1,4 +1,4 @@
-"""The ledger of the closed keyspace, where one transaction may have a million intents.
+"""The ledger of PostgreSQL's keyspace, where one transaction may have a million intents.
 
 It has the intents by transaction as well, and remembers which rows have changed since it was saved. So neither a read,
 nor recovery, nor the compaction of the log goes through all of them.

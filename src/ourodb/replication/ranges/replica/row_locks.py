@@ -20,7 +20,7 @@ FIRST_TERM: Final = 2
 """That of a range's first leader: every log begins with a snapshot of term 1."""
 
 Blocker = tuple[bytes, int]
-"""The transaction that a lock waits for, and its tag. An intent has no tag, and no transaction if its mode fits."""
+"""The transaction that a lock waits for, and its xid. An intent has no xid, and no transaction if its mode fits."""
 
 _pack_name: Final = struct.Struct(">IIQ").pack
 
@@ -30,7 +30,7 @@ class RowGrant:
 
     Attributes:
         modes: the strongest mode in which it holds each position.
-        turn: the number of its latest request. Earlier ones are late, and are refused.
+        request_number: of its latest request. Earlier ones are late, and are refused.
         named_ms: when the gateway was first told its name; -1: never, so its loss aborts nothing.
         is_writing: an entry of it is queued or in flight, so its locks stay.
         is_void: it counts as lost, and its locks are about to go.
@@ -41,7 +41,7 @@ class RowGrant:
         self.transaction = transaction
         self.name = name
         self.modes: dict[bytes, int] = {}
-        self.turn = 0
+        self.request_number = 0
         self.named_ms = -1
         self.is_writing = False
         self.is_void = False
@@ -51,15 +51,15 @@ class RowGrant:
 
 
 class RowLock:
-    """A lock, or the upgrade of one, with the turn and the tag of the request that took it."""
+    """A lock, or the upgrade of one, with the number and the xid of the request that took it."""
 
-    __slots__ = ("grant", "mode", "tag", "turn")
+    __slots__ = ("grant", "holder_xid", "mode", "request_number")
 
-    def __init__(self, grant: RowGrant, mode: int, turn: int, tag: int) -> None:
+    def __init__(self, grant: RowGrant, mode: int, request_number: int, holder_xid: int) -> None:
         self.grant = grant
         self.mode = mode
-        self.turn = turn
-        self.tag = tag
+        self.request_number = request_number
+        self.holder_xid = holder_xid
 
 
 class RowLocks:
@@ -101,7 +101,7 @@ class RowLocks:
         if locks is not None:
             for lock in locks:
                 if conflicts >> lock.mode & 1 and lock.grant is not grant:
-                    return lock.grant.transaction, lock.tag
+                    return lock.grant.transaction, lock.holder_xid
         return self._blocking_intent(grant, position, conflicts)
 
     def _blocking_intent(self, grant: RowGrant, position: bytes, conflicts: int) -> Blocker | None:
@@ -115,26 +115,31 @@ class RowLocks:
                         return b"", 0
         return None
 
-    def take(self, grant: RowGrant, position: bytes, mode: int, turn: int, tag: int) -> None:
+    def take(self, grant: RowGrant, position: bytes, mode: int, request_number: int, holder_xid: int) -> None:
         """Lock a position that has no blocker."""
         if grant.modes.get(position, -1) < mode:
             grant.modes[position] = mode
             last = self._newest[0] if self._newest else None
-            if last is None or last.grant is not grant or last.turn != turn or last.mode != mode:
-                self._newest = [RowLock(grant, mode, turn, tag)]
+            if (
+                last is None
+                or last.grant is not grant
+                or last.request_number != request_number
+                or last.mode != mode
+            ):
+                self._newest = [RowLock(grant, mode, request_number, holder_xid)]
             others = self._locks.get(position)
             self._locks[position] = self._newest if others is None else others + self._newest
             self.size += limits.ROW_LOCK_BYTES + len(position)
 
-    def release(self, grant: RowGrant, position: bytes, turn: int = 0) -> None:
-        """Undo what the grant's requests from a turn on have taken at a position, and let its waiters go on."""
+    def release(self, grant: RowGrant, position: bytes, undo_from: int = 0) -> None:
+        """Undo what the grant's requests from this number on have taken at a position, and let its waiters go on."""
         if grant.modes.pop(position, -1) < 0:
             return
         kept: list[RowLock] = []
         for lock in self._locks.pop(position):
             if lock.grant is not grant:
                 kept.append(lock)
-            elif lock.turn < turn:
+            elif lock.request_number < undo_from:
                 kept.append(lock)
                 grant.modes[position] = lock.mode
             else:
@@ -207,10 +212,20 @@ class RowLocks:
         table = RowLocks(number, FIRST_TERM, intents)
         for old in self.grants.values():
             grant = table.grants[old.transaction] = RowGrant(old.transaction, old.name)
-            grant.turn, grant.named_ms, grant.is_void = old.turn, old.named_ms, old.is_void
+            grant.request_number, grant.named_ms, grant.is_void = (
+                old.request_number,
+                old.named_ms,
+                old.is_void,
+            )
         for position, locks in self.take_out(start).items():
             for lock in locks:
-                table.take(table.grants[lock.grant.transaction], position, lock.mode, lock.turn, lock.tag)
+                table.take(
+                    table.grants[lock.grant.transaction],
+                    position,
+                    lock.mode,
+                    lock.request_number,
+                    lock.holder_xid,
+                )
         return table
 
     @property

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 import msgspec
 import structlog
 
-from ourodb.base.ports import MICROS, Clock, Space, Store
+from ourodb.base.ports import MICROS, Clock, DiskRoom, Store
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import Schema, Table
@@ -167,7 +167,7 @@ class Truncated:
         """
         self._forget_noted()
         now_us = self._clock.wall_us()
-        needs_space = Space.NONE < self._store.space < Space.AMPLE
+        needs_space = DiskRoom.NONE < self._store.space < DiskRoom.AMPLE
         for incarnation, kept in list(self._kept.items()):
             past = pasts[kept.keyspace]
             kept_s = 0 if needs_space else past.kept_s

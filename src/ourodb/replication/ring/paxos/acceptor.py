@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Clock, Later, Link, NodeId, Space, Store, Write
+from ourodb.base.ports import MICROS, Clock, DiskRoom, Later, Link, NodeId, Store, Write
 from ourodb.base.time_slices import finish
 from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import RequestError
@@ -93,7 +93,7 @@ class Acceptor:
                 return chunk
             state.promised = request.ballot
             # Only conditional writes need the whole result.
-            self._save(key, state, Space.AMPLE if request.is_whole else Space.SCARCE)
+            self._save(key, state, DiskRoom.AMPLE if request.is_whole else DiskRoom.SCARCE)
             reply = encode(
                 Promise(
                     request.ballot,
@@ -125,7 +125,7 @@ class Acceptor:
             state.promised = state.accepted = request.ballot
             state.proposal = request.proposal
             state.origin = request.origin
-            self._save(key, state, Space.AMPLE if request.proposal else Space.SCARCE)
+            self._save(key, state, DiskRoom.AMPLE if request.proposal else DiskRoom.SCARCE)
             reply = encode(Accepted(request.ballot))
 
         self._run(step, lambda: reply, answer)
@@ -144,7 +144,7 @@ class Acceptor:
                     return wait
             if request.ballot > state.committed:
                 _mark(state, request)
-                self._save(key, state, Space.SCARCE)
+                self._save(key, state, DiskRoom.SCARCE)
             return None
 
         self._run(step, lambda: b"", answer, again)
@@ -192,10 +192,10 @@ class Acceptor:
                 state,
                 Commit(ballot, incarnation, position, decided.encode(), with_origin(state.history, ballot)),
             )
-        self._save(key, state, Space.SCARCE)
+        self._save(key, state, DiskRoom.SCARCE)
         return None
 
-    def _save(self, key: bytes, state: PaxosState, least: Space) -> None:
+    def _save(self, key: bytes, state: PaxosState, least: DiskRoom) -> None:
         """Store a state. The rounds of serial reads may use a full disk's reserve."""
         apply_with_reserve(self._store, ((METADATA, key, encode(state)),), least)
 

@@ -1,7 +1,7 @@
 """A step under a transaction's grant, at the leader: it takes locks in the order of its keys, and answers or writes.
 
-A transaction has one *turn* at a time in a range. A later one ends the wait of the one before, and takes its place in
-the queue. A lock costs no entry and no message to followers, and a freed one passes to its next waiter at once.
+A transaction has one such step at a time in a range. A later one ends the wait of the one before, and takes its place
+in the queue. A lock costs no entry and no message to followers, and a freed one passes to its next waiter at once.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.base.ports import Later, Space, Store
-from ourodb.cql.schema.names import CLOSED_TABLE
+from ourodb.base.ports import DiskRoom, Later, Store
+from ourodb.cql.schema.names import POSTGRES_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -44,15 +44,15 @@ def keeps_lock(flags: int, value: bytes | None) -> bool:
     return not flags & (IF_ABSENT if value else IF_PRESENT)
 
 
-class Turn:
+class LockingStep:
     """One such step."""
 
     def __init__(
-        self, step: LeaderStep, table: RowLocks, store: Store, waiting: dict[RowGrant, Turn]
+        self, step: LeaderStep, table: RowLocks, store: Store, waiting: dict[RowGrant, LockingStep]
     ) -> None:
         """
         Args:
-            waiting: the turns of this node that wait for a lock or for the disk.
+            waiting: the steps of this node that wait for a lock or for the disk.
         """
         self._step = step
         self._table = table
@@ -61,21 +61,21 @@ class Turn:
         self._grant = table.grant_of(step.transaction)
         self._ledger = ledger_of(step.replica)
         keyspace = step.store.view.schema.keyspaces[step.replica.range.keyspace]
-        self._incarnation: int = keyspace.tables[CLOSED_TABLE].incarnation
+        self._incarnation: int = keyspace.tables[POSTGRES_TABLE].incarnation
         self._began_ms = step.replica.locks.now_ms()
         self._at = 0
-        """How many of the keys have had their turn."""
+        """How many of the keys are done."""
         self._records: list[bytes] = []
         self._record_bytes = 0
         self._keeps_all = True
-        self._seen_tag = self._told_tag = 0
+        self._seen_xid = self._told_xid = 0
 
     def begin(self) -> None:
         step, grant = self._step, self._grant
         if grant.is_writing or grant.is_void or self._is_late() or self._is_astray():
             step.refuse()
             return
-        grant.turn = step.request.turn
+        grant.request_number = step.request.request_number
         earlier = self._waiting.pop(grant, None)
         if earlier is not None:
             earlier._step.refuse()
@@ -85,7 +85,7 @@ class Turn:
             self._go_on()
 
     def _is_late(self) -> bool:
-        return self._step.request.turn < self._grant.turn
+        return self._step.request.request_number < self._grant.request_number
 
     def _is_astray(self) -> bool:
         """Whether a LOCK was meant for another table, which alone knows if an UNLOCK has overtaken it."""
@@ -142,7 +142,7 @@ class Turn:
         if kind <= steps.HOLD:
             self._name_grant()
         elif kind in (steps.UNLOCK, steps.RELEASE):
-            self._release(step.request.tag)
+            self._release(step.request.undo_from)
             if kind == steps.RELEASE and step.transaction in self._ledger.transactions:
                 resolve(step)
             else:
@@ -176,7 +176,7 @@ class Turn:
             elif first != CONFLICTS[mode] and self._must_wait(position, CONFLICTS[mode]):
                 return False
             else:
-                self._table.take(self._grant, position, mode, request.turn, request.tag)
+                self._table.take(self._grant, position, mode, request.request_number, request.holder_xid)
             self._records.append(record or b"")
             self._record_bytes += len(record or b"")
             self._at += 1
@@ -193,7 +193,7 @@ class Turn:
                 mode = UPDATE if held < 0 else NO_KEY_UPDATE
                 if self._must_wait(position, CONFLICTS[mode]):
                     return False
-                self._table.take(self._grant, position, mode, request.turn, 0)
+                self._table.take(self._grant, position, mode, request.request_number, 0)
             self._at += 1
         return True
 
@@ -210,9 +210,9 @@ class Turn:
         """The commit finds out if a deposed leader gave a lock, but not if it gave a value without one."""
         return not self._keeps_all
 
-    def _release(self, turn: int) -> None:
+    def _release(self, undo_from: int) -> None:
         for position in self._step.positions:
-            self._table.release(self._grant, position, turn)
+            self._table.release(self._grant, position, undo_from)
 
     def _stored_key(self, position: bytes) -> bytes:
         return self._incarnation.to_bytes(4, "big") + position + ROW_BYTE
@@ -237,7 +237,7 @@ class Turn:
     def tick(self, now_ms: int) -> None:
         """Tell the gateway of a holder that stays, and have it ask again before its request expires.
 
-        In a queue that moves the waiters hear nothing, since each tag wakes a client twice.
+        In a queue that moves the waiters hear nothing, since each new holder wakes a client twice.
         """
         grant, waited_ms = self._grant, now_ms - self._began_ms
         if not grant.awaited or self._waiting.get(grant) is not self:
@@ -247,10 +247,10 @@ class Turn:
             self._go_on()
         elif waited_ms >= limits.ROW_LOCK_POLL_MS:
             self._step.reply(_waiting_for(blocker, is_final=True))
-        elif blocker[1] != self._seen_tag:
-            self._seen_tag = blocker[1]
-        elif blocker[1] != self._told_tag:
-            self._told_tag = blocker[1]
+        elif blocker[1] != self._seen_xid:
+            self._seen_xid = blocker[1]
+        elif blocker[1] != self._told_xid:
+            self._told_xid = blocker[1]
             self._step.reply(_waiting_for(blocker, is_final=False))
 
     def _fetch(self) -> None:
@@ -288,16 +288,16 @@ class Turn:
         change.done = step.store.loads.timed(partial(self._written, change))
         step.store.lead(step.replica, change, step.positions[0])
 
-    def _space_needed(self) -> Space:
+    def _space_needed(self) -> DiskRoom:
         """A full disk takes the catalog's changes, and so drops. Deletions need room for their intents and history."""
-        request, needed = self._step.request, Space.CRITICAL
+        request, needed = self._step.request, DiskRoom.CRITICAL
         for at, value in enumerate(request.values):
             if not is_catalog_key(request.keys[at]):
                 if value:
-                    return Space.AMPLE
-                needed = Space.LOW
+                    return DiskRoom.AMPLE
+                needed = DiskRoom.LOW
             elif isinstance(value, bytes) and len(value) > limits.RESERVE_CATALOG_BYTES_MAX:
-                needed = Space.LOW
+                needed = DiskRoom.LOW
         return needed
 
     def _make(self) -> Sequence[Mutation]:
@@ -334,7 +334,7 @@ class Turn:
         self._grant.is_writing = False
         if error is None:
             reply = Reply(steps.DONE, b"", change.at_us)
-            reply.tag = self._table.waiters(self._step.request.anchor)
+            reply.waiter_count = self._table.waiters(self._step.request.anchor)
             self._step.reply(reply)
             self._release(0)
         else:
@@ -347,5 +347,5 @@ class Turn:
 
 def _waiting_for(blocker: Blocker, *, is_final: bool) -> Reply:
     reply = Reply(steps.WAITING, blocker[0])
-    reply.tag, reply.is_final = blocker[1], is_final
+    reply.holder_xid, reply.is_final = blocker[1], is_final
     return reply

@@ -1,11 +1,11 @@
 """The process between a node and one PostgreSQL server. It sees to it that the server doesn't outlast its use.
 
-The node sends a ``Launch`` in one line, and then a byte for each beat. The warden prints ``READY`` with the
+The node sends a ``Launch`` in one line, and then a byte for each beat. The watchdog prints ``READY`` with the
 postmaster's id, and at last why the server has ended. A thread copies the server's log into the node's, whose
-descriptor, level and format are the warden's arguments.
+descriptor, level and format are the watchdog's arguments.
 
 It kills the server when the node closes the pipe, dies or falls silent, and when the postmaster ends or hangs. Clients
-then lose their connections, and look for the next server. Each backend has a session of its own, so the warden adopts
+then lose their connections, and look for the next server. Each backend has a session of its own, so the watchdog adopts
 orphans to find them all. It also removes what killed processes leave: their shared memory, and the folder.
 
 Source: the Linux manual's PR_SET_CHILD_SUBREAPER(2const); PostgreSQL's manual, "Database File Layout".
@@ -58,7 +58,7 @@ STATUS_LINE: Final = 7
 POLL_S: Final = 0.05
 
 
-class Warden:
+class Watchdog:
     """It counts beats and not seconds, so that a pause of the whole machine is no silence."""
 
     def __init__(self, launch: Launch, folder: RunFolder, log: ServerLog) -> None:
@@ -74,11 +74,11 @@ class Warden:
 
     def start(self) -> None:
         self._libc.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-        warden = os.getpid()
+        watchdog = os.getpid()
         log_source, log_sink = os.pipe()
         self._postmaster = os.fork()
         if not self._postmaster:
-            self._run_child(warden, log_sink)
+            self._run_child(watchdog, log_sink)
         os.close(log_sink)
         self._copying = threading.Thread(target=self._log.copy, args=(log_source,), daemon=True)
         self._copying.start()
@@ -88,20 +88,20 @@ class Warden:
         self._copying.join(limits.POSTGRES_BEAT_SECONDS)
         return "" if self._is_ready else self._log.failure
 
-    def _run_child(self, warden: int, log_sink: int) -> NoReturn:
+    def _run_child(self, watchdog: int, log_sink: int) -> NoReturn:
         try:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-            # Should the warden be killed, the end of this pipe tells the node that the server is gone too.
+            # Should the watchdog be killed, the end of this pipe tells the node that the server is gone too.
             os.set_inheritable(os.dup(2), True)
             os.dup2(log_sink, 1)
             os.dup2(log_sink, 2)
             self._launch.account.assume()
             # The node's user may be allowed sudo; the programs that a superuser runs are not.
             self._libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-            # Should the warden be killed, the postmaster ends its backends. A change of user would clear this.
+            # Should the watchdog be killed, the postmaster ends its backends. A change of user would clear this.
             signal.signal(signal.SIGQUIT, signal.SIG_DFL)
             self._libc.prctl(PR_SET_PDEATHSIG, int(signal.SIGQUIT), 0, 0, 0)
-            if os.getppid() == warden:
+            if os.getppid() == watchdog:
                 become_postmaster(self._launch)
         except Exception as error:
             os.write(2, f"{FATAL}{' '.join(str(error).split()) or repr(error)}\n".encode())
@@ -118,7 +118,7 @@ class Warden:
             wait_s = max(beat_s - time.monotonic(), 0) if self._is_ready else POLL_S
             readable = select.select([0, signals], [], [], wait_s)[0]
             if signals in readable and signal.SIGTERM in os.read(signals, 1024):
-                return "its warden was told to stop"
+                return "the process that watches it was told to stop"
             if 0 in readable and not self._hear_node():
                 return "its node has ended it"
             if not self._is_ready:
@@ -224,14 +224,14 @@ def main() -> None:
     os.set_inheritable(int(descriptor), False)
     target = os.fdopen(int(descriptor), "w", errors="backslashreplace")
     configure_logging(level, form, target)
-    warden = Warden(launch, folder, ServerLog(target))
+    watchdog = Watchdog(launch, folder, ServerLog(target))
     with folder.held():
         try:
-            warden.start()
-            reason = warden.watch()
+            watchdog.start()
+            reason = watchdog.watch()
         finally:
-            warden.kill_all()
+            watchdog.kill_all()
             folder.remove()
-    _tell(warden.failure() or reason)
+    _tell(watchdog.failure() or reason)
     # The thread may still wait for the log's reader.
     os._exit(0)

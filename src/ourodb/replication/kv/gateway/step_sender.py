@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, Ticket
+from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
@@ -40,7 +40,7 @@ _FAILURES: Final = {
 
 
 def answer_failure(answer: Answer, reply: Reply) -> None:
-    """Tell the client of the reply with which an errand has failed."""
+    """Tell the client of the reply with which a step has failed."""
     status, text = _FAILURES[reply.status]
     answer(status, 0, [text.encode() or reply.detail])
 
@@ -53,30 +53,32 @@ def answer_too_large(answer: Answer, keys_max: int) -> None:
     answer(protocol.TOO_LARGE, 0, [text.encode()])
 
 
-def is_stuck(leaders: Leaders, ticket: Ticket, reply: Reply, waited_ms: int) -> bool:
+def is_stuck(leaders: Leaders, handle: TransactionHandle, reply: Reply, waited_ms: int) -> bool:
     """Whether a commit gives up its wait. No deadlock detector sees it, so of two the younger one yields."""
-    most_ms = limits.COMMIT_WAIT_MS_MAX * (1 if reply.detail < ticket.id else 2)
+    most_ms = limits.COMMIT_WAIT_MS_MAX * (1 if reply.detail < handle.id else 2)
     return reply.status == steps.WAITING and waited_ms >= most_ms and leaders.is_undecided(reply.detail)
 
 
-class Errand:
+class StepSender:
     """One step for ascending keys.
 
     Attributes:
-        mode, flags, tag, at_us: those of its requests.
+        mode, flags, holder_xid, undo_from, at_us: those of its requests.
         on_piece: called with the keys and the reply of each piece that is done or waits.
     """
 
-    def __init__(self, leaders: Leaders, ticket: Ticket, step: int, keys: list[bytes], done: OnReply) -> None:
+    def __init__(
+        self, leaders: Leaders, handle: TransactionHandle, step: int, keys: list[bytes], done: OnReply
+    ) -> None:
         """
         Args:
             done: called with the last reply, or the first that is a failure.
         """
         self.keys = keys
-        self.mode = self.flags = self.tag = self.at_us = 0
+        self.mode = self.flags = self.holder_xid = self.undo_from = self.at_us = 0
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
         self._leaders = leaders
-        self._ticket = ticket
+        self._handle = handle
         self._step = step
         self._done: OnReply | None = done
         self._spans = [(0, len(keys))]
@@ -99,7 +101,7 @@ class Errand:
             if end < last:
                 self._spans.append((end, last))
             self._in_flight += 1
-            self._send(self.keys[start : self._ticket.piece_end(self.keys, start, end)], start, end)
+            self._send(self.keys[start : self._handle.piece_end(self.keys, start, end)], start, end)
 
     def stop(self) -> None:
         """Send and report nothing more."""
@@ -108,21 +110,17 @@ class Errand:
     def _send(self, piece: list[bytes], start: int, end: int) -> None:
         heard = partial(self._heard, piece, start, end)
         if self._step == steps.LOAD:
-            self._leaders.send(self._ticket.request(steps.HOLD, piece[:1]), partial(self._load, piece, heard))
+            self._leaders.send(self._handle.request(steps.HOLD, piece[:1]), partial(self._load, piece, heard))
         else:
-            request = self._ticket.request(self._step, piece)
-            request.mode, request.flags, request.tag, request.at_us = (
-                self.mode,
-                self.flags,
-                self.tag,
-                self.at_us,
-            )
+            request = self._handle.request(self._step, piece)
+            request.mode, request.flags, request.at_us = self.mode, self.flags, self.at_us
+            request.xid_or_number = self.holder_xid if self._step == steps.LOCK else self.undo_from
             self._leaders.send(request, heard)
 
     def _load(self, piece: list[bytes], heard: OnReply, held: Reply) -> None:
         """Write a piece under the grant that it has just got, so that a late copy finds none."""
         if held.status == steps.DONE and self._done is not None:
-            request = self._ticket.request(steps.LOAD, piece)
+            request = self._handle.request(steps.LOAD, piece)
             request.grants, request.at_us = [held.detail], self._leaders.clock.now_us() + 1
             self._leaders.send(request, heard)
         else:
@@ -142,7 +140,7 @@ class Errand:
             self._resume(start + (len(reply.records) or len(piece)), end)
             if not self._in_flight:
                 self._end(reply)
-        elif is_stuck(self._leaders, self._ticket, reply, now_ms - self._progress_ms):
+        elif is_stuck(self._leaders, self._handle, reply, now_ms - self._progress_ms):
             self._end(Reply(steps.STUCK))
         elif (
             may_repeat

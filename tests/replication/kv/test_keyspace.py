@@ -14,12 +14,12 @@ from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.selection import choose
 from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cql.schema.describe import schema_text
-from ourodb.cql.schema.names import CLOSED, CLOSED_KEYSPACE
+from ourodb.cql.schema.names import CLOSED, POSTGRES_KEYSPACE
 from ourodb.replication.kv.messages.rows import position_of
 from ourodb.server.admin.ranges import space_text
 from ourodb.testing import cluster
 
-NAME = f'"{CLOSED_KEYSPACE}"'
+NAME = f'"{POSTGRES_KEYSPACE}"'
 ROWS = f"{NAME}.rows"
 INSERT = f"INSERT INTO {ROWS} (key, value) VALUES (0x01, 0x01)"
 ONE_COPY = "replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
@@ -77,18 +77,18 @@ def test_cql_is_refused(ring, statement, is_prepared):
 def test_drivers_do_not_see_it(ring, statement):
     names = {row[0].decode() for row in ring.done(0, statement).rows}
     assert "ks" in names
-    assert CLOSED_KEYSPACE not in names
+    assert POSTGRES_KEYSPACE not in names
 
 
 def test_the_schema_of_a_snapshot_leaves_it_out(ring):
-    assert CLOSED_KEYSPACE not in schema_text(ring.node(0).view.schema)
+    assert POSTGRES_KEYSPACE not in schema_text(ring.node(0).view.schema)
 
 
 def test_an_operator_sets_its_history_and_its_copies(ring):
     ring.done(0, f"ALTER KEYSPACE {NAME} WITH {ONE_COPY} AND history_seconds = 7200")
     ring.soon(0, ring.node(0).seat.resign)
     ring.run_for(1)
-    keyspace = ring.node(ring.holder()).view.schema.keyspaces[CLOSED_KEYSPACE]
+    keyspace = ring.node(ring.holder()).view.schema.keyspaces[POSTGRES_KEYSPACE]
     assert (keyspace.history_seconds, keyspace.replication.options["replication_factor"]) == (7200, "1")
 
 
@@ -141,11 +141,11 @@ def test_reports_show_only_the_space_of_a_key():
 @pytest.mark.parametrize(
     "named",
     [
-        {"keyspaces": [f"{CLOSED_KEYSPACE}=open"]},
-        {"keyspaces": [f"ks={CLOSED_KEYSPACE}"]},
-        {"keyspaces": [CLOSED_KEYSPACE], "as_keyspace": "open"},
-        {"tables": [f"{CLOSED_KEYSPACE}.rows=ks.open"]},
-        {"tables": [f"{CLOSED_KEYSPACE}.rows"]},
+        {"keyspaces": [f"{POSTGRES_KEYSPACE}=open"]},
+        {"keyspaces": [f"ks={POSTGRES_KEYSPACE}"]},
+        {"keyspaces": [POSTGRES_KEYSPACE], "as_keyspace": "open"},
+        {"tables": [f"{POSTGRES_KEYSPACE}.rows=ks.open"]},
+        {"tables": [f"{POSTGRES_KEYSPACE}.rows"]},
     ],
 )
 def test_the_command_restores_it_only_whole(ring, named):
@@ -155,7 +155,7 @@ def test_the_command_restores_it_only_whole(ring, named):
 
 def test_the_node_restores_it_only_whole(ring):
     outcomes = []
-    begin(ring.node(0), Backup(ring.node(0), CLOSED_KEYSPACE, "0").request(name="open"), outcomes.append)
+    begin(ring.node(0), Backup(ring.node(0), POSTGRES_KEYSPACE, "0").request(name="open"), outcomes.append)
     assert [str(outcome) for outcome in outcomes] == [ONLY_WHOLE]
 
 
