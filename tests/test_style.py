@@ -19,7 +19,7 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGE = ROOT / "src" / "ourodb"
 LINES_MAX = 900
-PACKAGES_MAX = 16
+PACKAGES_MAX = 17
 
 SOURCES = sorted(PACKAGE.rglob("*.py"))
 FOLDERS_FORBIDDEN = set("utils util common helpers helper manager managers service impl misc".split())
@@ -52,7 +52,6 @@ SHELL = (
     "backup/targets/transfers.py",
     "backup/jobs.py",
     "server/admin/handover.py",
-    "server/admin/relations.py",
     "server/admin/reports.py",
 )
 CLOCKS_AND_DRAWS = set(

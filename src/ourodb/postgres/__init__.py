@@ -6,5 +6,8 @@ On the node that gets it, the ``supervisor`` opens the ``gateway_socket``, and a
 ``folder`` from the store and starts the server, with our ``settings`` and under an ``account`` that isn't root.
 
 A server lasts as long as its seat. Whichever ends first ends the other, and the next server starts from an empty
-folder, on this node or another. A node without ``--postgres`` imports none of this.
+folder, on this node or another.
+
+Every member reports the server's ``status``, its ``activity`` and its ``relations``. A node without ``--postgres``
+imports nothing that starts one.
 """

@@ -6,8 +6,9 @@ import hashlib
 import ipaddress
 import os
 import stat
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from ourodb import __version__
 from ourodb.client.credentials import read_password
@@ -34,19 +35,29 @@ from ourodb.postgres.settings import (
 )
 from ourodb.postgres.trial import run_trial, trial_script
 from ourodb.postgres.watchdog import FATAL
-from ourodb.server.net.sockets import bind
-from ourodb.server.net.tls import Pems, Tls
 
 INHERITED: Final = ("PATH", "LD_LIBRARY_PATH")
 """The node's other variables may hold its secret, or the keys of its backups."""
 
+Pems = tuple[bytes, bytes, bytes]
+"""A node's certificate, its key and its authorities."""
+
+
+class Certificates(Protocol):
+    """The node's files for TLS, which it renews while it runs."""
+
+    @property
+    def pems(self) -> Pems: ...
+
 
 class Installation:
-    def __init__(self, config: Config, tls: Tls | None) -> None:
-        """Raises ConfigurationProblem if PostgreSQL can't run as configured."""
+    def __init__(
+        self, config: Config, tls: Certificates | None, check_port: Callable[[], None] = lambda: None
+    ) -> None:
+        """Raises ConfigurationProblem if PostgreSQL can't run, as ``check_port`` does for a taken port."""
         self.config = config
         self.tls = tls
-        if tls is not None and b"ENCRYPTED" in tls.pems.key:
+        if tls is not None and b"ENCRYPTED" in tls.pems[1]:
             raise ConfigurationProblem(
                 "PostgreSQL can't ask for the passphrase of the node's key; write one without:"
                 f" openssl pkey -in {config.tls_key or config.tls_cert} -out FILE"
@@ -64,7 +75,7 @@ class Installation:
         self._check_secret()
         if config.postgres in (config.cql_port, config.peer_port, config.admin_port):
             raise ConfigurationProblem(f"--postgres {config.postgres} is one of the node's other ports")
-        bind(config.listen, config.postgres, "--postgres").close()
+        check_port()
         self._library = find_library(self.programs)
         self._environment |= sanitizer_environment() | locale_environment()
         try:

@@ -18,9 +18,8 @@ from ourodb.postgres import watchdog
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import initial_content
 from ourodb.postgres.gateway_socket import GatewaySocket
-from ourodb.postgres.installation import Installation
+from ourodb.postgres.installation import Installation, Pems
 from ourodb.postgres.run_folder import RunFolder
-from ourodb.server.net.tls import Pems
 
 log = structlog.get_logger()
 

@@ -27,6 +27,7 @@ from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.gateway_socket import GatewaySocket
+from ourodb.postgres.heirs import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.postgres.installation import Installation
 from ourodb.postgres.option_warnings import announce_options, passwords_agree
 from ourodb.postgres.server import Server
@@ -46,7 +47,6 @@ from ourodb.postgres.status import (
 from ourodb.postgres.troubles import Troubles
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.gateway.session import CLIENT_LEFT
-from ourodb.server.admin.handover import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 
 log = structlog.get_logger()
 

@@ -87,6 +87,7 @@ from ourodb.server.net.peers import PeerTransport
 from ourodb.server.net.second_cluster import SecondClusterGuard
 from ourodb.server.net.security_gate import wait_until_allowed
 from ourodb.server.net.seed_refusals import TurnedAway
+from ourodb.server.net.sockets import bind
 from ourodb.server.net.tls import LOOK_SECONDS, Tls, tls_of
 from ourodb.server.net.worker_process import WorkerProcess
 from ourodb.server.net.worker_thread import WorkerThread
@@ -165,7 +166,9 @@ class Daemon:
         if config.postgres:
             from ourodb.postgres.installation import Installation
 
-            self._installation = Installation(config, self.tls)
+            self._installation = Installation(
+                config, self.tls, lambda: bind(config.listen, config.postgres, "--postgres").close()
+            )
         self.store = RocksStore(
             config.data_path,
             self.scheduler,

@@ -1,5 +1,5 @@
-"""What any member does for a handover of PostgreSQL: it chooses the *heir*, passes an operator's request to the node
-that has the seat, and waits for that node before it stops itself. ``postgres.supervisor`` carries the handover out.
+"""What any member does for a handover of PostgreSQL: it passes an operator's request to the node that has the seat, and
+waits for that node before it stops itself. ``postgres.supervisor`` carries the handover out.
 """
 
 from __future__ import annotations
@@ -12,64 +12,15 @@ from ourodb.backup.calls import Calls
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.state import POSTGRES_TROUBLES
-from ourodb.cluster.topology.moves import LEAVE
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
-from ourodb.postgres.status import DOWN, SERVING, STANDBY, STOPPING, Candidate, candidates
+from ourodb.postgres.heirs import HAND_OVER, STATE
+from ourodb.postgres.status import DOWN, SERVING, STOPPING, candidates
 from ourodb.server.admin import bodies
 from ourodb.server.net.admin import answered
 
-HAND_OVER: Final = "postgres_hand_over"
-"""The call that takes the heir, or 0 for any, and returns the heir and the number of the seat that ends."""
-STATE: Final = "postgres_state"
-"""The call that takes a seat's number, and returns the state of its server, sooner than gossip does."""
 POLL_S: Final = 0.1
-
-
-def is_leaving(node: Member, id: NodeId) -> bool:
-    view = node.view
-    is_queued = any(wish.node == id and wish.kind == LEAVE for wish in view.wishes)
-    return is_queued or (view.move is not None and id in view.move.departing)
-
-
-def objection(node: Member, one: Candidate) -> str:
-    """Why a node shouldn't get the server, even on request; may be empty."""
-    if one.state == DOWN:
-        return "is down"
-    if is_leaving(node, one.id):
-        return "is leaving the cluster"
-    return "is slow" if one.id in node.peers.slow else ""
-
-
-def best_heir(node: Member, *, must_be_fit: bool) -> NodeId:
-    """Choose another node; NOBODY if there is none. One that is *fit* hasn't given the server up lately."""
-    ranked = [
-        (bool(one.gave_up), one.crashes, one.id)
-        for one in candidates(node)
-        if one.id != node.peers.me
-        and one.state == STANDBY
-        and not (one.problem or objection(node, one))
-        and not (must_be_fit and one.gave_up)
-    ]
-    return min(ranked)[-1] if ranked else NOBODY
-
-
-def checked_heir(node: Member, wanted: NodeId) -> NodeId:
-    """Return the heir for an operator's request to this node, which has the seat. Raises InvalidRequest."""
-    if obstacle := node.seat.obstacle_to_next:
-        raise InvalidRequest(f"PostgreSQL stays where it is, since no new server could start: {obstacle}")
-    heir = wanted or best_heir(node, must_be_fit=False)
-    if not heir:
-        raise InvalidRequest(
-            f"no other node can take over; `ouro handover {node.peers.me}` restarts PostgreSQL where it is"
-        )
-    found = next((one for one in candidates(node) if one.id == heir), None)
-    # Only another start shows whether the operator has mended what failed the last one.
-    reason = "runs without --postgres" if found is None else objection(node, found)
-    if reason and heir != node.peers.me:
-        raise InvalidRequest(f"node {heir} can't take over: it {reason}")
-    return heir
 
 
 class Handovers:

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Protocol
 
 from ourodb.base.ports import Link, NodeId
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import VERSION_MAX
 from ourodb.cql.wire.responses import encode_error
 from ourodb.errors import OuroError, RequestError
-from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.messages import Aborted, NotLeading, encode_failure
 from ourodb.replication.ranges.client.writes import MESSAGE_BYTES
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.transactions.branch import Branches
-from ourodb.replication.ranges.transactions.participant import Participant, Participants
+from ourodb.replication.ranges.transactions.participant import OnAnswer, Participant, Participants
 from ourodb.replication.ranges.transactions.recovery import resolve, status
 from ourodb.replication.ranges.write_messages import (
     Bundle,
@@ -37,11 +37,19 @@ from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.storage.records.mutation import Mutation, decode_mutations
 
 
+class RowServer(Protocol):
+    """Serves the steps of open transactions, which lie above the ranges (``kv.replica.lock_server``)."""
+
+    def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None: ...
+
+    def is_alive(self, transaction: bytes) -> bool: ...
+
+
 class WriteServer:
     """Serves the writes of all ranges that one node leads."""
 
     def __init__(
-        self, participants: Participants, branches: Branches, lock_server: LockServer, replica: Replica
+        self, participants: Participants, branches: Branches, lock_server: RowServer, replica: Replica
     ) -> None:
         self._participants = participants
         self._branches = branches

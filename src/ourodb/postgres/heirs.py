@@ -1,0 +1,62 @@
+"""Chooses the *heir* of a handover: the node that runs PostgreSQL next. The ``supervisor`` carries the handover out."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base.ports import NodeId
+from ourodb.cluster.topology.moves import LEAVE
+from ourodb.cluster.topology.placement import NOBODY
+from ourodb.errors import InvalidRequest
+from ourodb.node.member import Member
+from ourodb.postgres.status import DOWN, STANDBY, Candidate, candidates
+
+HAND_OVER: Final = "postgres_hand_over"
+"""The call that takes the heir, or 0 for any, and returns the heir and the number of the seat that ends."""
+STATE: Final = "postgres_state"
+"""The call that takes a seat's number, and returns the state of its server, sooner than gossip does."""
+
+
+def is_leaving(node: Member, id: NodeId) -> bool:
+    view = node.view
+    is_queued = any(wish.node == id and wish.kind == LEAVE for wish in view.wishes)
+    return is_queued or (view.move is not None and id in view.move.departing)
+
+
+def objection(node: Member, one: Candidate) -> str:
+    """Why a node shouldn't get the server, even on request; may be empty."""
+    if one.state == DOWN:
+        return "is down"
+    if is_leaving(node, one.id):
+        return "is leaving the cluster"
+    return "is slow" if one.id in node.peers.slow else ""
+
+
+def best_heir(node: Member, *, must_be_fit: bool) -> NodeId:
+    """Choose another node; NOBODY if there is none. One that is *fit* hasn't given the server up lately."""
+    ranked = [
+        (bool(one.gave_up), one.crashes, one.id)
+        for one in candidates(node)
+        if one.id != node.peers.me
+        and one.state == STANDBY
+        and not (one.problem or objection(node, one))
+        and not (must_be_fit and one.gave_up)
+    ]
+    return min(ranked)[-1] if ranked else NOBODY
+
+
+def checked_heir(node: Member, wanted: NodeId) -> NodeId:
+    """Return the heir for an operator's request to this node, which has the seat. Raises InvalidRequest."""
+    if obstacle := node.seat.obstacle_to_next:
+        raise InvalidRequest(f"PostgreSQL stays where it is, since no new server could start: {obstacle}")
+    heir = wanted or best_heir(node, must_be_fit=False)
+    if not heir:
+        raise InvalidRequest(
+            f"no other node can take over; `ouro handover {node.peers.me}` restarts PostgreSQL where it is"
+        )
+    found = next((one for one in candidates(node) if one.id == heir), None)
+    # Only another start shows whether the operator has mended what failed the last one.
+    reason = "runs without --postgres" if found is None else objection(node, found)
+    if reason and heir != node.peers.me:
+        raise InvalidRequest(f"node {heir} can't take over: it {reason}")
+    return heir
