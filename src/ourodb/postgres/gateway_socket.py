@@ -86,7 +86,9 @@ class BackendConnection(asyncio.Protocol):
             connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
         )
         if uid not in (listener.account.uid, os.geteuid()):
-            log.warning("the gateway refuses a process of another user", pid=pid, uid=uid)
+            log.warning(
+                "the node's socket for PostgreSQL refuses a process of another user", pid=pid, uid=uid
+            )
             transport.abort()
             return
         transport.set_write_buffer_limits(limits.POSTGRES_UNSENT_BYTES_MAX)

@@ -78,5 +78,5 @@ class KeyClient:
     def _read(self, size: int) -> bytes:
         data = self._reader.read(size)
         if len(data) < size:
-            raise ConnectionResetError("the gateway has closed the connection")
+            raise ConnectionResetError("the node has closed the connection")
         return data

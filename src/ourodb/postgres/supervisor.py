@@ -177,7 +177,7 @@ class Supervisor:
     async def _serve(self, server: Server) -> None:
         reason = await server.run(partial(self._on_ready, server))
         if server is not self._server:
-            log.info("PostgreSQL has ended with its seat", seat=server.seat)
+            log.info("PostgreSQL has ended on this node", seat=server.seat)
         elif self._stopped.is_set():
             self._withdraw()
         elif server.is_stopping or server.pid is not None:
@@ -191,7 +191,7 @@ class Supervisor:
     async def _stand_back(self, reason: str) -> None:
         pauses_s = limits.POSTGRES_RETRY_SECONDS
         pause_s = pauses_s[min(self._local.failed_starts, len(pauses_s) - 1)]
-        log.error("PostgreSQL can't start; this node gives up the seat", reason=reason, for_s=pause_s)
+        log.error("PostgreSQL can't start; this node leaves it to the others", reason=reason, for_s=pause_s)
         self._local.failed_starts += 1
         self._problem = reason
         self._withdraw()

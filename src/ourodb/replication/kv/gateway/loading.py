@@ -64,7 +64,9 @@ class Loader:
         if status != OK:
             begun(status, 0, decode_cells(cells))
         elif cells:
-            begun(FAILED, 0, [f"the space {space.hex()} has rows; load a new one".encode()])
+            begun(
+                FAILED, 0, [f"the storage number {space.hex()} has rows; run the transaction again".encode()]
+            )
         else:
             self._transactions.begin().commit([state_key(space)], [BUILDING], begun)
 

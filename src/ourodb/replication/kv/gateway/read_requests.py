@@ -189,7 +189,7 @@ class SeatRequest:
         elif answer.outcome == DONE:
             self._done(answer)
         elif answer.outcome == DEPOSED:
-            self._ranges.end_seat("a replica knows a later seat")
+            self._ranges.end_seat("another node has taken over")
         elif answer.outcome == ELSEWHERE:
             self._redirect(NodeId(answer.leader))
         else:

@@ -92,7 +92,7 @@ class Candidate:
             return
         self._held = self.gateway = None
         self.ending = reason
-        log.info("this node's seat has ended", seat=self._number, reason=reason)
+        log.info("this node has stopped running PostgreSQL", seat=self._number, reason=reason)
         self._soon.arm()
         listener = self._listener
         held.close()
@@ -134,7 +134,7 @@ class Candidate:
     def view_changed(self) -> None:
         seat = self._metadata.view.seat
         if seat.number != self._number:
-            self.resign(f"node {seat.node} has taken it" if seat.node else "the metadata log has ended it")
+            self.resign(f"node {seat.node} has taken over" if seat.node else "the metadata log has ended it")
             self._number, self.heir = seat.number, NOBODY
             self._silent_ms = self._vacant_ms = 0
         if self._held is not None:
@@ -192,7 +192,7 @@ class Candidate:
         def done(outcome: object) -> None:
             self._is_submitting = False
             if isinstance(outcome, OuroError):
-                log.debug("the seat stays as it is", reason=str(outcome))
+                log.debug("PostgreSQL stays where it is", reason=str(outcome))
 
         self._is_submitting = True
         self._metadata.submit_member(command, done, spreads=False)
@@ -204,7 +204,7 @@ class Candidate:
 
     def _opened(self, gateway: SeatGateway) -> None:
         if gateway is self._held and self._listener is not None:
-            log.info("this node has the seat", seat=self._number)
+            log.info("this node runs PostgreSQL", seat=self._number)
             self.gateway = gateway
             self._listener.on_seated(gateway)
 

@@ -255,7 +255,7 @@ class Session:
         if self._moment == NEW or self._moment >= PROPOSED:
             self._context.confirmation.confirm(self._confirmed)
         elif self._moment > self._ranges.clock.now_us():
-            raise Refused("the moment is none that this seat has given")
+            raise Refused("the snapshot is none that this server has taken")
         else:
             self._read_as_of(self._moment)
 
