@@ -101,9 +101,17 @@ def unheard(step: int) -> Mistake:
 
 
 def sent_without_the_clock(right: Any, self: Leaders, item: Any, done: Any) -> None:
+    """The reply hides the early time from the gateway's assertion, so that the checker has to find it."""
+
+    def hidden(least_us: int, reply: steps.Reply) -> None:
+        reply.at_us = max(reply.at_us, least_us)
+        done(reply)
+
     if item.step == steps.COMMIT:
-        item.at_us = 0
-    right(self, item, done)
+        least_us, item.at_us = item.at_us, 0
+        right(self, item, partial(hidden, least_us))
+    else:
+        right(self, item, done)
 
 
 def opened_at_the_wall_clock(right: Any, self: Candidate, gateway: SeatGateway) -> None:

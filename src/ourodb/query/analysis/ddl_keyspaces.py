@@ -127,8 +127,8 @@ def alter_keyspace(
     history_s = history_of(statement.properties)
     if keyspace.name == POSTGRES_KEYSPACE and history_s is not None and history_s < limits.SEAT_HISTORY_S_MIN:
         raise InvalidRequest(
-            f"Keyspace {POSTGRES_KEYSPACE} needs {HISTORY} of {limits.SEAT_HISTORY_S_MIN} or more, since no statement of"
-            " PostgreSQL can read for longer than the history"
+            f"Keyspace {POSTGRES_KEYSPACE} needs {HISTORY} of {limits.SEAT_HISTORY_S_MIN} or more, since no statement"
+            " of PostgreSQL can read for longer than the history"
         )
     if not keyspace.has_leaders:
         _refuse_options_of_leaders(statement)

@@ -74,6 +74,7 @@ class SeatClock:
 
     def end_commit(self, flight: Flight, at_us: int) -> None:
         """Note a commit's final outcome, after the read indexes have: its time, or 0 if it was aborted."""
+        assert not at_us or at_us > flight.after_us, "a commit is later than the clock that it carries"
         self.hear(at_us)
         del self._flights[flight]
         flight.wake(not (flight.is_given_up and at_us > 0))

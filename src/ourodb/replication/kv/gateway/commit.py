@@ -125,6 +125,7 @@ class Commit:
         self._began_ms = self._prepared_ms = self._leaders.peers.now_ms()
 
     def begin(self) -> None:
+        assert len(self._written) == len(self._values)
         self._leaders.slicer.begin(self._gathering(), self._broken)
 
     def _gathering(self) -> SlicedWork[None]:
@@ -205,6 +206,7 @@ class Commit:
         """Write the intents of the keys that the anchor's entry can't have, by the ranges as they are now."""
         keys, leaders = self._keys, self._leaders
         at = bisect_left(keys, self._anchor)
+        assert keys[at] == self._anchor, "the anchor never gets an intent"
         start, end = leaders.range_start(keys, at), leaders.range_end(keys, at, len(keys))
         if self._handle.piece_end(keys, start, end) < end:
             start, end = at, self._handle.piece_end(keys, at, end)
@@ -230,6 +232,7 @@ class Commit:
         if self._attempts.is_given_up:
             self._abort(Reply(steps.AGAIN))
             return
+        assert self._anchor in self._handle.grants, "the deciding entry needs the anchor's lock"
         flight = self._attempts.flight = self._leaders.clock.begin_commit(self._written)
         request = self._handle.request(steps.COMMIT, self._keys)
         request.at_us = flight.after_us + 1
@@ -265,6 +268,7 @@ class Commit:
             self._abort(refusal)
 
     def _committed(self, flight: Flight, at_us: int, *, is_hot: bool = False) -> None:
+        assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
         if is_hot and self._promised:
             self._commits.put_off(partial(self._resolve, at_us))
@@ -298,6 +302,7 @@ class Commit:
     # The cleanup
 
     def _undo(self) -> None:
+        assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
         self._run(steps.RELEASE, sorted(self._promised + self._keys), self._end)
 
@@ -327,5 +332,6 @@ class Commit:
 
     def _admit_others(self) -> None:
         """Let other large commits begin."""
+        assert self._commits.large_keys >= self._large_keys
         self._commits.large_keys -= self._large_keys
         self._large_keys = 0

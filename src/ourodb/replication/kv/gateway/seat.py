@@ -198,6 +198,7 @@ class Candidate:
         self._metadata.submit_member(command, done, spreads=False)
 
     def _open(self) -> None:
+        assert self._held is None, "a node runs one gateway at a time"
         self._claim = 0
         self._held = gateway = SeatGateway(self._context, self._number, partial(self._ended, self._number))
         gateway.open(partial(self._opened, gateway))

@@ -189,6 +189,7 @@ class Session:
             (self._attempts or self._open().attempts).give_up()
 
     def _begin(self, request: bytes) -> None:
+        assert self._verb == IDLE, "a session carries out one request at a time"
         size, self._number, self._verb, mode, self._flags, self._count, self._moment = REQUEST.unpack_from(
             request
         )

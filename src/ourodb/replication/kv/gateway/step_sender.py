@@ -108,6 +108,7 @@ class StepSender:
         self._done = self.on_piece = None
 
     def _send(self, piece: list[bytes], start: int, end: int) -> None:
+        assert piece == sorted(piece), "the keys of a step ascend"
         heard = partial(self._heard, piece, start, end)
         if self._step == steps.LOAD:
             self._leaders.send(self._handle.request(steps.HOLD, piece[:1]), partial(self._load, piece, heard))
@@ -157,6 +158,7 @@ class StepSender:
         return self._step < steps.RELEASE and self._leaders.is_away(piece[:1], limits.OPEN_PATIENCE_MS)
 
     def _resume(self, start: int, end: int) -> None:
+        assert self._in_flight > 0, "a piece ends once"
         self._in_flight -= 1
         if start < end:
             self._spans.append((start, end))

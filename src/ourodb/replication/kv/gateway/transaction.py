@@ -101,6 +101,7 @@ class Transaction:
         self, keys: list[bytes], mode: int, flags: int, savepoint: int, holder_xid: int, answer: Answer
     ) -> None:
         """As ``protocol.LOCK``. After ``ABORTED`` the transaction can't commit."""
+        assert self._locking is None, "a transaction takes one lock at a time"
         if self._failure is not None:
             answer_failure(answer, self._failure)
         elif self._handle is not None and self._handle.unlocking:
@@ -223,6 +224,7 @@ class Transaction:
             sender.go_on()
 
     def _unlocked(self, reply: Reply) -> None:
+        assert self._opened().unlocking > 0
         self._opened().unlocking -= 1
         if reply.status != steps.DONE:
             self._failure = reply
@@ -242,6 +244,7 @@ class Transaction:
 
     def commit(self, keys: list[bytes], values: list[bytes | None], answer: Answer) -> None:
         """Write the values of ascending keys, all or none, and end the transaction. The answer is final."""
+        assert self._locking is None, "a commit follows the answer to the last lock"
         self._has_ended = True
         if self._failure is not None:
             self._roll_back(self._opened())

@@ -96,6 +96,7 @@ class Reply:
         self.is_final = True
 
     def encode(self) -> Outcome:
+        assert self.is_final or self.status == WAITING, "only a wait has a further reply"
         last = self.holder_xid if self.status == WAITING else self.waiter_count
         head = _HEAD.pack(self.status, self.range, self.index, self.term, last)
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)

@@ -282,6 +282,7 @@ class LockingStep:
 
     def _write(self) -> None:
         step = self._step
+        assert not self._grant.is_writing, "a grant has one entry under way"
         self._grant.is_writing = True
         change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
         change.space = self._space_needed()

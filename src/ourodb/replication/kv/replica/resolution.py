@@ -25,6 +25,7 @@ from ourodb.storage.records.mutation import Mutation
 
 def settle(step: LeaderStep) -> None:
     """Carry out a step that needs no grant."""
+    assert step.kind >= steps.RESOLVE
     if step.kind == steps.RESOLVE:
         resolve(step)
     elif step.kind == steps.FORGET:
