@@ -75,6 +75,7 @@ class Report:
 
     def write_page(self) -> None:
         self.page.write_text(figures_page.markdown(self.results))
+        self.page.with_suffix(".csv").write_text(figures_page.details(self.results))
         if picture := figures_page.plot(self.results):
             self.page.with_suffix(".svg").write_text(picture)
 
@@ -177,7 +178,12 @@ def measure(plan: Plan, arguments: argparse.Namespace, report: Report, setup: di
         for _ in versus.take_turns(sides, row, entry["servers"], runs, arguments.seconds, arguments.warm_up):
             report.save(name, key, entry)
         print(f"{name}, after {time.monotonic() - started:.0f} s:")
-        print(*figures_page.lines(row, entry["servers"]), sep="\n", flush=True)
+        print(
+            figures_page.heading(SECTIONS[name]),
+            figures_page.line(row, entry["servers"]),
+            sep="\n",
+            flush=True,
+        )
         return not any("failed" in figures for figures in entry["servers"].values())
 
     with closing(Testbed(arguments.compiled, arguments.size)) as testbed:
@@ -232,8 +238,7 @@ def command_of(arguments: argparse.Namespace) -> str:
     for name, default in (("seconds", SECONDS), ("warm_up", WARM_UP_S), ("size", 1.0)):
         if (value := getattr(arguments, name)) != default:
             words += [f"--{name.replace('_', '-')}", f"{value:g}"]
-    when = f"{time.strftime('%Y-%m-%d')}, from a load average of {os.getloadavg()[0]:.1f}"
-    return f"`python benchmarks/figures.py {' '.join(words)}` on {when}"
+    return f"`python benchmarks/figures.py {' '.join(words)}`"
 
 
 def parser() -> argparse.ArgumentParser:

@@ -1,7 +1,9 @@
-"""Turns the results of ``figures`` into its page and its picture."""
+"""Turns the results of ``figures`` into its page, its picture and its file of details."""
 
 from __future__ import annotations
 
+import csv
+import io
 import math
 import statistics
 from collections.abc import Iterable, Iterator
@@ -14,7 +16,7 @@ from versus import CASSANDRA, KV, SECTIONS, SOURCES, WHEEL, WIDE, Figures, Row, 
 
 SOURCES_TARGET: Final = 1.5
 JIT_SHARE_MAX: Final = 0.1
-"""Of Cassandra's processor time in the runs. Above it the page says that the warm-up was too short."""
+"""Of Cassandra's processor time in the runs. Above it the warm-up was too short, and the page has no ratio."""
 PICTURE: Final = "YCSB: the wheel's throughput relative to Cassandra's"
 
 Results = dict[str, dict[str, dict[str, Any]]]
@@ -26,19 +28,18 @@ HEAD: Final = f"""\
 OuroDB beside Apache Cassandra {cassandra_cluster.VERSION}. `make figures` measures and writes this page.
 "Wheel" is a [compiled installation](../start/installing.md#compiled-nodes). Under `periodic` both servers sync their
 log once a second. Under `group`, OuroDB's default, both sync before they acknowledge a write.
-[Performance](performance.md) says what makes a request cheap.
+The tables show CQL's operations a second, in keyspaces on the ring. [figures.csv](figures.csv) adds their spread,
+processor time and memory.
 """
 METHOD: Final = f"""\
 ## Reading the tables
 
-- Figures are medians. In brackets stand the slowest and the fastest run, or third of a single run. Thirds don't show how
-  the machine varies from minute to minute. A ratio's range sets one server's slowest against the other's fastest.
-- **Noisy**: the range is wider than the ratio's distance from 1, so only the range is shown.
-- **Below**: the median misses the project's target. The wheel should also have the lower p99.
-- Processor time is that of one operation. The server's is that of all its nodes until they are idle again, so it
-  includes the compaction that the run left; only what still lies in a memtable falls to a later run. It leaves out
-  Cassandra's JIT, whose share stands in the notes.
-- **Not warm**: the JIT took more than {JIT_SHARE_MAX * 100:.0f} %, so Cassandra would be faster later, and the ratio smaller.
+- Figures are medians, and ratios are to Cassandra. A ratio's range sets one server's slowest run against the other's
+  fastest. With a single run it compares that run's thirds, which understates the noise.
+- A range stands alone if it is wider than the ratio's distance from 1.
+- **Not warm**: Cassandra's JIT took more than {JIT_SHARE_MAX * 100:.0f} % of its time. It would be faster later, so the row has no ratio.
+- **Below**: the median misses the project's target.
+- A server's processor time is that of one operation on all nodes, with the compaction that it leaves, and without the JIT.
 
 ## Method
 
@@ -61,10 +62,7 @@ conditions under `periodic`, too. **Cassandra** has trie memtables, unified comp
 {cassandra_cluster.HEAP_MIB[1]:,} MiB, or {cassandra_cluster.HEAP_MIB[3]:,} MiB for each of three nodes. Beside `group` it runs
 with `commitlog_sync: batch`. `benchmarks/cassandra_cluster.py` has all its settings.
 """  # noqa: E501
-COLUMNS: Final = (
-    "| load | server | operations a second | to Cassandra | p99, ms | server, us | client, us | memory, MiB | notes |\n"
-    f"| --- | --- |{' ---: |' * 6} --- |"
-)
+DETAILS: Final = ("p99_ms", "processor_us", "client_us", "memory_mib")
 
 
 class Spread(NamedTuple):
@@ -90,9 +88,20 @@ def throughput(figures: Figures) -> Spread:
     return Spread(median(figures, "per_s"), min(rates), max(rates))
 
 
+def _jit_share(figures: Figures) -> float:
+    jit_us = median(figures, "jit_us")
+    return jit_us and jit_us / (jit_us + median(figures, "processor_us"))
+
+
+def _is_warm(figures: Figures) -> bool:
+    return _jit_share(figures) <= JIT_SHARE_MAX
+
+
 def ratio(found: dict[str, Figures], server: str) -> Spread | None:
-    """One of our servers' throughput to Cassandra's; None if either failed."""
+    """One of our servers' throughput to Cassandra's; None if either failed, or Cassandra wasn't warm."""
     if server == CASSANDRA or "failed" in found[server] or "failed" in found[CASSANDRA]:
+        return None
+    if not _is_warm(found[CASSANDRA]):
         return None
     ours, theirs = throughput(found[server]), throughput(found[CASSANDRA])
     most = ours.most / theirs.least if theirs.least else math.inf
@@ -109,49 +118,44 @@ def _range(spread: Spread) -> str:
     return f"{_number(spread.least)} to {_number(spread.most)}"
 
 
-def _notes(row: Row, found: dict[str, Figures], server: str) -> Iterator[str]:
+def _cell(row: Row, found: dict[str, Figures], server: str) -> Iterator[str]:
+    """A server's throughput, its ratio, and what casts doubt on them."""
     figures = found[server]
+    if "failed" in figures:
+        yield f"**failed**: {figures['failed'].replace('|', '/')}"
+        return
+    yield _number(median(figures, "per_s"))
+    if times := ratio(found, server):
+        yield f"{_range(times)} ×" if times.is_noisy else f"**{_number(times.median)} ×** ({_range(times)})"
+        if times.median < (target := SOURCES_TARGET if server == SOURCES else row.target):
+            yield f"below {target:g}"
+        if server == WHEEL and median(figures, "p99_ms") >= median(found[CASSANDRA], "p99_ms"):
+            yield "no lower p99"
     if errors := sum(run["errors"] for run in figures["runs"]):
         yield f"**{errors:,} failed**"
     if not all(run["is_idle"] for run in figures["runs"]):
         yield "**left work for its next run**"
-    if jit_us := median(figures, "jit_us"):
-        share = jit_us / (jit_us + median(figures, "processor_us"))
-        yield f"{'**not warm**: ' * (share > JIT_SHARE_MAX)}JIT {share * 100:.0f} %"
-    if times := ratio(found, server):
-        if times.is_noisy:
-            yield "**noisy**"
-        if times.median < (target := SOURCES_TARGET if server == SOURCES else row.target):
-            yield f"**below {target:g} ×**"
-        if server == WHEEL and median(figures, "p99_ms") >= median(found[CASSANDRA], "p99_ms"):
-            yield "**no lower p99**"
+    if not _is_warm(figures):
+        yield "**not warm**"
 
 
-def lines(row: Row, found: dict[str, Figures]) -> Iterator[str]:
-    """A line of the table for each server."""
-    for server, figures in found.items():
-        cells = [row.title if server == CASSANDRA else "", server]
-        if "failed" in figures:
-            cells += [*[""] * 6, f"**failed**: {figures['failed'].replace('|', '/')}"]
-        else:
-            rate, said = throughput(figures), ""
-            if times := ratio(found, server):
-                said = f"({_range(times)})"
-                said = said if times.is_noisy else f"**{_number(times.median)} ×** {said}"
-            cells += [f"{_number(rate.median)} ({_range(rate)})", said]
-            cells += [
-                _number(median(figures, name))
-                for name in ("p99_ms", "processor_us", "client_us", "memory_mib")
-            ]
-            cells.append(", ".join(_notes(row, found, server)))
-        yield f"| {' | '.join(cells)} |"
+def heading(section: Section) -> str:
+    titles = ["load", *section.servers, "p99 of each, ms"]
+    return f"| {' | '.join(titles)} |\n|{' --- |' * len(titles)}"
+
+
+def line(row: Row, found: dict[str, Figures]) -> str:
+    """A load's line of the table."""
+    cells = ["; ".join(_cell(row, found, server)) for server in found]
+    p99 = "; ".join("?" if "failed" in each else _number(median(each, "p99_ms")) for each in found.values())
+    return f"| {' | '.join([row.title, *cells, p99])} |"
 
 
 def _section(section: Section, measured: dict[str, dict[str, Any]]) -> Iterator[str]:
     """The paragraphs of a section."""
     yield f"## {section.title}"
     rows = [(row, measured[name]) for name, row in section.rows.items() if name in measured]
-    yield "\n".join([COLUMNS, *(line for row, entry in rows for line in lines(row, entry["servers"]))])
+    yield "\n".join([heading(section), *(line(row, entry["servers"]) for row, entry in rows)])
     origins: dict[str, list[str]] = {}
     for row, entry in rows:
         setup, runs = entry["setup"], max(len(each.get("runs", ())) for each in entry["servers"].values())
@@ -163,7 +167,7 @@ def _section(section: Section, measured: dict[str, dict[str, Any]]) -> Iterator[
         run for _, entry in rows for one in entry["servers"].values() for run in one.get("runs", ())
     ]:
         stolen, others = (_shares([turn[name] for turn in turns]) for name in ("stolen", "others"))
-        yield f"Of the cores' time in a run, the machine's host took {stolen}, and other programs {others}."
+        yield f"The host took {stolen} of the cores, and other programs {others}."
     if missing := [row.title for name, row in section.rows.items() if name not in measured]:
         yield f"Not measured: {'; '.join(missing)}."
 
@@ -190,6 +194,22 @@ def markdown(results: Results) -> str:
         if results.get(name):
             parts += _section(section, results[name])
     return "\n\n".join(part.strip() for part in [*parts, METHOD]) + "\n"
+
+
+def details(results: Results) -> str:
+    """A line of CSV for each load and server that didn't fail."""
+    text = io.StringIO()
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow(["section", "load", "server", "per_s", "per_s_min", "per_s_max", *DETAILS, "jit_percent"])
+    for name, section in SECTIONS.items():
+        for row, entry in results.get(name, {}).items():
+            for server, figures in entry["servers"].items():
+                if "failed" not in figures:
+                    values = [*throughput(figures), *(median(figures, each) for each in DETAILS)]
+                    cells = [_number(value).replace(",", "") for value in values]
+                    jit_percent = round(_jit_share(figures) * 100)
+                    writer.writerow([section.title, section.rows[row].title, server, *cells, jit_percent])
+    return text.getvalue()
 
 
 def plot(results: Results) -> str:

@@ -53,13 +53,13 @@ def test_a_ratio_stands_only_if_its_spread_is_smaller_than_its_claim(page: Modul
         "ycsb": {"a": entry(runs(2e4, 2e4, 18e3, p99_ms=40), runs(58e3, 63e3, 6e4), runs(22e3, 32e3, 36e3))}
     }
     assert {
-        "| A: half updates | Cassandra | 20,000 (18,000 to 20,000) |  | 40 | 12 | 3.0 | 2,100 |  |",
-        "|  | wheel | 60,000 (58,000 to 63,000) | **3.0 ×** (2.9 to 3.5) | 5.0 | 12 | 3.0 | 2,100 |  |",
-        "|  | not compiled | 32,000 (22,000 to 36,000) | (1.1 to 2.0) | 5.0 | 12 | 3.0 | 2,100 | **noisy** |",
+        "| load | Cassandra | wheel | not compiled | p99 of each, ms |",
+        "| A: half updates | 20,000 | 60,000; **3.0 ×** (2.9 to 3.5) | 32,000; 1.1 to 2.0 × | 40; 5.0; 5.0 |",
         "3 runs of 15 s, commit 0123abcd.",
         "Machine: 2 cores of C.",
         "- `the command`",
     } <= set(page.markdown(results).splitlines())
+    assert "A: half updates,wheel,60000,58000,63000,5.0,12,3.0,2100,0\n" in page.details(results)
     results["ycsb"]["c"] = entry(runs(10, 10), runs(12, 40))
     said = set(ET.fromstring(page.plot(results)).itertext())
     assert said & {"3.0 ×", "1.2 ×", "2.6 ×"} == {"3.0 ×", "1.2 ×"}
@@ -68,25 +68,34 @@ def test_a_ratio_stands_only_if_its_spread_is_smaller_than_its_claim(page: Modul
 def test_the_spread_of_a_single_run_is_that_of_its_thirds(page: ModuleType) -> None:
     assert page.throughput(runs(20, by_second=[5, 15, 20, 20, 40, 20])) == (20, 10, 30)
     stalled = entry(runs(20, by_second=[30, 0, 30]), runs(90))
-    assert "**noisy**" in page.markdown({"ycsb": {"a": stalled}})
+    assert "| 90; 3.0 to inf ×" in page.markdown({"ycsb": {"a": stalled}})
+
+
+def test_no_ratio_stands_against_a_cassandra_that_was_not_warm(page: ModuleType) -> None:
+    results = {"ycsb": {"a": entry(runs(100, jit_us=12.0), runs(900), runs(500))}}
+    assert "| 100; **not warm** | 900 | 500 |" in page.markdown(results)
+    assert page.plot(results) == ""
 
 
 def test_the_page_marks_what_fell_short_failed_or_is_missing(page: ModuleType) -> None:
     rows = {
-        "a": entry(runs(100, jit_us=12.0), runs(240, errors=7, stolen=0.4), runs(140, is_idle=False)),
+        "a": entry(runs(100, jit_us=1.0), runs(240, errors=7, stolen=0.4), runs(140, is_idle=False)),
         "e": entry({"failed": "it broke"}, runs(500), runs(300), commit="4567cdef"),
     }
     lines = page.markdown({"ycsb-group": rows}).splitlines()
-    assert [line.split("|")[-2].strip() for line in lines if line.startswith("|")][2:] == [
-        "**not warm**: JIT 50 %",
-        "**7 failed**, **below 2.5 ×**, **no lower p99**",
-        "**left work for its next run**, **below 1.5 ×**",
-        "**failed**: it broke",
-        "",
-        "",
+    assert [line.split(" | ")[1:-1] for line in lines if line.startswith("|")][2:] == [
+        [
+            "100",
+            "240; **2.4 ×** (2.4 to 2.4); below 2.5; no lower p99; **7 failed**",
+            "140; **1.4 ×** (1.4 to 1.4); below 1.5; **left work for its next run**",
+        ],
+        ["**failed**: it broke", "500", "300"],
     ]
     assert "1 run of 15 s, commit 4567cdef: E: short scans." in lines
-    assert any("host took 2 % (at most 40), and other programs 0 % (at most 0)" in line for line in lines)
+    assert any(
+        "host took 2 % (at most 40) of the cores, and other programs 0 % (at most 0)" in line
+        for line in lines
+    )
     sections, loads = (line for line in lines if line.startswith("Not measured"))
     assert sections.startswith("Not measured: YCSB, periodic; One node, periodic;")
     assert loads == "Not measured: B: 5 % updates; F: read and update; A, one thread; D: newest rows; load."
