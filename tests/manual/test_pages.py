@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 import typer
+from tests.manual import commands_page
 from tests.manual.expected import EXPECTED, NotTyped, can_be_typed, expected_of, meant_by
 from tests.manual.pages import (
     ROOT,
@@ -280,3 +281,11 @@ def test_the_table_of_nodetool_has_every_name_that_ouro_answers() -> None:
 
 def test_the_readme_leads_to_every_page() -> None:
     assert [page for page in pages()[1:] if f"]({page})" not in text_of("README.md")] == []
+
+
+def test_the_page_of_commands_is_current() -> None:
+    page = text_of(commands_page.PAGE)
+    assert page == commands_page.text(), "run python -m tests.manual.commands_page"
+    assert [
+        name for name, one in OURO.commands.items() if not one.hidden and f"- `ouro {name}`" not in page
+    ] == []
