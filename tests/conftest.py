@@ -6,12 +6,14 @@ import gc
 import os
 import signal
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
+import typer.main
 from hypothesis import settings
+from tests.harness import fork
 from tests.harness.authorities import hide_authorities
-from tests.harness.fork import fork_node
 from tests.harness.nodes import NodeProcess
 
 from ourodb.base.observe import log
@@ -43,12 +45,15 @@ gc.set_threshold(1_000_000)
 # A node that a test starts in its own process would send the logs of all later tests to that test's standard error.
 log.configure_logging = lambda level, form: None
 
-ring.start_node = fork_node  # type: ignore[assignment]
 # A ring that starts would spend more on answering how far it is than on starting.
 ring.POLL_S = 0.1  # type: ignore[misc]
 
+# Typer would read the options of all commands again for each that a test calls, which costs more than most commands.
+typer.main.get_command = cache(typer.main.get_command)
+
 hide_authorities()
 os.environ[SMALL_VARIABLE] = "1"
+fork.install()
 
 
 def pytest_collection_finish() -> None:

@@ -1,119 +1,166 @@
-"""Nodes that are forked from a process in which the modules are there already.
+"""Starts commands and nodes by forking a process that has their modules already.
 
-To import a node's modules takes most of the time of its start, and tests start hundreds of nodes. ``ForkedNode`` runs
-``ouro serve`` in a process of its own, as a shell would, but for the imports and for what an interpreter does last.
-Python's own server of forks makes it.
+Imports take most of the time of a short command or of a node's start, and tests start thousands. So ``install``
+replaces ``subprocess.Popen``, in the tests' process and in each fork. It hands these to a server (``fork_server``):
+
+- ``python -m ourodb.cli``, also after ``ip netns exec NAME``;
+- OuroDB's own children (``child_command``) with an entry point in ``ENTRIES``;
+- a module, script or ``-c`` after the words of ``PYTHON``.
+
+A fork has its own process id, command line, environment, files, network and exit code. It differs from a real child in
+that it descends from the server, it isn't in the tests' session or process group, and it skips the interpreter's last
+cleaning.
+
+A real interpreter runs everything else: the script ``ouro``, ``python -c``, asyncio's children, and whatever has a
+terminal, a ``preexec_fn``, another user, or other values in the variables that Python reads as it starts.
 """
 
 from __future__ import annotations
 
-import gc
-import math
-import multiprocessing
+import atexit
+import inspect
 import os
-import resource
-import signal
+import select
+import shutil
+import socket
 import subprocess
 import sys
+import tempfile
 import threading
-import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 
-from tests.harness.guard import GUARD
+from tests.harness import fork_client
 
-_CONTEXT = multiprocessing.get_context("forkserver")
-_CONTEXT.set_forkserver_preload(
-    ["ourodb.cli.serve", "ourodb.server.daemon", "aiohttp.web", "tests.harness.fork"]
+PYTHON = (sys.executable, "-X", "forked")
+"""Python itself ignores the option."""
+ENTRIES = (
+    "ourodb.cli:main",
+    "ourodb.cli.bench.run:work",
+    "ourodb.connectors.importing.workers:serve",
+    "ourodb.server.net.worker_process:main",
 )
+READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_", "SSL_CERT_")
+ONLY_REAL = ("executable", "preexec_fn", "uid", "gid", "gids")
+SERVER = (sys.executable, "-P", str(Path(__file__).with_name("fork_server.py")))
 
-_LOCK = threading.Lock()
-"""An exit code can be read once, and each start looks for those of all nodes: two threads mustn't read the same."""
+REAL = subprocess.Popen
+_EXECUTE = inspect.signature(REAL._execute_child)
 
 
-class ForkedNode:
-    """What tests use of ``subprocess.Popen``, for ``ouro serve``."""
+class Server:
+    """A server of forks, which starts when it is first needed and ends with this process."""
 
-    def __init__(self, arguments: Sequence[str], log: Path, environment: Mapping[str, str]) -> None:
-        """
-        Args:
-            arguments: after ``serve``.
-            log: what it prints is appended there.
-            environment: all of it.
-        """
-        self._process = _CONTEXT.Process(
-            target=_serve,
-            args=(
-                list(arguments),
-                str(log),
-                dict(environment),
-                Path.cwd(),
-                resource.getrlimit(resource.RLIMIT_NOFILE),
-            ),
-            daemon=True,
+    def __init__(self, folder=None):
+        """Take the folder of one that runs already."""
+        self._folder = folder
+        self._environment = dict(os.environ)
+        self._lock = threading.Lock()
+
+    def fits(self, environment):
+        names = {*environment, *self._environment} - {"PYTHONDONTWRITEBYTECODE"}
+        return all(
+            environment.get(name) == self._environment.get(name)
+            for name in names
+            if name.startswith(READ_AT_START)
         )
-        with _LOCK:
-            self._process.start()
-        assert self._process.pid is not None
-        self.pid: int = self._process.pid
 
-    @property
-    def returncode(self) -> int | None:
-        return self.poll()
-
-    def poll(self) -> int | None:
-        with _LOCK:
-            return self._process.exitcode
-
-    def wait(self, timeout: float | None = None) -> int:
-        """
-        Raises:
-            subprocess.TimeoutExpired: it still runs.
-        """
-        deadline = math.inf if timeout is None else time.monotonic() + timeout
-        while (code := self.poll()) is None:
-            if time.monotonic() > deadline:
-                raise subprocess.TimeoutExpired("ouro serve", timeout or 0)
-            time.sleep(0.01)
-        return code
-
-    def send_signal(self, number: int) -> None:
-        if self.poll() is None:
-            with suppress(ProcessLookupError):
-                os.kill(self.pid, number)
-
-    def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
+    def folder(self):
+        """Where its sockets are."""
+        with self._lock:
+            if self._folder is None:
+                # Tests change TMPDIR, and a socket's path has to be short.
+                folder = tempfile.mkdtemp(prefix="forks-", dir="/tmp")
+                atexit.register(shutil.rmtree, folder, ignore_errors=True)
+                self._process = REAL(
+                    [*SERVER, folder, str(os.getpid())],
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.PIPE,
+                    env=self._environment,
+                    start_new_session=True,
+                )
+                with self._process.stdout as output:
+                    assert output.readline(), "the server of forks didn't start"
+                self._folder = folder
+            return self._folder
 
 
-def fork_node(arguments: Sequence[str], log: Path, environment: Mapping[str, str]) -> ForkedNode:
-    """Stands in for ``start_node`` of ``ourodb.testing``; the arguments begin with ``serve``."""
-    node = ForkedNode(arguments[1:], log, environment)
-    GUARD.process(node.pid)
-    return node
+class Popen(REAL):
+    server: Server
+    _keeper = None
+    """The connection on which a fork's exit code arrives."""
+
+    def _execute_child(self, *arguments):
+        given = _EXECUTE.bind(self, *arguments).arguments
+        environment = os.environ if given["env"] is None else given["env"]
+        words = [*map(os.fsdecode, given["args"])] if isinstance(given["args"], list | tuple) else []
+        network = fork_client.OWN_NETWORK
+        if words[:3] == ["ip", "netns", "exec"]:
+            network, words = f"/var/run/netns/{words[3]}", words[4:]
+        standard = enumerate(given[name] for name in ("p2cread", "c2pwrite", "errwrite"))
+        files = {number: number if file == -1 else file for number, file in standard}
+        if (
+            not _may_be_forked(words)
+            or not self.server.fits(environment)
+            or any(given[name] is not None for name in ONLY_REAL)
+            or given["umask"] != -1
+            or any(map(os.isatty, files.values()))
+            # It asks the kernel for its children's exit codes.
+            or sys._getframe(2).f_globals["__name__"].startswith("asyncio.")
+        ):
+            super()._execute_child(*arguments)
+            return
+        files |= {number: number for number in given["pass_fds"]}
+        group = os.getpgrp() if given["process_group"] == -1 else given["process_group"]
+        self._keeper = fork_client.order(
+            self.server.folder(),
+            words,
+            environment,
+            given["cwd"] or ".",
+            files,
+            group=None if given["start_new_session"] else group,
+            network=network,
+        )
+        self.pid = fork_client.number_from(self._keeper)
+        ends = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
+        self._close_pipe_fds(*(given[name] for name in ends))
+
+    def poll(self):
+        if self._keeper is None:
+            return super().poll()
+        return self._code_within(0)
+
+    def wait(self, timeout=None):
+        if self._keeper is None:
+            return super().wait(timeout)
+        if self._code_within(timeout) is None:
+            raise subprocess.TimeoutExpired(self.args, timeout)
+        return self.returncode
+
+    def _code_within(self, seconds):
+        """The code stays in the connection, for every thread that waits."""
+        waiting = select.poll()
+        waiting.register(self._keeper, select.POLLIN)
+        if waiting.poll(None if seconds is None else max(0, seconds * 1000)):
+            self.returncode = fork_client.number_from(self._keeper, socket.MSG_PEEK)
+        return self.returncode
+
+    def __del__(self):
+        if self._keeper is not None:
+            self._keeper.close()
+        super().__del__()
 
 
-def _serve(
-    arguments: list[str], log: str, environment: dict[str, str], folder: Path, files_max: tuple[int, int]
-) -> None:
-    """In the new process, which is to be as if the one that tests had started it."""
-    # A collection would copy all pages that the node shares with the server of forks.
-    gc.freeze()
-    os.setsid()
-    os.chdir(folder)
-    resource.setrlimit(resource.RLIMIT_NOFILE, files_max)
-    for path, flags, descriptors in (
-        (os.devnull, os.O_RDONLY, (0,)),
-        (log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, (1, 2)),
-    ):
-        opened = os.open(path, flags, 0o666)
-        for descriptor in descriptors:
-            os.dup2(opened, descriptor)
-        os.close(opened)
-    os.environ.clear()
-    os.environ.update(environment)
-    sys.argv = ["ouro", "serve", *arguments]
-    from ourodb.cli import main
+def _may_be_forked(words):
+    if words[:1] != [sys.executable]:
+        return False
+    match [word for word in words[1:] if word != "-P"]:
+        case ["-X", "forked", *_] | ["-m", "ourodb.cli", *_]:
+            return True
+        case ["-m", "ourodb.base.children", _, _, entry, *_]:
+            return entry in ENTRIES
+    return False
 
-    main()
+
+def install(folder=None):
+    Popen.server = Server(folder)
+    subprocess.Popen = Popen

@@ -20,7 +20,7 @@ from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 
-from tests.harness.fork import ForkedNode
+from tests.harness import fork
 from tests.harness.guard import GUARD
 from tests.harness.ports import of_worker
 
@@ -61,7 +61,7 @@ class NodeProcess(ServerProcess):
         options: others of ``ouro serve``; may be changed while it doesn't run.
         inside: the words before the command that let it run somewhere else.
         environment: variables beside those of this process.
-        is_forked: it may be forked (``fork``), where nothing else is asked of its start.
+        is_forked: it may be forked (``fork``).
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class NodeProcess(ServerProcess):
     def command(self) -> list[str]:
         return [
             *self.inside,
-            sys.executable,
+            *(fork.PYTHON if self.is_forked else [sys.executable]),
             "-c",
             "from ourodb.cli import main; main()",
             "serve",
@@ -146,11 +146,7 @@ class NodeProcess(ServerProcess):
             # Nodes are processes: they would compile all modules again at each start.
             if not name.startswith("OURO_") and name != "PYTHONDONTWRITEBYTECODE"
         }
-        is_usual = type(self).command is NodeProcess.command and not self.inside and not self.environment
-        if self.is_forked and is_usual:
-            self._launch(lambda: ForkedNode(self.arguments, self.log_path, environment))
-        else:
-            self._launch(lambda: start_detached(self.command, self.log_path, environment | self.environment))
+        self._launch(lambda: start_detached(self.command, self.log_path, environment | self.environment))
         GUARD.process(self.pid)
 
     def alive(self) -> bool:

@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 import pytest
+from tests.harness import fork
 
 from ourodb.client.local.process import started_at
 from ourodb.testing import cluster
@@ -112,7 +113,8 @@ def test_a_node_that_cannot_start_is_told_with_its_words() -> None:
     assert not ring.folder.exists()
 
 
-def test_nodes_outlive_the_thread_that_asked_for_them() -> None:
+def test_nodes_outlive_the_thread_that_asked_for_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subprocess, "Popen", fork.REAL)
     ring = Ring(1)
     thread = threading.Thread(target=ring.start)
     thread.start()

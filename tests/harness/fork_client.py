@@ -1,0 +1,65 @@
+"""Orders a process from ``fork_server``.
+
+For a shell, ``python -S fork_client.py FOLDER PYTHON SCRIPT ARGUMENTS...`` stands in for that process: it passes
+signals on, and ends with its exit code. So this module imports little.
+"""
+
+import marshal
+import os
+import resource
+import signal
+import socket
+import sys
+
+OWN_NETWORK = "/proc/thread-self/ns/net"
+LIMITS = (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE)
+
+
+def order(folder, words, environment, cwd, files, *, group=0, network=OWN_NETWORK):
+    """Return a connection on which the process's id arrives, and then its exit code.
+
+    Args:
+        files: descriptors of this process, by their numbers in the new one.
+        group: its process group; 0 for a new one, None for a new session.
+    """
+    with open("/proc/self/status") as status:  # noqa: PTH123
+        umask = int(status.read().partition("Umask:")[2].split()[0], 8)
+    wanted = {
+        "words": words,
+        "environment": {name: os.fspath(value) for name, value in environment.items()},
+        "numbers": list(files),
+        "limits": {limit: resource.getrlimit(limit) for limit in LIMITS},
+        "cores": os.sched_getaffinity(0),
+        "umask": umask,
+        "group": group,
+        "nice": os.nice(0),
+    }
+    keeper = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    keeper.connect(f"{folder}/{'nodes' if 'serve' in words else 'commands'}")
+    opened = [os.open(cwd, os.O_PATH), os.open(network, os.O_RDONLY), os.pidfd_open(os.getpid())]
+    try:
+        socket.send_fds(keeper, [marshal.dumps(wanted)], [*opened, *files.values()])
+    finally:
+        for descriptor in opened:
+            os.close(descriptor)
+    return keeper
+
+
+def number_from(keeper, flags=0):
+    return int(keeper.recv(16, flags))
+
+
+def main():
+    folder, *words = sys.argv[1:]
+    if os.isatty(0):
+        os.execv(words[0], words)
+    keeper = order(folder, words, os.environ, ".", {0: 0, 1: 1, 2: 2})
+    pid = number_from(keeper)
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda number, _: os.killpg(pid, number))
+    code = number_from(keeper)
+    os._exit(code if code >= 0 else 128 - code)
+
+
+if __name__ == "__main__":
+    main()
