@@ -9,9 +9,10 @@ ZIG := .venv-wheels
 BIN := $(VENV)/bin
 PYTEST_ARGS ?=
 WORKERS ?= 4
-SEEDS ?= 1..48
-SEEDS_COMPARED ?= 5..20
-SEEDS_THOROUGH ?= 21..80
+SEEDS ?= 1..80
+# With those of `make quick` they meet every workload and fault on both kinds of keyspace (tests/sim/test_gate.py).
+SEEDS_COMPARED ?= 5,11,37,46,47,55,58,75
+SEEDS_THOROUGH ?= 4,8,15,31,33,45,60,64,65,67,71,72,74,76,77,103,138,171
 WHEELS ?= all
 
 PIP_INSTALL := -m pip install --quiet --disable-pip-version-check
@@ -24,7 +25,7 @@ install = $(BIN)/uv pip install --quiet --system-certs --python $(1) $(2) || $(1
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-alone tests-apart tests-demo \
+.PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
   quick-instructions instructions wheels wheel-tried soak-suites
 
@@ -102,12 +103,11 @@ THE_REST = $(PYTEST) --tier test-all --no-skips
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
 OWN_NETWORK := $(if $(shell $(UNSHARE) echo works 2>/dev/null),$(UNSHARE))
 
-# The compiler takes what the tests that run alone leave of the processors.
+# The compiler takes what the tests leave of the processors.
 test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
-	$(ALL_OF) --jobs 2 tests-alone wheel-tried || failed=yes; \
-	$(ALL_OF) tests-together || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-of-sources wheel-tried || failed=yes; \
 	$(ALL_OF) --jobs 2 tests-compiled seeds-compiled || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
@@ -116,8 +116,8 @@ thorough: test-all
 tests-together: setup
 	$(THE_REST) --numprocesses $(WORKERS) --dist worksteal $(addprefix --ignore=,$(APART) $(DEMO) tests/goldens)
 
-tests-alone:
-	@$(ALL_OF) --jobs 1 tests-apart tests-demo
+tests-of-sources:
+	@$(ALL_OF) --jobs 1 tests-apart tests-demo tests-together
 
 tests-apart: $(VENV)/.stamp-dev
 	$(THE_REST) $(APART)
@@ -132,6 +132,7 @@ tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 
 seeds-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 	@$(ALL_OF) sweep BUILD=compiled SEEDS=$(SEEDS_COMPARED)
+	@$(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open"
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
 
 # Compiled code has to do the same as the sources, to the byte: then the last line, with the hash of all that happened, is

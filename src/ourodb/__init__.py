@@ -1,4 +1,4 @@
-"""OuroDB: a distributed database that speaks CQL. ``node/node.py`` composes a node; read that first."""
+"""OuroDB: a distributed database that speaks PostgreSQL and CQL. ``node/node.py`` composes a node."""
 
 import sys
 from importlib.util import find_spec

@@ -25,13 +25,21 @@ DEFINITIONS = ("ddl_", "describe", "system_schema", "errors_syntax")
 SCRIPTS = sorted(path for path in GOLDENS.glob("*.cql") if not path.stem.startswith(DEFINITIONS))
 SLOW = ("ttl", "types_clustering")
 """Scripts that are run at one level only."""
-# ``make test`` runs a few scripts at QUORUM, and ``make test-all`` all of them, compiled.
+
+
+def marks_of(name: str, level: str) -> list[pytest.MarkDecorator]:
+    """``make test-all`` runs each script at QUORUM, compiled, and the usual ones at ALL too."""
+    if name in script.USUAL:
+        return [] if level == "QUORUM" else [pytest.mark.thorough]
+    return [pytest.mark.thorough if level == "QUORUM" else pytest.mark.soak]
+
+
 CASES = [
     pytest.param(
         path,
         ConsistencyLevel.name_to_value[level],
         id=f"{path.stem}-{level}",
-        marks=() if level == "QUORUM" and path.stem in script.USUAL else pytest.mark.thorough,
+        marks=marks_of(path.stem, level),
     )
     for level in ("QUORUM", "ALL")
     for path in SCRIPTS

@@ -44,8 +44,9 @@ def fails_at(*seeds: int):  # type: ignore[no-untyped-def]
 def test_seeds_are_written_as_ranges() -> None:
     assert list(seeds_of("1000..1002")) == [1000, 1001, 1002]
     assert list(seeds_of("7")) == [7]
+    assert list(seeds_of("7,3,7")) == [7, 3]
     assert list(islice(seeds_of("5.."), 3)) == [5, 6, 7]
-    for text in ("2..1", "a..b", "1...2", ""):
+    for text in ("2..1", "a..b", "1...2", "", "7,", "1..3,7"):
         with pytest.raises(ValueError):
             seeds_of(text)
 

@@ -48,7 +48,7 @@ from ourodb.client.credentials import current
 
 application = typer.Typer(
     name="ouro",
-    help="OuroDB, a distributed database that speaks CQL.",
+    help="OuroDB, a distributed database that speaks PostgreSQL and CQL.",
     epilog="Options may stand before or after the command. ouro COMMAND --help shows what a command takes.",
     cls=Commands,
     add_completion=False,
@@ -131,7 +131,7 @@ def ouro(
         str | None, typer.Option(metavar="FILE", help="Key of --tls-cert, if it isn't in the same file.")
     ] = None,
 ) -> None:
-    """OuroDB, a distributed database that speaks CQL."""
+    """OuroDB, a distributed database that speaks PostgreSQL and CQL."""
 
     try:
         current.say(user, password, tls_ca, tls_cert, tls_key)

@@ -114,12 +114,17 @@ def _sweep(
         _print(told(smallest))
     _print(_counts(workloads=swept.workloads, faults=swept.struck))
     if swept.pending_seed is not None and not is_fresh:
-        last = f"{seeds[-1]}" if isinstance(seeds, range) else ""
-        _print([f"to go on: --seeds {swept.pending_seed}..{last}"])
+        _print([f"to go on: --seeds {_rest_of(seeds, swept.pending_seed)}"])
     _print([swept.line()])
     if swept.is_interrupted and swept.is_ok:
         return EXIT_INTERRUPTED
     return 0 if swept.is_ok else 1
+
+
+def _rest_of(seeds: Iterable[int], first: int) -> str:
+    if isinstance(seeds, list):
+        return ",".join(map(str, seeds[seeds.index(first) :]))
+    return f"{first}..{seeds[-1] if isinstance(seeds, range) else ''}"
 
 
 def _shrunk(verdict: Verdict) -> Verdict:
@@ -148,7 +153,10 @@ def _parser() -> argparse.ArgumentParser:
     what = parser.add_argument_group("which seeds").add_mutually_exclusive_group()
     what.add_argument("--seed", type=_number(int, 0), default=1, help="one run, with its story")
     what.add_argument(
-        "--seeds", type=_saying_why(seeds_of), default=None, help="1000..2000, or 1000.. without end"
+        "--seeds",
+        type=_saying_why(seeds_of),
+        default=None,
+        help="7,12,30 or 1000..2000, or 1000.. without end",
     )
     what.add_argument("--fresh", type=_count, default=None, help="run this many random seeds")
     what.add_argument("--soak", action="store_true", default=False, help="run random seeds until stopped")

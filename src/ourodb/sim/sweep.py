@@ -98,14 +98,16 @@ class Swept:
 
 
 def seeds_of(text: str) -> Iterable[int]:
-    """Parse ``1000..2000`` (inclusive), ``1000..`` (endless) or ``7`` into seeds.
+    """Parse ``1000..2000`` (inclusive), ``1000..`` (endless), ``7`` or ``7,12,30`` into seeds.
 
     Raises:
         ValueError: the text is malformed, or the range is empty.
     """
+    if "," in text and all(map(str.isdigit, text.split(","))):
+        return list(dict.fromkeys(map(int, text.split(","))))
     first, dots, last = text.partition("..")
     if not first.isdigit() or not (last or "0").isdigit():
-        raise ValueError(f"'{text}' is no range of seeds: 1000..2000, 1000.. or 7")
+        raise ValueError(f"'{text}' is no range of seeds: 1000..2000, 1000.., 7 or 7,12,30")
     if dots and not last:
         return count(int(first))
     seeds = range(int(first), int(last or first) + 1)
